@@ -44,11 +44,12 @@ from walrusmq.consensus.raft.config import RaftConfig
 from walrusmq.consensus.raft.configuration import Configuration, Member
 from walrusmq.runtime.address import Address
 from walrusmq.runtime.clock import Clock, SystemClock
+from walrusmq.runtime.disk_health import DiskHealth
 from walrusmq.runtime.files import Files, OsFiles
 from walrusmq.runtime.lifecycle import Lifecycle
 from walrusmq.runtime.time_slicer import Steps, TimeSlicer
 from walrusmq.runtime.waits import DEADLINE_GRAIN_S, Deadlines
-from walrusmq.segments.folder_use import Restored, note_use
+from walrusmq.segments.folder_use import TOPICS_FOLDER, Restored, note_use
 from walrusmq.segments.store import SegmentStore
 
 if TYPE_CHECKING:
@@ -109,9 +110,12 @@ class Node:
         self.is_stuck = False
         self.deadlines = Deadlines()
         self._folder = DataFolder(settings.data_dir, self.files)
+        self.disk = DiskHealth(
+            self.files, str(self._folder.path), (TOPICS_FOLDER, "metadata"), lambda: settings.disk_timeout_ms / 1000
+        )
         self.store = SegmentStore(
             str(self._folder.path),
-            self.files,
+            self.disk.files,
             self.clock,
             max_open_files=settings.max_open_files,
             fsync_interval_ms=settings.fsync_interval_ms,
@@ -119,17 +123,18 @@ class Node:
             slicer=self.slicer,
         )
         self.store.appends.limit_memory(buffered_bytes(settings))
+        self.disk.on_recovery = self.store.shared.refused_writes.clear
         self.metrics = new_metrics()
         self._parts = parts = NodeParts(
             self.me, settings, self.clock, self.slicer, self.lifecycle, self.metrics, self.image, self.proposer,
-            self.encryption,
+            self.encryption, self.disk,
         )  # fmt: skip
         self._run = Run(self.store)
         self.cluster = Cluster(parts, self._run)
         self.partitions = partitions = PartitionManager(parts, self.store, self.cluster)
         self.led, self.rollovers = partitions.led, partitions.rollovers
         self.cluster.callbacks = ClusterCallbacks(
-            partitions.holdings, partitions.leases.lasts_until, self._withdraw, self._expelled
+            partitions.holdings, partitions.leases.lasts_until, self._withdraw, self._expelled, self._turn_clients_away
         )
         self.object_store: ObjectStore | None = None
         if settings.remote_storage_url is not None:
@@ -146,6 +151,7 @@ class Node:
             image=self.image,
             proposer=self.proposer,
             store=self.store,
+            disk=self.disk,
             led=self.led,
             appends=self.store.appends,
             deadlines=self.deadlines,
@@ -222,6 +228,8 @@ class Node:
             settings.node_id, settings.cluster_id, may_found=not may_have_cluster, restore=settings.restore
         )
         self._opened.callback(self._folder.close)
+        self.disk.start()
+        self._opened.push_async_callback(self.disk.stop)
         self._opened.push_async_callback(self.cluster.stop)
         if identity is None:
             identity = await self.cluster.join_or_found()
@@ -292,11 +300,11 @@ class Node:
         self.is_stuck = not self._stopping.done()
         if not self.is_stuck:
             return self._stopping.result()
-        logger.error(
-            "the disk has blocked the shutdown for more than %g s: acknowledged records are safe, and the next start "
-            "checks the rest",
-            MAX_STOP_S,
-        )
+        if (call := self.disk.slow_call) is None:
+            what = f"the shutdown has taken more than {MAX_STOP_S:g} s, though no call to the disk hangs (a busy CPU?)"
+        else:
+            what = f"the disk has blocked the shutdown for more than {MAX_STOP_S:g} s ({call.name} of {call.path})"
+        logger.error("%s: acknowledged records are safe, and the next start checks the rest", what)
         return None
 
     async def kill(self) -> None:
@@ -311,7 +319,8 @@ class Node:
     async def _stop(self) -> None:
         self.lifecycle.is_stopping = True
         self._answer_until_s = asyncio.get_running_loop().time() + (0 if self.lifecycle.is_killed else STOP_GRACE_S)
-        if self.lifecycle.is_serving and not self.lifecycle.is_killed and len(self.image.live_nodes) > 1:
+        may_lead = self.lifecycle.is_serving and not (self.lifecycle.is_killed or self.lifecycle.is_aside)
+        if may_lead and len(self.image.live_nodes) > 1:
             await self.partitions.move_active()
         self.lifecycle.is_serving = False
         if self.gateway is not None:  # first, because its requests need the node's own port
@@ -365,6 +374,10 @@ class Node:
         self.services.end_waits()
         self._withdrawing = asyncio.get_running_loop().create_task(self._close_ports(), name="withdrawing")
 
+    def _turn_clients_away(self, is_aside: bool) -> None:
+        for listener in self._ports.listeners:
+            listener.turn_all_away(is_aside)
+
     async def _close_ports(self) -> None:
         await asyncio.gather(*(listener.stop(STOP_GRACE_S) for listener in self._ports.listeners))
 
@@ -408,7 +421,7 @@ class Node:
         founders = Configuration() if self.me.has_joined else Configuration((me,))
         self.log = self.proposer.log = MetadataLog(
             os.path.join(self._folder.path, "metadata"),
-            self.files,
+            self.disk.files,
             apply=self.image.begin_entry,
             take_snapshot=self.image.snapshot_in_steps,
             restore=self._load_image,
@@ -420,6 +433,7 @@ class Node:
             monotonic=self.clock.monotonic,
         )
         self._opened.push_async_callback(self._stop_log)
+        self.disk.is_log_failing = lambda: self.log.is_disk_failing
         await self.log.start()
         if self.log.is_new:
             self._run.note_empty_metadata()

@@ -12,6 +12,7 @@ from walrusmq.broker.server.encryption import Encryption
 from walrusmq.broker.settings import Settings
 from walrusmq.metrics import Metrics
 from walrusmq.runtime.clock import Clock
+from walrusmq.runtime.disk_health import DiskHealth
 from walrusmq.runtime.lifecycle import Lifecycle
 from walrusmq.runtime.time_slicer import TimeSlicer
 
@@ -28,6 +29,7 @@ class NodeParts(NamedTuple):
     image: ClusterImage
     proposer: Proposer
     encryption: Encryption
+    disk: DiskHealth
 
 
 class ClusterCallbacks(NamedTuple):
@@ -41,3 +43,5 @@ class ClusterCallbacks(NamedTuple):
     """Called when the cluster has removed this node: it must stop serving clients."""
     expelled: Callable[[], None]
     """Called later, when its vote is no longer needed: it can then exit."""
+    turn_clients_away: Callable[[bool], None]
+    """Called with True when the node steps aside, and with False when it is back."""

@@ -17,7 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any, TypeVar
 
-from walrusmq.consensus.entry import MAX_COMMAND_BYTES
+from walrusmq.consensus.entry import KIND_NOOP, MAX_COMMAND_BYTES
 from walrusmq.consensus.errors import (
     CommandTooLarge,
     EntriesRefused,
@@ -283,6 +283,25 @@ class MetadataLog:
             self._wake.set()
             await self.wait_until(lambda: self.leader not in (NOBODY, self.core.node_id), timeout_s)
 
+    def give_way(self, among: Collection[int]) -> None:
+        """Like `hand_over`, for a leader whose disk is sick. It doesn't wait."""
+        core, now_s = self.core, self._monotonic()
+        is_gagged = core.configuration_index > core.log.persisted_index  # it sends no entries until that one is synced
+        if core.leadership is not None and is_gagged and len(core.configuration.voters) > 1:
+            core.follow(core.term, NOBODY, now_s)
+        else:
+            self._transfer(among, now_s)
+        self._wake.set()
+
+    def add_empty_entry(self) -> int | None:
+        """If this node leads, send the members an entry to sync, even while its own disk hangs. Returns the index."""
+        if (leadership := self.core.leadership) is None or leadership.is_handed_over:
+            return None
+        self._wake.set()
+        with contextlib.suppress(TooMuchUncommitted):
+            leadership.propose(b"", KIND_NOOP)
+        return self.core.log.last_index
+
     async def wait_until(self, condition: Callable[[], bool], timeout_s: float | None) -> bool:
         """Wait for a condition on the group or the state machine. Returns whether it was met in time.
 
@@ -391,8 +410,8 @@ class MetadataLog:
         return inbox
 
     def _take_proposals(self) -> None:
-        """Proposals that arrive during a sync share the next one."""
-        if not self._proposals.has_waiting or self._persisting is not None:
+        """Proposals that arrive during a sync share the next one. A former leader's don't wait for its disk."""
+        if not self._proposals.has_waiting or (self._persisting is not None and self.core.takes_proposals):
             return
         until_s = self._monotonic() + PROPOSAL_TIMEOUT_S
         for proposal in self._proposals.take_round():

@@ -10,6 +10,9 @@ from walrusmq.consensus.entry import Entry
 from walrusmq.consensus.raft.promises import without_promises_from
 from walrusmq.consensus.raft.types import HardState, Mark, Message, Ready, Snapshot
 
+MAX_WAITING_MESSAGES = 1_000
+"""While a disk hangs or fails, the answers that wait for it pile up. Raft asks again for those that are dropped."""
+
 
 class PersistBatch(NamedTuple):
     """Several Readies combined: what to persist, and the messages to send after that."""
@@ -71,7 +74,7 @@ class PersistQueue:
 
     def add(self, ready: Ready) -> None:
         """Queue a Ready."""
-        if ready.must_persist or ready.messages_after:
+        if ready.must_persist or (ready.messages_after and len(self._readies) < MAX_WAITING_MESSAGES):
             self._readies.append(ready)
 
     def take(self) -> PersistBatch:
@@ -83,4 +86,4 @@ class PersistQueue:
 
     def put_back(self, gathered: PersistBatch) -> None:
         """Requeue the Readies at the front, because the disk failed."""
-        self._refused = gathered
+        self._refused = gathered._replace(messages=gathered.messages[-MAX_WAITING_MESSAGES:])

@@ -221,6 +221,9 @@ FAILED_WRITES = Metric("walrus_failed_writes_total", Kind.COUNTER, "Writes of ba
 SLOW_WRITES = Metric("walrus_slow_writes_total", Kind.COUNTER, "Writes of batches that took more than 50 ms.")
 DISK_FREE = Metric("walrus_disk_free_bytes", Kind.GAUGE, "Free space on the disk that holds the data folder.")
 DISK_SIZE = Metric("walrus_disk_size_bytes", Kind.GAUGE, "The size of the disk that holds the data folder.")
+DISK_SICK = Metric(
+    "walrus_disk_sick", Kind.GAUGE, "1 while the disk hangs or fails, with the call that showed it.", ("folder", "call")
+)
 
 RETENTION_SEGMENTS = Metric(
     "walrus_retention_removed_segments_total", Kind.COUNTER, "Segments that retention removed from partitions led here."

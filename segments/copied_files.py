@@ -48,9 +48,13 @@ def copied_path(folder: PartitionFolder, segment_id: int, generation: int, suffi
 
 def first_offset_in(files: Files, path: str) -> int | None:
     """The offset at which a log begins. None if it doesn't begin with an intact batch."""
-    with suppress(FileNotFoundError, DamagedLog), _opened(files, path) as fd:
-        for _, header in scan_verified(partial(files.pread, fd), 0, files.size(fd)):
-            return header.base_offset
+    try:
+        with suppress(DamagedLog), _opened(files, path) as fd:
+            for _, header in scan_verified(partial(files.pread, fd), 0, files.size(fd)):
+                return header.base_offset
+    except OSError as error:
+        if error.errno not in (errno.ENOENT, errno.EIO):
+            raise
     return None
 
 

@@ -43,6 +43,10 @@ class RefusedWrites:
         """An append has succeeded, or the partition is gone."""
         self._errors.pop(partition, None)
 
+    def clear(self) -> None:
+        """A sick disk works again. A node that isn't ready might never get the appends that show it."""
+        self._errors = {partition: error for partition, error in self._errors.items() if error.errno == errno.ENOSPC}
+
     def describe(self, folder: str) -> list[str]:
         """The partitions that can't be written now and why, one line each."""
         full = [partition for partition, error in self._errors.items() if error.errno == errno.ENOSPC]

@@ -5,6 +5,7 @@
   surviving node continue alone.
 - A node with an empty or copied folder: ``founding`` keeps it from founding a second cluster, ``replacement`` removes
   the node that it was, and ``abstention`` keeps it from voting with what it has forgotten.
+- A node with a sick disk: ``stepping_aside`` is its own part, and ``sick_nodes`` the controller's.
 - What the controller decides: who is dead (``controller``, by the rules in ``liveness``, or at once by ``crashes``),
   who may join (``admission``), and who votes (``voters``).
 - Between nodes: ``peer_calls`` calls, ``peer_handlers`` answers, ``multi_node`` sets up both and ``relays``.

@@ -259,6 +259,10 @@ class Cluster:
         """Describe all nodes, live or not, with their own reports and the addresses from ``address_of``."""
         return await (await self._ensure_multi_node()).segment.describe_nodes(address_of)
 
+    def sick_disks(self) -> dict[int, str]:
+        """What the nodes with sick disks say of them. Only the controller knows."""
+        return {} if self._multi_node is None else self._multi_node.controller.sick_nodes.problems()
+
     async def describe_members(self) -> DescribeMembersResponse:
         """Each member's position in the metadata log, from the controller or, failing that, from this node."""
         return await (await self._ensure_multi_node()).segment.describe_members()

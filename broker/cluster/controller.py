@@ -7,6 +7,7 @@ import logging
 from typing import Any
 
 from walrusmq.broker.cluster.liveness import Dead, Refusal, SessionWatch
+from walrusmq.broker.cluster.sick_nodes import SickNodes
 from walrusmq.broker.metadata.commands import EndSession, RegisterNode, RemoveNode, UnregisterNode
 from walrusmq.broker.metadata.image import StaleIncarnation
 from walrusmq.broker.node_parts import NodeParts
@@ -34,6 +35,7 @@ class Controller:
         self._image = parts.image
         self._proposer = parts.proposer
         self._watch = SessionWatch(parts.settings.lease_ms / 1000, parts.settings.lease_margin_ms / 1000)
+        self.sick_nodes = SickNodes(parts)
         self._tasks = Tasks(logger)
         self._was_alone = True
 
@@ -103,8 +105,12 @@ class Controller:
         if request.node_id != peer.node_id:
             raise InvalidRequest(f"node {peer.node_id} can't send a heartbeat for node {request.node_id}")
         response: asyncio.Future[NodeHeartbeatResponse] = asyncio.get_running_loop().create_future()
+        self.sick_nodes.heard(request.node_id, request.disk_problem)
         refusal = self._watch.heard(request.node_id, request.incarnation, self._clock.monotonic(), response)
-        return await response if refusal is None else self._refused(refusal)
+        answer = await response if refusal is None else self._refused(refusal)
+        if request.disk_problem and not request.is_aside and request.node_id != self._me.node_id:
+            answer.may_step_aside = bool(self.sick_nodes.healthy_majority())
+        return answer
 
     def _refused(self, refusal: Refusal) -> NodeHeartbeatResponse:
         return NodeHeartbeatResponse(

@@ -13,6 +13,7 @@ from walrusmq.broker.cluster.liveness import Heartbeat
 from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
+from walrusmq.broker.cluster.stepping_aside import SteppingAside
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import TransportError
@@ -34,6 +35,7 @@ class Heartbeats:
         self,
         parts: NodeParts,
         registration: Registration,
+        aside: SteppingAside,
         send_request: SendRequest,
         live_until: Callable[[float], None],
     ) -> None:
@@ -42,13 +44,15 @@ class Heartbeats:
         self._clock = parts.clock
         self._image = parts.image
         self._proposer = parts.proposer
+        self._lifecycle = parts.lifecycle
         self._registration = registration
+        self._aside = aside
         self._send_request = send_request
         self._live_until = live_until
         self._is_started = False
         self._schedule = Tasks(logger)
         self._outstanding = Tasks(logger)
-        registration.when_registered = self._update_lease  # until then, it is endless
+        registration.when_session_changes = self._update_lease  # until then, it is endless
 
     def start(self) -> None:
         """Start sending, unless already started."""
@@ -69,9 +73,11 @@ class Heartbeats:
             self._live_until(inf if self._proposer.log.is_alone else self._registration.session.valid_until_s)
 
     async def _send(self) -> None:
+        self._aside.look()
         self._update_lease()
         session, controller = self._registration.session, self._proposer.log.leader
-        if controller == NOBODY or session.incarnation < 0 or len(self._outstanding) >= MAX_OUTSTANDING_HEARTBEATS:
+        has_news = session.incarnation >= 0 or self._aside.problem
+        if controller == NOBODY or not has_news or len(self._outstanding) >= MAX_OUTSTANDING_HEARTBEATS:
             return
         if self._proposer.log.is_alone or self._me.node_id in self._image.removed_nodes:
             return
@@ -79,16 +85,19 @@ class Heartbeats:
 
     async def _send_one(self, controller: int, heartbeat: Heartbeat) -> None:
         request = NodeHeartbeatRequest(
-            node_id=self._me.node_id, incarnation=heartbeat.incarnation, applied_index=self._proposer.log.applied_index
-        )
+            node_id=self._me.node_id, incarnation=heartbeat.incarnation, applied_index=self._proposer.log.applied_index,
+            disk_problem=self._aside.problem, is_aside=self._lifecycle.is_aside,
+        )  # fmt: skip
         try:
             response: NodeHeartbeatResponse = await self._send_request(controller, request, CALL_TIMEOUT_MS)
         except TransportError as error:
             logger.debug("a heartbeat to node %d wasn't answered: %s", controller, error)
             return
+        if response.may_step_aside:
+            self._aside.allow()
         session = self._registration.session
         if response.error_code == ErrorCode.NONE:
             session.answered(heartbeat)
             self._update_lease()
-        elif response.error_code in SESSION_ENDED and heartbeat.incarnation == session.incarnation:
+        elif response.error_code in SESSION_ENDED and heartbeat.incarnation == session.incarnation >= 0:
             self._registration.renew()

@@ -23,6 +23,7 @@ from walrusmq.broker.cluster.removal import Removal
 from walrusmq.broker.cluster.replacement import remove_predecessor
 from walrusmq.broker.cluster.runs import Run
 from walrusmq.broker.cluster.secrecy import Secrecy
+from walrusmq.broker.cluster.stepping_aside import SteppingAside
 from walrusmq.broker.cluster.voters import next_change
 from walrusmq.broker.metadata.command_encoding import UnreadableCommand
 from walrusmq.broker.metadata.commands import RemoveNode, UnregisterNode
@@ -86,9 +87,10 @@ class MultiNode:
         )  # fmt: skip
         self.segment = NodeStatus(
             parts, send_request=self.request, holdings=callbacks.holdings, heard_ms_ago=self.controller.heard_ms_ago,
-            is_copy=lambda: abstention.is_behind,
+            is_copy=lambda: abstention.is_behind, disk_problem=lambda: self._aside.problem,
         )  # fmt: skip
-        self._heartbeats = Heartbeats(parts, registration, self.request, callbacks.live_until)
+        self._aside = SteppingAside(parts, registration, self.controller.sick_nodes, callbacks.turn_clients_away)
+        self._heartbeats = Heartbeats(parts, registration, self._aside, self.request, callbacks.live_until)
         self.handlers.add(
             {
                 AwaitAppliedRequest: lambda request, _: self.applied_here.answer(request),
@@ -127,6 +129,7 @@ class MultiNode:
         """Close everything."""
         await self._crashes.stop()
         await self._heartbeats.stop()
+        await self._aside.stop()
         await self._tasks.end()
         if self._is_started:
             self._image.unsubscribe(self._follow)

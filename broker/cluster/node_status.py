@@ -63,6 +63,7 @@ class NodeStatus:
         holdings: Callable[[], Coroutine[Any, Any, tuple[int, int]]],
         heard_ms_ago: Callable[[], dict[int, int]],
         is_copy: Callable[[], bool],
+        disk_problem: Callable[[], str],
     ) -> None:  # fmt: skip
         """``holdings`` counts the entries and bytes held here.
 
@@ -77,6 +78,7 @@ class NodeStatus:
         self._holdings = holdings
         self._heard_ms_ago = heard_ms_ago
         self._is_copy = is_copy
+        self._disk_problem = disk_problem
         self.internal_address: HostPort = ("", 0)
         """The address for other nodes."""
         self._shared_work = SharedWork()
@@ -93,6 +95,7 @@ class NodeStatus:
             entries=entries,
             size_bytes=size_bytes,
             heard=[HeardNode(node_id=node_id, heard_ms_ago=ms) for node_id, ms in self._heard_ms_ago().items()],
+            disk_problem=self._disk_problem(),
         )
 
     async def answer_members(self, request: DescribeMembersRequest, peer: Peer) -> DescribeMembersResponse:
@@ -197,7 +200,7 @@ class NodeStatus:
             details.segments_led = self._image.led_counts[node_id]
             details.rack, details.highest_feature_level = registered.rack or "", registered.highest_feature_level
         if info is not None:
-            details.version = info.version
+            details.version, details.disk_problem = info.version, info.disk_problem
             details.entries, details.size_bytes = info.entries, info.size_bytes
         return details
 

@@ -48,8 +48,8 @@ class Registration:
     def __init__(self, parts: NodeParts, run: Run, reached_at: Callable[[HostPort], HostPort]) -> None:
         """``reached_at`` translates a listen address into one that other machines can reach."""
         self.session = NodeSession(parts.settings.lease_ms / 1000)
-        self.when_registered: Callable[[], None] = lambda: None
-        """Called when a session has begun, before the node serves in it."""
+        self.when_session_changes: Callable[[], None] = lambda: None
+        """Called when a session has begun, before the node serves in it, and when the node has given one up."""
         self.listen_addresses: dict[str, HostPort] = {}
         """Where this node serves clients, by the key of each listener. The main one is first."""
         self._run = run
@@ -58,6 +58,8 @@ class Registration:
         self._is_registering = True
         """The first registration is the start's, and covers whatever happens before it."""
         self._is_stopped = False
+        self._may_register = asyncio.Event()
+        self._may_register.set()
         self._stores_run = False
         self._me = parts.me
         self._settings = parts.settings
@@ -89,6 +91,7 @@ class Registration:
     async def _register_once(self) -> None:
         reported = ""
         while True:
+            await self._may_register.wait()
             addresses, asked_s, report_count = self._addresses(), self._clock.monotonic(), len(self._reports)
             try:
                 self._me.incarnation = await self._lifecycle.unless_failed(
@@ -109,7 +112,7 @@ class Registration:
                 await asyncio.sleep(REGISTER_RETRY_S)
         self._known_at = addresses
         self.session.registered(self._me.incarnation, asked_s)
-        self.when_registered()
+        self.when_session_changes()
         covered, self._reports = self._reports[:report_count], self._reports[report_count:]
         if not self._reports:
             self._run.loss = Loss.NONE
@@ -138,6 +141,24 @@ class Registration:
             if self._lifecycle.failure is None and not self._lifecycle.is_stopping:
                 logger.exception("this node can't register again")
                 self._lifecycle.fail(error)
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether the node is between `pause` and `resume`."""
+        return not self._may_register.is_set()
+
+    def pause(self) -> int:
+        """Give up the session, and begin no other until `resume`. Returns its incarnation, or -1 if there was none."""
+        self._may_register.clear()
+        incarnation = self.session.incarnation
+        self.session.ended(incarnation)
+        self.when_session_changes()
+        return incarnation
+
+    def resume(self) -> None:
+        """Register again."""
+        self._may_register.set()
+        self.renew()
 
     async def report_loss(self) -> None:
         """Return once a registration that began after this call is in the image. See `Cluster.report_loss`."""

@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.transactions.coordinator import TransactionCoordinator
     from walrusmq.broker.transactions.traffic import Traffic
     from walrusmq.protocol.messages.metadata import MetadataResponseTopic
+    from walrusmq.runtime.disk_health import DiskHealth
 
 T = TypeVar("T")
 
@@ -93,6 +94,7 @@ class Services:
     image: ClusterImage
     proposer: Proposer
     store: SegmentStore
+    disk: DiskHealth
     led: LedPartitions
     appends: AppendQueue
     deadlines: Deadlines
@@ -120,6 +122,8 @@ class Services:
     """By connection (its ``sender``)."""
     store_problems: Callable[[], list[str]] = list
     """What fails with the object store."""
+    own_problems: Callable[[], list[str]] = list
+    """Why this node can't serve its clients, without names of topics."""
     takes_no_waits: bool = False
     """The node is stopping, so fetches are answered without waiting."""
     metadata_entries: ImageCache[MetadataResponseTopic] = field(init=False)

@@ -40,6 +40,9 @@ def describe_cluster(request: DescribeClusterRequest, context: Context) -> Any:
 async def _with_details(
     request: DescribeClusterRequest, response: DescribeClusterResponse, context: Context
 ) -> DescribeClusterResponse:
+    if request.examines_node:
+        await context.node.disk.examine()
+        response.node_problems = context.node.own_problems()
     response.controller_id = context.node.proposer.controller_id
     described = await context.node.cluster.describe_nodes(lambda node_id: address_of(node_id, context))
     response.details, response.problems = described

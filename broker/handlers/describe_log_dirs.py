@@ -17,6 +17,7 @@ from walrusmq.protocol.messages.describe_log_dirs import (
     DescribeLogDirsResult,
     DescribeLogDirsTopic,
 )
+from walrusmq.runtime.disk_space import DiskSpace
 
 logger = logging.getLogger("walrusmq.log_dirs")
 
@@ -27,7 +28,8 @@ async def describe_log_dirs(request: DescribeLogDirsRequest, context: Context) -
     node = context.node
     result = DescribeLogDirsResult(log_dir=node.store.folder)
     try:
-        result.total_bytes, result.usable_bytes = await node.store.background.run(lambda: _disk(node))
+        space = node.disk.space() if node.disk.is_stalled else await node.store.background.run(lambda: _space(node))
+        result.usable_bytes, result.total_bytes = space
     except OSError as error:
         logger.warning("can't get the size of the file system of %s: %s", node.store.folder, error)
         result.error_code = ErrorCode.KAFKA_STORAGE_ERROR
@@ -36,8 +38,8 @@ async def describe_log_dirs(request: DescribeLogDirsRequest, context: Context) -
     return DescribeLogDirsResponse(results=[result])
 
 
-def _disk(node: Services) -> tuple[int, int]:
-    return node.store.files.total_bytes(node.store.folder), node.store.files.free_bytes(node.store.folder)
+def _space(node: Services) -> DiskSpace:
+    return DiskSpace.of(node.store.files, node.store.folder)
 
 
 async def _wanted(request: DescribeLogDirsRequest, context: Context) -> dict[str, Iterable[int]]:

@@ -79,12 +79,14 @@ class Monitoring:
         store_problems = (lambda: partitions.lacks_store) if object_store is None else object_store.health.problems
         services.store_problems = store_problems
         self.readiness = Readiness(
-            services.me, lifecycle, services.store, services.proposer, partitions.leases, self.catching_up,
-            store_problems,
+            services.me, lifecycle, services.store, services.proposer, partitions.leases, services.disk,
+            self.catching_up, store_problems,
         )  # fmt: skip
+        services.own_problems = partial(self.readiness.for_doctor, partitions.rollovers)
         self.loop_lag = LoopLag()
         metrics = services.metrics
         node_metrics.provide_node_metrics(metrics, services.image, services.store, listener, self.loop_lag)
+        node_metrics.provide_disk_metrics(metrics, services.disk)
         node_metrics.provide_gateway_metrics(metrics, gateway)
         node_metrics.provide_transport_metrics(metrics, services.cluster.counters)
         node_metrics.provide_cluster_metrics(metrics, services, coordinator)

@@ -14,6 +14,7 @@ from walrusmq.metrics import LoopLag, Metrics, catalogue
 from walrusmq.metrics.counters import by_one_label
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import API_BY_KEY
+from walrusmq.runtime.disk_health import DiskHealth
 from walrusmq.segments.counters import RecentSyncs
 
 if TYPE_CHECKING:
@@ -54,10 +55,17 @@ def provide_node_metrics(
     metrics.provide(catalogue.FAILED_FSYNCS, lambda: store.counters.failed_syncs)
     metrics.provide(catalogue.FAILED_WRITES, lambda: store.counters.failed_writes)
     metrics.provide(catalogue.SLOW_WRITES, lambda: store.counters.slow_writes)
-    metrics.provide(catalogue.DISK_FREE, lambda: store.files.free_bytes(store.folder))
-    metrics.provide(catalogue.DISK_SIZE, lambda: store.files.total_bytes(store.folder))
     metrics.provide(catalogue.LOOP_LAG, lambda: lag.last_seconds)
     metrics.provide(catalogue.LOOP_LAG_MAX, lambda: lag.max_seconds)
+
+
+def provide_disk_metrics(metrics: Metrics, disk: DiskHealth) -> None:
+    """Register the disk's space and health."""
+    metrics.provide(catalogue.DISK_FREE, lambda: disk.space().free_bytes)
+    metrics.provide(catalogue.DISK_SIZE, lambda: disk.space().total_bytes)
+    metrics.provide(
+        catalogue.DISK_SICK, lambda: {(disk.folder, disk.fault.call if disk.fault else ""): int(bool(disk.fault))}
+    )
 
 
 def provide_tls_metrics(metrics: Metrics, encryption: Encryption) -> None:

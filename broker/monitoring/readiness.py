@@ -9,12 +9,16 @@ from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.monitoring.catching_up import CatchingUp
 from walrusmq.broker.partitions.leases import Leases
+from walrusmq.broker.partitions.rollovers import Rollovers
+from walrusmq.runtime.disk_health import LOG_FAILS, DiskHealth
 from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.lifecycle import Lifecycle
 from walrusmq.segments.store import SegmentStore
 
 #: The limit on /readyz lines of each kind.
 MAX_REASONS = 20
+#: A rollover that takes this long is more than a pause.
+STUCK_S = 3.0
 
 
 def without_names(lines: Callable[[], list[str]], summary: str) -> list[str]:
@@ -28,13 +32,14 @@ class Readiness:
 
     def __init__(
         self, me: NodeIdentity, lifecycle: Lifecycle, store: SegmentStore, proposer: Proposer, leases: Leases,
-        catching_up: CatchingUp, store_problems: Callable[[], list[str]],
+        disk: DiskHealth, catching_up: CatchingUp, store_problems: Callable[[], list[str]],
     ) -> None:  # fmt: skip
         self._me = me
         self._lifecycle = lifecycle
         self._store = store
         self._proposer = proposer
         self._leases = leases
+        self._disk = disk
         self._catching_up = catching_up
         self._store_problems = store_problems
 
@@ -46,15 +51,30 @@ class Readiness:
         """The reasons why clients can't be served, one line each. Empty if they can."""
         if not self._lifecycle.is_serving:
             return [self._why_not_serving()]
-        problems = self._store.write_failures()[:MAX_REASONS]
-        if self._proposer.log.is_disk_failing:
-            problems.append("the metadata log can't be written")
+        return self._reasons(self._store.write_failures()[:MAX_REASONS])
+
+    def for_doctor(self, rollovers: Rollovers) -> list[str]:
+        """Why a node that serves takes no records, or only some. It names no topic, since not all may know those."""
+        refused, stuck = len(self._store.write_failures()), rollovers.count_older(STUCK_S)
+        lines = [f"the disk has refused the last write of {refused} of its partitions"] if refused else []
+        lines += [f"{stuck} of its partitions can't open their next segment, and take no records"] if stuck else []
+        return self._reasons(lines)
+
+    def _reasons(self, write_failures: list[str]) -> list[str]:
+        problems = [self._disk.problem] if self._disk.fault else []
+        if self._lifecycle.is_aside:
+            return [*problems, "it has stepped aside because of its disk, and comes back once that works"]
+        problems += write_failures
+        if self._proposer.log.is_disk_failing and LOG_FAILS not in self._disk.problem:
+            problems.append(LOG_FAILS)
         if not self._leases.is_valid:
             problems.append("no controller answers: a majority of the voters must be up and reachable")
         return problems
 
     def warnings(self) -> list[str]:
         """Problems that need attention but don't stop clients, one line each."""
+        if self._disk.is_stalled:  # a call from here would block the event loop
+            return []
         try:
             names = self._store.names_set_aside()
             is_full = DiskSpace.of(self._store.files, self._store.folder).is_full

@@ -25,6 +25,7 @@ from walrusmq.protocol.messages.internal.describe_activity import (
     LongTransaction,
     Repair,
     ShareOffsets,
+    SickNode,
     TransactionalPartition,
     TransactionTopic,
 )
@@ -111,18 +112,19 @@ class OwnActivity:
 
     async def describe(self) -> DescribeActivityResponse:
         """Report the current offsets of this node's partitions and groups."""
-        store, metrics = self._store, self._listener.metrics
+        space, metrics = self._node.disk.space(), self._listener.metrics
         described = DescribeActivityResponse(
             version=walrusmq.__version__,
             problems=self._unready(),
             warnings=[line.removeprefix("warning: ") for line in self._warnings()],
-            free_disk_bytes=store.files.free_bytes(store.folder),
-            total_disk_bytes=store.files.total_bytes(store.folder),
+            free_disk_bytes=space.free_bytes,
+            total_disk_bytes=space.total_bytes,
             bytes_received=metrics.bytes_received,
             bytes_sent=metrics.bytes_sent,
             connections=len(self._listener.connections),
             is_catching_up=self._is_catching_up(),
             repaired_bytes=metrics.repaired_bytes,
+            sick_nodes=[SickNode(node_id=each, problem=why) for each, why in self._node.cluster.sick_disks().items()],
         )
         if (sealed := self._sealed()) is not None:
             self._add_repairs(described, sealed)

@@ -54,7 +54,7 @@ class Health:
         self.is_failing_over = self._disturbed_since_s is not None and not self._has_lasted
         found = []
         if counts.awaited_nodes or (self._has_lasted and counts.unwritable_partitions):
-            found += _outage(self._image, counts)
+            found += _outage(self._image, counts, _aside(self._image, activity))
         if self._has_lasted:
             if controller == NOBODY:
                 found.insert(1, "There is no controller. Start the nodes that are down: the cluster needs a majority.")
@@ -71,7 +71,7 @@ class Health:
         self._disturbed_since_s, self._has_lasted = None, False
 
 
-def _outage(image: ClusterImage, counts: CopyCounts) -> list[str]:
+def _outage(image: ClusterImage, counts: CopyCounts, aside: Collection[int]) -> list[str]:
     """The headline, and what to do."""
     internal = counts.unwritable_group_partitions + counts.unwritable_transaction_partitions
     unwritable = counts.unwritable_partitions - internal
@@ -83,7 +83,9 @@ def _outage(image: ClusterImage, counts: CopyCounts) -> list[str]:
     headline = _listed(parts)
     lines = [f"{headline[0].upper()}{headline[1:]}."]
     for node_id in sorted(counts.awaited_nodes):
-        if node_id in image.nodes and not image.is_live(node_id):
+        if node_id in aside:
+            lines.append(f"They wait for node {node_id}, whose disk is sick.")
+        elif node_id in image.nodes and not image.is_live(node_id):
             command = f"walrusmq node remove {node_id}"
             lines.append(f"Node {node_id} is down. Start it again. If it is gone for good, run `{command}`.")
     if short := counts.unwritable_partitions - counts.partitions_without_leader:
@@ -95,10 +97,12 @@ def _outage(image: ClusterImage, counts: CopyCounts) -> list[str]:
 
 def warnings(image: ClusterImage, activity: ClusterActivity, counts: CopyCounts, lags: list[Lag]) -> list[str]:
     """Problems that need attention, but don't affect clients."""
-    found = [
+    aside = _aside(image, activity)
+    found = [f"Node {node_id} has stepped aside: {why}. It comes back by itself." for node_id, why in aside.items()]
+    found += [
         f"Node {node.id} is down. Start it again, or remove it with `walrusmq node remove {node.id}`."
         for node in image.nodes.values()
-        if not node.is_live and node.id not in counts.awaited_nodes
+        if not node.is_live and node.id not in counts.awaited_nodes and node.id not in aside
     ]
     found += _shortage(activity, counts)
     for node_id, reported in activity.nodes.items():
@@ -109,6 +113,12 @@ def warnings(image: ClusterImage, activity: ClusterActivity, counts: CopyCounts,
             found.append(f"Node {node_id} has only {reported.free_disk_bytes >> 20} MB of free disk left.")
         found += _first_few([f"Node {node_id}: {each}" for each in reported.warnings])
     return found + lag_warnings(lags)
+
+
+def _aside(image: ClusterImage, activity: ClusterActivity) -> dict[int, str]:
+    """The nodes that have stepped aside, and what they say of their disks."""
+    sick = (each for reported in activity.nodes.values() for each in reported.sick_nodes)
+    return {each.node_id: each.problem for each in sick if not image.is_live(each.node_id)}
 
 
 def lag_warnings(lags: list[Lag]) -> list[str]:

@@ -11,5 +11,6 @@
 - ``remote_reads`` reads other nodes' segments, and ``peer_requests`` answers.
 - ``sealed_copies`` builds what looks after sealed segments. The ``reconciler`` repairs and moves them through
   ``holder_changes``, within the ``repair_room``. The ``inventory`` and the ``scrubber`` report damage to ``mending``.
+  So do ``read_errors``.
 - For operators: ``partition_sizes``, ``topic_traffic``, and the ``inspection`` of a segment's files.
 """

@@ -15,6 +15,7 @@ from walrusmq.broker.partitions.leases import Leases
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.monitor import Monitor
 from walrusmq.broker.partitions.partition_sizes import holdings
+from walrusmq.broker.partitions.read_errors import ReadErrors
 from walrusmq.broker.partitions.rebalancing import Rebalancing
 from walrusmq.broker.partitions.remote_reads import RemoteReads
 from walrusmq.broker.partitions.requested_rollovers import RequestedRollovers
@@ -43,10 +44,10 @@ class PartitionManager:
     """The parts that only a cluster needs are imported on first use."""
 
     def __init__(self, parts: NodeParts, store: SegmentStore, cluster: Cluster) -> None:
-        me, settings, clock, slicer, _, metrics, image, proposer, _ = self._parts = parts
+        me, settings, clock, slicer, _, metrics, image, proposer, *_ = self._parts = parts
         self._store = store
         self._cluster = cluster
-        self.leases = Leases(me, image, store.shared.lease, metrics)
+        self.leases = Leases(me, image, store.shared.lease, metrics, parts.lifecycle)
         self.rollovers = Rollovers(me, image, proposer, metrics, store.appends, cluster.request)
         earlier = EarlierBatches(image, settings, clock, cluster.request)
         store.appends.look_for_earlier = earlier.look_for
@@ -100,6 +101,7 @@ class PartitionManager:
         """Open and close partitions as the image changes."""
         self._parts.image.subscribe(self.led.follow)
         self._parts.image.subscribe(self.leases.follow)
+        self._parts.disk.on_unreadable = ReadErrors(self._parts, self._store).found
         self._follows_image = True
         image = self._parts.image
         if self._shared is not None or len(image.nodes) > 1 or image.removed_nodes:

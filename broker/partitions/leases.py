@@ -8,6 +8,7 @@ from typing import Any
 from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.metrics import Metrics
+from walrusmq.runtime.lifecycle import Lifecycle
 from walrusmq.segments.lease import Lease
 
 logger = logging.getLogger("walrusmq.partitions")
@@ -19,7 +20,10 @@ class Leases:
     `LedPartitions` handles the second half: it opens and leaves partitions as the image says.
     """
 
-    def __init__(self, me: NodeIdentity, image: ClusterImage, lease: Lease, metrics: Metrics) -> None:
+    def __init__(
+        self, me: NodeIdentity, image: ClusterImage, lease: Lease, metrics: Metrics, lifecycle: Lifecycle
+    ) -> None:
+        self._lifecycle = lifecycle
         self._me = me
         self._image = image
         self._lease = lease
@@ -40,6 +44,8 @@ class Leases:
             return
         self._was_valid = is_valid
         self._metrics.count_leases("granted" if is_valid else "expired", self._led)
+        if self._lifecycle.is_aside:
+            return  # it has given the lease up, and has said why
         if is_valid:
             logger.info("the controller is reachable again: this node's partitions accept records")
         else:

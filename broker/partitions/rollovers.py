@@ -92,6 +92,7 @@ class Rollovers:
         self._appends = appends
         self._send_request = send_request
         self._running: dict[tuple[Partition, int], asyncio.Task[None]] = {}
+        self._began_s: dict[tuple[Partition, int], float] = {}
         self._is_finishing = False
         self.slots = RankedSlots(CLOSES_AT_ONCE)
         """Each try at closing a segment holds one, also in a failover."""
@@ -109,17 +110,22 @@ class Rollovers:
             task = asyncio.get_running_loop().create_task(
                 self._roll(partition, reason, next_leader), name=f"rollover {partition}"
             )
-            self._running[key] = task
+            self._running[key], self._began_s[key] = task, asyncio.get_running_loop().time()
             task.add_done_callback(partial(self._ended, key))
         return task
 
     def _ended(self, key: tuple[Partition, int], task: asyncio.Task[None]) -> None:
-        del self._running[key]
+        del self._running[key], self._began_s[key]
         error = None if task.cancelled() else task.exception()
         if error is not None:
             partition, segment_id = key
             logger.error("the rollover of %s:%d failed, nothing can be appended", partition, segment_id, exc_info=error)
             self._appends.refuse(partition, f"the rollover of {partition} failed: {error}")
+
+    def count_older(self, age_s: float) -> int:
+        """How many rollovers have been under way for longer than this. Their partitions take no records meanwhile."""
+        before_s = asyncio.get_running_loop().time() - age_s
+        return sum(began_s < before_s and not key[0].is_gone for key, began_s in self._began_s.items())
 
     async def finish(self, grace_s: float) -> None:
         """Wait up to ``grace_s`` for running rollovers. The next start finishes the rest."""

@@ -73,6 +73,7 @@ class Listener:
         self.dispatcher = dispatcher
         self._by_address: Counter[str] = Counter()
         self._is_empty = asyncio.Event()
+        self._turns_all_away = False
         self._idle_task: asyncio.Task[None] | None = None
         self._unread_timer: asyncio.TimerHandle | None = None
         self._sending: list[Connection] = []
@@ -133,6 +134,12 @@ class Listener:
         for port in self.ports:
             port.stop_accepting()
 
+    def turn_all_away(self, is_on: bool) -> None:
+        """While this is on, close all connections, and each new one at once. Their clients then try other nodes."""
+        self._turns_all_away = is_on
+        for connection in list(self.connections) if is_on else ():
+            connection.abort()
+
     async def stop(self, grace_s: float) -> None:
         """Close every connection, after waiting up to ``grace_s`` for answers to be sent."""
         self.stop_accepting()
@@ -165,7 +172,9 @@ class Listener:
         if connection.login is not None:
             connection.login.begin()
         limits, count = self.limits, len(self.connections)
-        if self._by_address[connection.peer_host] > limits.connections_per_address:
+        if self._turns_all_away:
+            connection.abort()
+        elif self._by_address[connection.peer_host] > limits.connections_per_address:
             reported = f"max.connections.per.ip is {limits.connections_per_address}"
             self._turn_away(connection, "max.connections.per.ip", reported)
         elif count > limits.connections:

@@ -7,6 +7,7 @@ These would bypass TLS, so an encrypted one gets everything through its transpor
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 from collections import deque
 from collections.abc import Callable, Iterable
@@ -294,8 +295,9 @@ class ResponseWriter:
             except BlockingIOError:
                 copied_bytes = TOKEN_BYTES
             except OSError as error:
-                self._sending_failed(error)
-                return 0
+                if error.errno != errno.EIO:  # that one is the file's fault, and the read below reports it
+                    self._sending_failed(error)
+                    return 0
         if sent:
             self._metrics.bytes_sent += sent
             self._has_left(region, sent)

@@ -208,6 +208,12 @@ class DeclaredSettings(LoginSettings):
         "How much longer than lease.ms the controller waits before it declares a silent node dead. This covers "
         "differences between clocks. The same on all nodes.",
     )
+    disk_timeout_ms: int = ours(
+        Integer(500, 3_600_000),
+        3_000,
+        "How long one call to the disk may take. After that the disk counts as sick, and in a cluster its node steps "
+        "aside until it works again.",
+    )
 
     # Copies
     replica_lag_time_max_ms: int = kafkas(

@@ -82,6 +82,14 @@ groups:
           summary: "More than 10 GB of segments have been waiting for the object store for 30 minutes."
           description: "The store is slower than the producers. The nodes keep these segments, so watch their disks."
 
+      # A disk that keeps relapsing is healthy at some scrapes.
+      - alert: WalrusDiskSick
+        expr: max_over_time(walrus_disk_sick[1m]) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.folder }} on {{ $labels.instance }} hangs or fails in {{ $labels.call }}."
+          description: "The node's log names the file. In a cluster the node steps aside, and it comes back once the disk works."
+
       - alert: WalrusDiskRefusesWrites
         expr: increase(walrus_failed_writes_total[5m]) + increase(walrus_failed_fsyncs_total[5m]) > 0
         labels: {severity: critical}

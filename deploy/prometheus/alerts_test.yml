@@ -78,6 +78,22 @@ tests:
           - {labels: '{alertname="WalrusCopiesMissing", job="a"}', value: 1}
           - {labels: '{alertname="WalrusDamagedCopies", instance="one"}', value: 1}
 
+  # One disk hangs for two minutes.
+  - interval: 30s
+    input_series:
+      - {series: 'walrus_disk_sick{instance="one", folder="/data", call=""}', values: "0x20"}
+      - {series: 'walrus_disk_sick{instance="two", folder="/data", call=""}', values: "0x3 stale _x3 0x12"}
+      - {series: 'walrus_disk_sick{instance="two", folder="/data", call="fdatasync"}', values: "_x4 1x3 stale"}
+    alert_rule_test:
+      - alertname: WalrusDiskSick
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: two, folder: /data, call: fdatasync}
+            exp_annotations:
+              summary: "The disk of /data on two hangs or fails in fdatasync."
+              description: "The node's log names the file. In a cluster the node steps aside, and it comes back once the disk works."
+      - {alertname: WalrusDiskSick, eval_time: 6m, exp_alerts: []}
+
   # The object store fails for one node, and only for a moment for the other.
   - interval: 1m
     input_series:

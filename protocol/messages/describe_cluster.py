@@ -24,6 +24,8 @@ class DescribeClusterRequest:
     include_details: bool = field(Bool, "0+", tag=FIRST_OWN_TAG)
     include_copies: bool = field(Bool, "0+", tag=FIRST_OWN_TAG + 1)
     """Add the counts of copies to the details. They take a pass over all segments."""
+    examines_node: bool = field(Bool, "0+", tag=FIRST_OWN_TAG + 2)
+    """Have the node that answers probe its disk, and add its ``node_problems`` to the details."""
 
 
 @struct
@@ -60,6 +62,8 @@ class NodeDetails:
     copies: int = field(Int64, "0+", tag=0, default=UNKNOWN)
     rack: str = field(String, "0+", tag=1)
     highest_feature_level: int = field(Int32, "0+", tag=2, default=UNKNOWN)
+    disk_problem: str = field(ErrorText, "0+", tag=3)
+    """Why its disk is sick, or empty."""
 
 
 @struct
@@ -107,3 +111,5 @@ class DescribeClusterResponse:
     copies: CopyDetails = field(CopyDetails, "0+", tag=FIRST_OWN_TAG + 3)
     store_problems: list[str] = field(Array(String), "0+", tag=FIRST_OWN_TAG + 4)
     """What fails with the object store on the node that answers."""
+    node_problems: list[str] = field(Array(ErrorText), "0+", tag=FIRST_OWN_TAG + 5)
+    """Why the node that answers takes no records, or only some."""

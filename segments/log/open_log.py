@@ -10,6 +10,7 @@ from dataclasses import replace
 from threading import Lock
 
 from walrusmq.runtime.files import Buffer, Files
+from walrusmq.runtime.watched_files import note_failed_append, unwatched
 from walrusmq.segments.log.abort_files import write_aborts
 from walrusmq.segments.log.checkpoint import RecoveryPoint, write_checkpoint
 from walrusmq.segments.log.handles import LogFile, OpenFile
@@ -64,7 +65,7 @@ class OpenLog:
         self.segment = segment
         self.file = file
         self._files = files
-        self._pwrite: Callable[[int, Buffer, int], int] = files.pwrite
+        self._pwrite: Callable[[int, Buffer, int], int] = unwatched(files).pwrite
         self.folder = folder
         self.id = pack_log_id(folder.topic_id, folder.index, segment.id)
         """Its name in the journal."""
@@ -151,7 +152,8 @@ class OpenLog:
         try:
             if self._pwrite(handle.fd, batch, self.position) != len(batch):
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-        except OSError:
+        except OSError as error:
+            note_failed_append(self._files, self.file.path, error)
             self.undo_write()
             raise
         recent = self.recent

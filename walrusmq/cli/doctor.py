@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import platform
 import resource
@@ -151,7 +150,35 @@ async def _findings(bootstrap: str) -> AsyncIterator[Finding]:
 
 def _health(cluster: DescribeClusterResponse) -> list[Finding]:
     problems = [Finding(Verdict.WARNING, problem) for problem in cluster.problems]
-    return [*problems, *states(cluster), *copies(cluster), *racks(cluster), versions(cluster), *feature_level(cluster)]
+    return [
+        *problems, *majority(cluster), *states(cluster), *copies(cluster), *racks(cluster), versions(cluster),
+        *feature_level(cluster),
+    ]  # fmt: skip
+
+
+def majority(cluster: DescribeClusterResponse) -> list[Finding]:
+    """Whether the cluster has a controller, and would have one after any one node has failed."""
+    voters = [node for node in cluster.details if node.is_voter]
+    if _lacks_majority(cluster):
+        down = ", ".join(str(node.node_id) for node in voters if node.state not in UP)
+        what = f"the cluster takes no records: it needs a majority of its {count(len(voters), 'voter')}"
+        advice = (
+            "start the nodes that are down. If their disks are lost, stop a node that has kept its disk, and run "
+            "`walrusmq node recover` on its folder. The others then join with empty folders, and without node.id"
+        )
+        return [Finding(Verdict.BAD, f"{what}, and these are down: {down}", advice)]
+    if voters and cluster.controller_id == UNKNOWN:
+        advice = "run this again in a moment. If it stays so, check the nodes' logs, and the network between them"
+        return [Finding(Verdict.BAD, "the cluster has no controller, and takes no records without one", advice)]
+    if len(voters) == 1 < len(cluster.details):
+        what = f"node {voters[0].node_id} must not fail: it is the only voter, and the cluster stops without it"
+        return [Finding(Verdict.WARNING, what, "with three live nodes, any one may fail")]
+    return []
+
+
+def _lacks_majority(cluster: DescribeClusterResponse) -> bool:
+    voters = [node for node in cluster.details if node.is_voter]
+    return bool(voters) and 2 * sum(node.state in UP for node in voters) <= len(voters)
 
 
 def file_limit(maximum: int) -> Finding:
@@ -183,6 +210,12 @@ def states(cluster: DescribeClusterResponse) -> list[Finding]:
 
 def _down(node: NodeDetails, cluster: DescribeClusterResponse) -> Finding:
     what, remove = f"node {node.node_id} is {node.state}", f"walrusmq node remove {node.node_id}"
+    if node.disk_problem:
+        what = f"node {node.node_id} has stepped aside: {node.disk_problem}"
+        waits = ". Clients wait for it" if node.node_id in cluster.copies.awaited_nodes else ""
+        return Finding(Verdict.BAD, what + waits, "check the disk. The node comes back by itself once that works")
+    if _lacks_majority(cluster):  # nothing can be removed now
+        return Finding(Verdict.BAD, what, "start it")
     if node.node_id in cluster.copies.awaited_nodes:
         advice = f"start it. If it is gone for good, run `{remove}`, which says if records would be lost"
         return Finding(Verdict.BAD, f"{what}, and clients wait for it", advice)
@@ -201,19 +234,21 @@ def copies(cluster: DescribeClusterResponse) -> list[Finding]:
     counted, findings = cluster.copies, []
     if counted.feature_level == UNKNOWN:
         return []
+    are_up = all(node.state in UP for node in cluster.details)
     details = "`walrusmq state TOPIC --all` lists the segments"
     if what := outage(counted):
         advice = "start the nodes that are down" if counted.awaited_nodes else "a failover is under way: run this again"
         topics = some_of(counted.unavailable_topics, counted.unavailable_topic_count)
         findings.append(Finding(Verdict.BAD, f"{what}, in {topics}", f"{advice}. {details}"))
     if what := shortage(counted):
-        are_up = all(node.state in UP for node in cluster.details)
-        advice = "the nodes copy them by themselves" if are_up else "start or replace the nodes that are down"
+        advice = "the nodes copy them by themselves, as far as their disks have room"
+        advice = advice if are_up else "start or replace the nodes that are down"
         topics = some_of(counted.lacking_topics, counted.lacking_topic_count)
         findings.append(
             Finding(Verdict.WARNING, f"{what}, in {topics}", f"{advice}. Stop no node until then. {details}")
         )
-    if not findings and len(cluster.details) > 1:
+    is_current = cluster.controller_id != UNKNOWN and all(node.state != "silent" for node in cluster.details)
+    if not findings and len(cluster.details) > 1 and is_current:
         findings.append(Finding(Verdict.GOOD, "every segment has all its copies"))
     names, total = counted.single_copy_topics, counted.single_copy_topic_count
     if names and len(cluster.details) >= USUAL_COPIES and counted.feature_level >= COPIES_LEVEL:
@@ -276,15 +311,19 @@ async def _look_at(admin: Admin, node: Node) -> list[Finding]:
     """Ask a node itself, at the address that it advertises."""
     began = time.time()
     request = DescribeClusterRequest(include_details=True)
+    examination = DescribeClusterRequest(include_details=True, examines_node=True)
     try:
-        reported, disks = await asyncio.gather(
-            _ask_if_offered(admin, node, request), _ask_if_offered(admin, node, DescribeLogDirsRequest(topics=[]))
-        )
+        reported = await _ask_if_offered(admin, node, request)
+        ended = time.time()
+        examined = await _ask_if_offered(admin, node, examination)
+        disks = await _ask_if_offered(admin, node, DescribeLogDirsRequest(topics=[]))
     except ClientError as error:
         return [Finding(Verdict.BAD, f"node {node.node_id} can't be reached", explained(error))]
     findings = [Finding(Verdict.GOOD, f"node {node.node_id} answers at {address_text(node.host, node.port)}")]
     if reported is not None and reported.clock_ms != UNKNOWN:
-        findings.append(clock(node.node_id, reported.clock_ms, began * 1000, time.time() * 1000))
+        findings.append(clock(node.node_id, reported.clock_ms, began * 1000, ended * 1000))
+    for problem in () if examined is None else examined.node_problems:
+        findings.append(Finding(Verdict.BAD, f"node {node.node_id}: {problem}", "the node's log says more"))
     advice = (
         "producers go on, and the nodes keep what isn't stored yet. Check the store, and the remote.storage settings"
     )

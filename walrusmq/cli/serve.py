@@ -21,6 +21,7 @@ from walrusmq import __version__
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.listeners import CLIENT_LISTENER, LISTEN
 from walrusmq.cli import FAILED, REMOVED
+from walrusmq.cli.blocked_loop import watch_loop
 from walrusmq.cli.local_brokers import noted
 from walrusmq.cli.log_lines import log_to_stderr
 from walrusmq.cli.paths import TypedPath
@@ -94,6 +95,7 @@ async def _serve(settings: Settings, as_json: bool, wait_for_owner: Callable[[],
         threading.Thread(target=_stop_after, args=(wait_for_owner,), name="owner", daemon=True).start()
     try:
         node = Node(settings)
+        watch_loop(node.disk)
         await node.start()
     except asyncio.CancelledError:
         return 0

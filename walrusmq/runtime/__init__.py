@@ -6,7 +6,8 @@
   callers share a request, and a ``work_queue`` works through items a few at a time. ``ranked_slots`` let urgent
   tasks go first, and a ``throttle`` limits bytes per second.
 - Disk: all calls go through ``files``. ``whole_files`` writes atomically, and ``saved_text`` reads users' files.
-  Some of those are Java's ``properties``. ``disk_space`` says when a disk counts as full.
+  Some of those are Java's ``properties``. ``disk_space`` says when a disk counts as full, and ``disk_health`` when
+  it is sick, from what the ``watched_files`` have seen.
 - Clients' regular expressions are ``patterns``, with their ``character_classes``.
 - Network: an ``address``, ``sockets``, and ``tls``.
 - Limits: those of the ``process``, fair ``shares`` for clients, and the ``log_budget`` for floods of log lines.

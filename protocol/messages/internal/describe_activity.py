@@ -122,6 +122,14 @@ class LongTransaction:
     topics: list[TransactionTopic] = field(Array(TransactionTopic), "0+")
 
 
+@struct
+class SickNode:
+    """A node whose disk is sick, and why."""
+
+    node_id: int = field(Int32, "0+")
+    problem: str = field(ErrorText, "0+")
+
+
 @message(api_key=10019, kind="response", versions="0", flexible="0+")
 class DescribeActivityResponse:
     """``problems`` say why the node can't serve clients, ``warnings`` what a person should look at.
@@ -152,3 +160,5 @@ class DescribeActivityResponse:
     transactional: list[TransactionalPartition] = field(Array(TransactionalPartition), "0+", tag=4)
     transactions: list[LongTransaction] = field(Array(LongTransaction), "0+", tag=5)
     in_flight: list[InFlight] = field(Array(InFlight), "0+", tag=6)
+    sick_nodes: list[SickNode] = field(Array(SickNode), "0+", tag=7)
+    """From the controller. Nodes that have stepped aside aren't live, so they aren't asked themselves."""

@@ -33,3 +33,5 @@ class DescribeNodeResponse:
     entries: int = field(Int64, "0+")
     size_bytes: int = field(Int64, "0+")
     heard: list[HeardNode] = field(Array(HeardNode), "0+")
+    disk_problem: str = field(ErrorText, "0+", tag=0)
+    """Why its disk is sick, or empty."""

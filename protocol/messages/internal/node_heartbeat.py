@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from walrusmq.protocol.primitives import ErrorText, Int16, Int32, Int64
+from walrusmq.protocol.primitives import Bool, ErrorText, Int16, Int32, Int64
 from walrusmq.protocol.schema import field, message
 
 
@@ -13,6 +13,9 @@ class NodeHeartbeatRequest:
     node_id: int = field(Int32, "0+")
     incarnation: int = field(Int64, "0+")
     applied_index: int = field(Int64, "0+")
+    disk_problem: str = field(ErrorText, "0+", tag=0)
+    """Why its disk is sick, or empty. A sick node sends heartbeats even without a session."""
+    is_aside: bool = field(Bool, "0+", tag=1)
 
 
 @message(api_key=10004, kind="response", versions="0", flexible="0+")
@@ -27,3 +30,5 @@ class NodeHeartbeatResponse:
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)
     controller_id: int = field(Int32, "0+", default=-1)
     term: int = field(Int64, "0+")
+    may_step_aside: bool = field(Bool, "0+", tag=0)
+    """For a sick node, with or without an error: a majority is healthy without it."""

@@ -363,7 +363,7 @@ async def test_a_send_failure_only_closes_its_own_connection(
 
     def fails(fd: int, *rest: Any) -> Any:
         if is_failing:
-            raise OSError(errno.EIO, "it fails")
+            raise OSError(errno.ENOBUFS, "it fails")
         return real(fd, *rest)
 
     async def scenario() -> None:

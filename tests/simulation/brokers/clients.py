@@ -243,6 +243,10 @@ class Committer(Client):
             except Unanswered:
                 self._coordinator = None
 
+    @property
+    def commit_count(self) -> int:
+        return len(self._acknowledged)
+
     async def _find_coordinator(self) -> tuple[int, str]:
         while self._coordinator is None:
             found = await self.ask_any(FindCoordinatorRequest(key=GROUP, key_type=0), 3)

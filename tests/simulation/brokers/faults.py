@@ -67,7 +67,7 @@ class Faults:
             self.kill: 4, self.stop: 2, self.cut_power: 3, self.cut_all_power: 1, self.die_at_work: 4, self.freeze: 3,
             self.isolate: 2, self.cut_link: 3, self.slow_link: 1, self.reset: 2, self.reject: 2, self.stall_disk: 2,
             self.fill_disk: 1, self.fail_sync: 2, self.drain: 1, self.reassign: 2, self.remove: 1, self.deafen: 3,
-            self.delay_proposals: 3,
+            self.delay_proposals: 3, self._world.sick_disks.sicken_disk: 3,
         }  # fmt: skip
         if self._world.plan.copies > 1:
             weights |= {self.wipe: 3, self.rot: 1, self.replace: 1, self.lose_for_good: 1}

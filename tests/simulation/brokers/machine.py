@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from simulation.brokers.disk import DATA, Disk, DiskFiles
 from simulation.brokers.process import Process
+from simulation.brokers.sick_files import SickFiles, Sickness
 from simulation.brokers.sync_queue import SyncQueue
 from simulation.clock import MAX_BEGIN_S, MAX_DRIFT_PPM, PPM
 from simulation.events import US_PER_MS, US_PER_S
@@ -39,7 +40,8 @@ class Machine:
         self.has_power = True
         self.boots = 1
         self.process = Process(self)
-        self.files = DiskFiles(self, self.process)
+        self.files = SickFiles(self, DiskFiles(self, self.process))
+        self.sickness: Sickness | None = None
         self.node: Node | None = None
         """The node that runs, or is starting."""
         self.node_id = -1
@@ -85,7 +87,7 @@ class Machine:
             self._booted_s = self._chance.randrange(MAX_BEGIN_S)
         self.note("starts")
         self.process = process = self.world.new_process(self)
-        self.files = DiskFiles(self, process)
+        self.files = SickFiles(self, DiskFiles(self, process))
         given = {
             "data.dir": DATA,
             "listen": f"{self.host}:{CLIENT_PORT}",

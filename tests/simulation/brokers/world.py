@@ -26,6 +26,7 @@ from simulation.brokers.machine import INTERNAL_PORT, Machine
 from simulation.brokers.plan import Plan, draw_plan
 from simulation.brokers.process import Process, Running
 from simulation.brokers.records import Where
+from simulation.brokers.sick_disks import DISK_TIMEOUT_MS, SickDisks
 from simulation.brokers.tcp import Network
 from simulation.brokers.transactions import (
     ENDS,
@@ -93,6 +94,7 @@ class BrokerWorld:
         self.bucket.delay_s = USUAL_DELAY_S
         self.checks = Checks(self)
         self.faults = Faults(self)
+        self.sick_disks = SickDisks(self)
         self.operator = Operator(self)
         self.machines: list[Machine] = []
         self.clients = Machine(self, CLIENTS_HOST, "clients")
@@ -134,6 +136,7 @@ class BrokerWorld:
             "cluster.secret": "the same on all nodes",
             "fsync": plan.fsync,
             "lease.ms": plan.lease_ms,
+            "disk.timeout.ms": DISK_TIMEOUT_MS,
             "replica.rejoin.ms": plan.rejoin_ms,
             "repair.delay.ms": plan.repair_delay_ms,
             "monitor.check.ms": 500,
@@ -239,6 +242,7 @@ class BrokerWorld:
             return
         self.start_clients()
         self.run_for(US_PER_S // 2)
+        self.sick_disks.last()
         self.faults.begin()
         self.run_for(self.plan.turmoil_us)
 

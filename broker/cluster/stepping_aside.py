@@ -1,0 +1,107 @@
+"""A node with a sick disk steps aside, so that the others can go on without it, and comes back by itself.
+
+1. Its heartbeats name the fault. If it is the controller, it hands that role to a healthy voter.
+2. The controller allows the step while a majority is healthy (``sick_nodes``). So a single node never takes it.
+3. The node gives up its lease, closes its clients' connections, and only then asks for its session to end.
+4. Once its disk has been healthy for a while, it registers again. With that its image is current, and it serves.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from math import inf
+
+from walrusmq.broker.cluster.registration import Registration
+from walrusmq.broker.cluster.sick_nodes import SickNodes
+from walrusmq.broker.metadata.commands import EndSession
+from walrusmq.broker.node_parts import NodeParts
+from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.tasks import Tasks
+
+logger = logging.getLogger("walrusmq.cluster")
+
+FIRST_REST_S = 1.0
+LONGEST_REST_S = 60.0
+"""A disk may pass the probe, and fail at real work. So the wait before a return doubles with each relapse."""
+RELAPSE_S = 60.0
+"""A fault is a relapse if it comes this soon after a return."""
+
+
+class SteppingAside:
+    """Used on the event loop. While ``lifecycle.is_aside``, no client has a connection to this node."""
+
+    def __init__(
+        self, parts: NodeParts, registration: Registration, sick_nodes: SickNodes,
+        turn_clients_away: Callable[[bool], None],
+    ) -> None:  # fmt: skip
+        self._parts = parts
+        self._disk = parts.disk
+        self._lifecycle = parts.lifecycle
+        self._registration = registration
+        self._sick_nodes = sick_nodes
+        self._turn_clients_away = turn_clients_away
+        self._tasks = Tasks(logger)
+        self._rest_s = 0.0
+        self._last_sick_s = self._returned_s = -inf
+
+    async def stop(self) -> None:
+        """Stop waiting for the controller."""
+        await self._tasks.end()
+
+    @property
+    def problem(self) -> str:
+        """What heartbeats say about the disk. A node counts as sick until it is about to return."""
+        if self._disk.fault is None and self._registration.is_paused:
+            return f"the disk of {self._disk.folder} was sick, and must work for {max(self._rest_s, 1):g} s first"
+        return self._disk.problem
+
+    def look(self) -> None:
+        """Called before each heartbeat."""
+        now_s = self._parts.clock.monotonic()
+        if self._disk.fault is not None:
+            self._last_sick_s = now_s
+            self._hand_over()
+        if not self._lifecycle.is_aside:
+            return
+        if now_s <= self._last_sick_s + self._rest_s or self._disk.fault is not None:
+            self._end_session()  # a registration may have been under way
+        elif self._registration.is_paused:
+            self._registration.resume()
+        elif self._registration.session.is_valid(now_s):
+            logger.warning("this node is back, and serves clients again")
+            self._lifecycle.is_aside, self._returned_s = False, now_s
+            self._turn_clients_away(False)
+
+    def allow(self) -> None:
+        """The controller has found a healthy majority without this node."""
+        lifecycle = self._lifecycle
+        if self._disk.fault is None or lifecycle.is_aside or lifecycle.is_stopping or not lifecycle.is_serving:
+            return
+        is_relapse = self._parts.clock.monotonic() < self._returned_s + RELAPSE_S
+        self._rest_s = min(max(2 * self._rest_s, FIRST_REST_S), LONGEST_REST_S) if is_relapse else 0.0
+        logger.error(
+            "this node steps aside, and other nodes take over its partitions and clients. It comes back by itself "
+            "once the disk works. For now, %s",
+            self._disk.problem,
+        )
+        lifecycle.is_aside = True
+        self._end_session()
+        self._turn_clients_away(True)
+
+    def _hand_over(self) -> None:
+        log = self._parts.proposer.log
+        if log.core.leadership is not None:
+            self._sick_nodes.heard(self._parts.me.node_id, self._disk.problem)
+            log.give_way(self._sick_nodes.healthy_majority())
+
+    def _end_session(self) -> None:
+        if (incarnation := self._registration.pause()) >= 0:
+            self._tasks.run(self._propose_end(incarnation), "ending this node's session")
+
+    async def _propose_end(self, incarnation: int) -> None:
+        """The node may never learn the outcome. If the command is lost, the session expires."""
+        try:
+            await self._parts.proposer.propose(EndSession(node_id=self._parts.me.node_id, incarnation=incarnation))
+        except KafkaError as error:
+            logger.debug("the end of this node's session isn't confirmed: %s", error)

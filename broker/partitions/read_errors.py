@@ -1,0 +1,67 @@
+"""A read error is damage in one place, and goes the way of a bad checksum, whichever reader has met it.
+
+An open segment is sealed first. The holder of a sealed one gives its copy up, so that readers get another, and then
+has it mended. Writing a bad sector makes the disk replace it. An index is removed, and rebuilt from the log.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import re
+from functools import partial
+
+from walrusmq.broker.node_parts import NodeParts
+from walrusmq.runtime.log_budget import LogBudget
+from walrusmq.segments.log.partition_folder import LOG, OF_A_LOG, parse_folder_name
+from walrusmq.segments.segment import place_of
+from walrusmq.segments.store import SegmentStore
+
+logger = logging.getLogger("walrusmq.repair")
+
+FILE_NAME = re.compile(r"(\d+)(?:-(\d+))?\.(.+)")
+"""A segment's id, its generation, and the suffix."""
+
+
+class ReadErrors:
+    """Used on the event loop, by the `DiskHealth`."""
+
+    def __init__(self, parts: NodeParts, store: SegmentStore) -> None:
+        self._parts = parts
+        self._store = store
+        self._lines = LogBudget(1)
+
+    def found(self, path: str, reason: str) -> None:
+        """A read of this file has failed. That may be said many times."""
+        if not self._mend(path, reason) and (more := self._lines.take(self._parts.clock.monotonic())) is not None:
+            logger.error("%s can't be read: %s. Check the disk%s", path, reason, more)
+
+    def _mend(self, path: str, reason: str) -> bool:
+        """Returns whether the file is looked after."""
+        store, (folder_path, name) = self._store, os.path.split(path)
+        key, named = parse_folder_name(os.path.basename(folder_path)), FILE_NAME.fullmatch(name)
+        topic = None if key is None else self._parts.image.topics.get(key[0])
+        if key is None or named is None or topic is None or key[1] >= len(topic.partitions):
+            return False
+        partition, segment_id, suffix = topic.partitions[key[1]], int(named[1]), named[3]
+        if segment_id == partition.open.id:
+            if partition.open.is_shared and (led := store.get(*key)) is not None:
+                led.mark_suspect(partition.open.first_offset)
+            return False
+        place = place_of(partition.sealed, segment_id)
+        if place is None or suffix not in OF_A_LOG:
+            return False
+        segment = partition.sealed[place]
+        if segment.generation != int(named[2] or 0) or not store.holds(segment):
+            return False
+        folder = store.folder_of(topic.name, *key)
+        if suffix != LOG:
+            store.shared.file_thread(folder).start(f"removing {path}", partial(self._remove, path))
+            return False
+        if store.holds_alone(segment):  # the error may pass, and records that consumers have skipped are lost to them
+            return False
+        return store.shared.report_damage(folder, segment, f"it can't be read: {reason}")
+
+    def _remove(self, path: str) -> None:
+        if self._store.files.exists(path):
+            self._store.files.unlink(path)

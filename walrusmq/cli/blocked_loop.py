@@ -1,0 +1,43 @@
+"""Says in the log what blocks a node's event loop. Nothing on the loop can. To other nodes, it is frozen."""
+
+from __future__ import annotations
+
+import logging
+import sys
+import threading
+import time
+import traceback
+
+from walrusmq.runtime.disk_health import DiskHealth
+
+logger = logging.getLogger("walrusmq.disk")
+
+PAUSE_S = 0.5
+
+
+def watch_loop(disk: DiskHealth) -> None:
+    """Watch the calling thread's event loop, on which ``disk`` takes its looks, until the process ends."""
+    threading.Thread(target=_watch, args=(disk, threading.get_ident()), name="blocked loop", daemon=True).start()
+
+
+def _watch(disk: DiskHealth, loop_thread: int) -> None:
+    """It counts its own pauses, so that a process that was frozen as a whole reports nothing."""
+    seen, blocked_s, is_reported = 0, 0.0, False
+    while True:
+        time.sleep(PAUSE_S)
+        if disk.look_count != seen or not disk.is_watching:
+            seen, blocked_s, is_reported = disk.look_count, 0.0, False
+        elif (blocked_s := blocked_s + PAUSE_S) >= disk.timeout_s() and not is_reported:
+            is_reported = True
+            logger.error("this node answers nobody: %s", what_blocks(disk, loop_thread, blocked_s))
+
+
+def what_blocks(disk: DiskHealth, loop_thread: int, blocked_s: float) -> str:
+    """The line at which the loop waits, and the calls to the disk that are under way."""
+    frame = sys._current_frames().get(loop_thread)
+    place = traceback.extract_stack(frame, limit=1)[0] if frame else None
+    text = f"its event loop has been blocked for {blocked_s:g} s"
+    if calls := list(disk.files.under_way.copy().values()):
+        return f"{text}, and the disk of {disk.folder} hangs in {calls[-1].name} of {calls[-1].path}"
+    where = f" in {place.name} (`{place.line}`)" if place else ""
+    return f"{text}{where}. If that reads or writes a file, the disk of {disk.folder} hangs"

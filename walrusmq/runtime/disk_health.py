@@ -1,0 +1,213 @@
+"""The one place that knows whether a node's disk is sick. All threads report to it, through `WatchedFiles`.
+
+A disk is sick if a call has been under way for too long, if a write has failed for another reason than space, or if
+the metadata log can't be stored. It is healthy again once that is over, and a probe has succeeded.
+
+A read error is damage in one place, and ``on_unreadable`` has it mended. It makes the disk sick only if many files
+have one, or if the probe has one too.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import os
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from walrusmq.runtime.background import Background
+from walrusmq.runtime.disk_space import DiskSpace
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.watched_files import NOT_THE_DISKS_FAULT, Call, WatchedFiles
+from walrusmq.runtime.whole_files import UNFINISHED, write_exactly
+
+logger = logging.getLogger("walrusmq.disk")
+
+LOOK_S = 0.25
+QUIET_S = 1.0
+"""How long nothing may have failed or hung before a sick disk is probed."""
+MAX_UNREADABLE_FILES = 5
+UNREADABLE_S = 60.0
+"""With read errors in so many files within this time, mending them one by one is no use."""
+PROBE_FILE = "probe" + UNFINISHED
+PROBE_BYTES = 512
+LOG_FAILS = "the metadata log can't be written"
+
+
+class DiskFault(NamedTuple):
+    """Why a disk is sick."""
+
+    call: str
+    text: str
+
+
+class DiskHealth:
+    """Used on the event loop. ``fault`` changes only in `look`."""
+
+    def __init__(self, files: Files, folder: str, inner: Sequence[str], timeout_s: Callable[[], float]) -> None:
+        """``inner`` are the folders in ``folder`` that are probed too, since they may be on other disks."""
+        self.files = WatchedFiles(files)
+        self.folder = folder
+        self.fault: DiskFault | None = None
+        self.on_recovery: Callable[[], None] = lambda: None
+        self.on_unreadable: Callable[[str, str], None] = lambda path, reason: None
+        self.is_log_failing: Callable[[], bool] = lambda: False
+        """Whether the metadata log can't be stored, even if only for want of space."""
+        self.look_count = 0
+        self.timeout_s = timeout_s
+        self._probed = [folder, *(os.path.join(folder, name) for name in inner)]
+        self._thread = Background("walrus-probe")
+        self._probing: asyncio.Future[DiskFault | None] | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        self._space = DiskSpace(0, 0)
+        self._last_fault_look = 0
+        self._probe_look = 0
+        self._unreadable: dict[str, int] = {}
+        """The files with recent read errors, and the look that found the last one."""
+
+    @property
+    def is_watching(self) -> bool:
+        """Whether it is between `start` and `stop`."""
+        return self._timer is not None and not self._timer.cancelled()
+
+    @property
+    def problem(self) -> str:
+        """A line for operators that names the disk and the call. Empty while the disk is healthy."""
+        return "" if self.fault is None else f"the disk of {self.folder} is sick: {self.fault.text}"
+
+    @property
+    def slow_call(self) -> Call | None:
+        """The oldest call, if it was already under way at the last look."""
+        oldest = next(iter(self.files.under_way.copy().values()), None)
+        return oldest if oldest is not None and oldest.looks else None
+
+    @property
+    def is_stalled(self) -> bool:
+        """Whether a call hangs, or is about to count as hanging. Reports then do without calls of their own."""
+        call = self.slow_call
+        return call is not None and call.looks * LOOK_S > min(QUIET_S, self.timeout_s())
+
+    def space(self) -> DiskSpace:
+        """The disk's space for reports: the last one known while the disk is stalled or fails."""
+        if not self.is_stalled:
+            with contextlib.suppress(OSError):  # the watched files have noted it
+                self._space = DiskSpace.of(self.files, self.folder)
+        return self._space
+
+    def start(self) -> None:
+        """Look at the disk every `LOOK_S`."""
+        self.space()
+        self._look_later()
+
+    def _look_later(self) -> None:
+        self._timer = asyncio.get_running_loop().call_later(LOOK_S, self._look_and_go_on)
+
+    async def stop(self) -> None:
+        """Stop looking, and wait for the probe."""
+        if self._timer is not None:
+            self._timer.cancel()
+        await self._thread.stop()
+
+    def _look_and_go_on(self) -> None:
+        self._look_later()
+        self.look()
+
+    def look(self) -> None:
+        """Judge what has happened since the last look."""
+        self.look_count += 1
+        hung, failed, probed = self._hung_call(), self._failed_call(), self._take_probe()
+        fault = hung or failed or probed
+        if fault is None and self.is_log_failing():
+            fault = DiskFault("pwrite", LOG_FAILS)
+        if fault is not None:
+            self._last_fault_look = self.look_count
+            self._set(self.fault or fault)
+        elif self.fault is not None and self._probing is None:
+            if self._probe_look > self._last_fault_look:
+                self._set(None)
+            elif (self.look_count - self._last_fault_look) * LOOK_S >= QUIET_S:
+                self._begin_probe()
+
+    async def examine(self) -> None:
+        """Probe the disk, and wait until ``fault`` has the verdict. An idle node makes no calls that could fail."""
+        if self.fault is None and self.is_watching:
+            probing = self._begin_probe()
+            await asyncio.wait([probing], timeout=self.timeout_s() + 3 * LOOK_S)
+            if probing.done() and probing.result() is not None:
+                self.look()
+
+    def _set(self, fault: DiskFault | None) -> None:
+        if fault != self.fault:
+            self.fault = fault
+            if fault is None:
+                logger.warning("the disk of %s works again", self.folder)
+                self.on_recovery()
+            else:
+                logger.error("%s", self.problem)
+
+    def _hung_call(self) -> DiskFault | None:
+        for each in self.files.under_way.copy().values():
+            each.looks += 1
+        call, timeout_s = self.slow_call, self.timeout_s()
+        if call is None or (call.looks - 1) * LOOK_S < timeout_s:
+            return None
+        return DiskFault(call.name, f"{call.name} of {call.path} has taken more than {timeout_s:g} s")
+
+    def _failed_call(self) -> DiskFault | None:
+        failures, fault, unreadable = self.files.failures, None, {}
+        for _ in range(len(failures)):
+            name, path, reason, is_write = failures.popleft()
+            text = f"{name} of {path} has failed: {reason}"
+            if is_write:
+                fault = fault or DiskFault(name, text)
+                continue
+            unreadable[path] = reason
+            if self._note_unreadable(path) >= MAX_UNREADABLE_FILES:
+                self._unreadable.clear()
+                fault = fault or DiskFault(name, f"{text}, as have reads of {MAX_UNREADABLE_FILES - 1} other files")
+        for path, reason in unreadable.items() if not (fault or self.fault) else ():
+            self.on_unreadable(path, reason)
+        return fault
+
+    def _note_unreadable(self, path: str) -> int:
+        """Returns the number of files with recent read errors. A new one has the disk probed."""
+        since = self.look_count - UNREADABLE_S / LOOK_S
+        self._unreadable = {each: look for each, look in self._unreadable.items() if look > since}
+        if path not in self._unreadable and self.fault is None:
+            self._begin_probe()
+        self._unreadable[path] = self.look_count
+        return len(self._unreadable)
+
+    def _begin_probe(self) -> asyncio.Future[DiskFault | None]:
+        if self._probing is None:
+            self._probe_look = self.look_count
+            self._probing = self._thread.run(self._probe)
+        return self._probing
+
+    def _take_probe(self) -> DiskFault | None:
+        if self._probing is None or not self._probing.done():
+            return None
+        probing, self._probing = self._probing, None
+        return probing.result()
+
+    def _probe(self) -> DiskFault | None:
+        """On the thread: write, sync, read and remove a small file in each folder."""
+        for folder in self._probed:
+            try:
+                _use_file(self.files, os.path.join(folder, PROBE_FILE))
+            except OSError as error:
+                if error.errno not in NOT_THE_DISKS_FAULT:
+                    return DiskFault("probe", f"a new file in {folder} can't be written and read: {error.strerror}")
+        return None
+
+
+def _use_file(files: Files, path: str) -> None:
+    fd = files.open(path, create=True)
+    try:
+        write_exactly(files, fd, bytes(PROBE_BYTES), 0)
+        files.fdatasync(fd)
+        files.pread(fd, PROBE_BYTES, 0)
+    finally:
+        files.close(fd)
+        files.unlink(path)

@@ -1,0 +1,156 @@
+"""`Files` that note which calls are under way, and which have failed. `disk_health` judges that."""
+
+from __future__ import annotations
+
+import errno
+from collections import deque
+from collections.abc import Callable
+from dataclasses import dataclass
+from itertools import count
+from typing import Any, NamedTuple, TypeVar
+
+from walrusmq.runtime.files import Buffer, Files
+from walrusmq.runtime.whole_files import UNFINISHED
+
+T = TypeVar("T")
+
+NOT_THE_DISKS_FAULT = frozenset({
+    errno.ENOSPC, errno.EDQUOT,
+    errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EBADF,
+    errno.ENOENT, errno.EEXIST, errno.EISDIR, errno.ENOTDIR, errno.ENOTEMPTY, errno.ENAMETOOLONG,
+})  # fmt: skip
+"""A lack of space, a limit of the process, or a name that is or isn't there."""
+MAX_FAILURES = 100
+"""How many failed calls are kept until somebody looks."""
+
+
+@dataclass(slots=True)
+class Call:
+    """A call that hasn't returned yet."""
+
+    name: str
+    path: str
+    looks: int = 0
+    """How often it has been found under way. A clock would also count the time in which the process was frozen."""
+
+
+class Failure(NamedTuple):
+    """A call that the disk has failed."""
+
+    name: str
+    path: str
+    reason: str
+    is_write: bool
+
+
+class WatchedFiles:
+    """Any thread may make calls. They change ``under_way`` and ``failures`` only in single, atomic steps."""
+
+    def __init__(self, files: Files) -> None:
+        self.unwatched = files
+        self.under_way: dict[int, Call] = {}
+        """The oldest first."""
+        self.failures: deque[Failure] = deque(maxlen=MAX_FAILURES)
+        self._numbers = count()
+        self._paths: dict[int, str] = {}
+
+    def note_failure(self, name: str, path: str, error: OSError, is_write: bool) -> None:
+        """Record a failed call, unless the disk isn't to blame."""
+        if error.errno is not None and error.errno not in NOT_THE_DISKS_FAULT:
+            is_write = is_write or error.errno == errno.EROFS  # every file is opened for writing
+            self.failures.append(Failure(name, path, error.strerror or str(error), is_write))
+
+    def _watch(self, name: str, path: str, is_write: bool, call: Callable[..., T], *arguments: Any) -> T:
+        number = next(self._numbers)
+        self.under_way[number] = Call(name, path)
+        try:
+            return call(*arguments)
+        except OSError as error:
+            self.note_failure(name, path, error, is_write)
+            raise
+        finally:
+            del self.under_way[number]
+
+    def _path(self, fd: int) -> str:
+        return self._paths.get(fd, "a file")
+
+    def open(self, path: str, /, *, create: bool = False) -> int:
+        fd = self._watch("open", path, create, lambda: self.unwatched.open(path, create=create))
+        self._paths[fd] = path.removesuffix(UNFINISHED)  # it may stay open after it has got its name
+        return fd
+
+    def close(self, fd: int, /) -> None:
+        self._watch("close", self._paths.pop(fd, "a file"), True, self.unwatched.close, fd)
+
+    def pread(self, fd: int, size: int, position: int, /) -> bytes:
+        return self._watch("pread", self._path(fd), False, self.unwatched.pread, fd, size, position)
+
+    def pwrite(self, fd: int, data: Buffer, position: int, /) -> int:
+        return self._watch("pwrite", self._path(fd), True, self.unwatched.pwrite, fd, data, position)
+
+    def fdatasync(self, fd: int, /) -> None:
+        self._watch("fdatasync", self._path(fd), True, self.unwatched.fdatasync, fd)
+
+    def ftruncate(self, fd: int, size: int, /) -> None:
+        self._watch("ftruncate", self._path(fd), True, self.unwatched.ftruncate, fd, size)
+
+    def size(self, fd: int, /) -> int:
+        return self._watch("fstat", self._path(fd), False, self.unwatched.size, fd)
+
+    def size_of(self, path: str, /) -> int | None:
+        return self._watch("stat", path, False, self.unwatched.size_of, path)
+
+    def modified_ms(self, path: str, /) -> int:
+        return self._watch("stat", path, False, self.unwatched.modified_ms, path)
+
+    def set_modified_ms(self, path: str, written_ms: int, /) -> None:
+        self._watch("utime", path, True, self.unwatched.set_modified_ms, path, written_ms)
+
+    def replace(self, source: str, target: str, /) -> None:
+        self._watch("rename", target, True, self.unwatched.replace, source, target)
+
+    def unlink(self, path: str, /) -> None:
+        self._watch("unlink", path, True, self.unwatched.unlink, path)
+
+    def mkdir(self, path: str, /) -> None:
+        self._watch("mkdir", path, True, self.unwatched.mkdir, path)
+
+    def listdir(self, path: str, /) -> list[str]:
+        return self._watch("listdir", path, False, self.unwatched.listdir, path)
+
+    def exists(self, path: str, /) -> bool:
+        return self._watch("stat", path, False, self.unwatched.exists, path)
+
+    def sync_folder(self, path: str, /) -> None:
+        self._watch("fsync", path, True, self.unwatched.sync_folder, path)
+
+    def free_bytes(self, path: str, /) -> int:
+        return self._watch("statvfs", path, False, self.unwatched.free_bytes, path)
+
+    def total_bytes(self, path: str, /) -> int:
+        return self._watch("statvfs", path, False, self.unwatched.total_bytes, path)
+
+    def remove_tree(self, path: str, /) -> None:
+        """It is any number of calls, so how long it takes says nothing about the disk."""
+        try:
+            self.unwatched.remove_tree(path)
+        except OSError as error:
+            self.note_failure("unlink", path, error, is_write=True)
+            raise
+
+    def folder_id(self, path: str, /) -> int:
+        return self._watch("stat", path, False, self.unwatched.folder_id, path)
+
+    def boot_id(self) -> str:
+        return self.unwatched.boot_id()
+
+
+def unwatched(files: Files) -> Files:
+    """For appends on the event loop, where each call counts. If one hangs, nothing on the loop could notice anyway."""
+    return files.unwatched if isinstance(files, WatchedFiles) else files
+
+
+def note_failed_append(files: Files, path: str, error: OSError) -> None:
+    """Report a write that was made through `unwatched`."""
+    if isinstance(files, WatchedFiles):
+        files.note_failure("pwrite", path, error, is_write=True)
