@@ -10,12 +10,14 @@ import sys
 import time
 import warnings
 
+from simulation.brokers.mistakes import MISTAKES, planted
 from simulation.brokers.world import BrokerWorld
-from simulation.seeds import HASH_SEED, Outcome, run_in_processes, run_seed
+from simulation.seeds import HASH_SEED, Outcome, first_caught, run_in_processes, run_seed
 from simulation.statistics import US_PER_HOUR, Statistics
 from simulation.world import World
 
 PROGRESS_S = 10
+BY_NAME = {mistake.name: mistake for mistake in MISTAKES}
 
 
 def main() -> int:
@@ -23,22 +25,34 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="simulation", description="Whole clusters in virtual time, drawn from seeds.")
     parser.add_argument("--seed", type=int, help="run this one alone")
     parser.add_argument("--brokers", action="store_true", help="whole nodes, with records and their copies")
+    parser.add_argument("--mistake", choices=BY_NAME, metavar="NAME", help="plant it, and stop at the first failure")
     parser.add_argument("--minutes", type=int, help="how long the faults last (default: some seconds)")
     parser.add_argument("--trace", action="store_true", help="show what happens in it, line by line")
     parser.add_argument("--seeds", type=int, default=1_000, help="how many to run (default: %(default)s)")
     parser.add_argument("--first", type=int, default=0, help="the first of them (default: %(default)s)")
     parser.add_argument("--processes", type=int, default=os.cpu_count() or 1, help="default: one for each core")
     arguments = parser.parse_args()
+    arguments.brokers |= arguments.mistake is not None
     world = BrokerWorld if arguments.brokers else World
     if not arguments.brokers:
         logging.disable()  # the broker would log a lot about the injected faults
     elif not HASH_SEED.items() <= os.environ.items():
         os.execve(sys.executable, sys.orig_argv, os.environ | HASH_SEED)
     warnings.simplefilter("ignore", RuntimeWarning)  # a crashed node leaves coroutines that never ran
-    if arguments.seed is not None:
-        return run_one(arguments.seed, world, arguments.minutes, with_trace=arguments.trace)
     seeds = range(arguments.first, arguments.first + arguments.seeds)
+    with planted(BY_NAME[arguments.mistake].edits if arguments.mistake else ()):
+        if arguments.seed is not None:
+            return run_one(arguments.seed, world, arguments.minutes, with_trace=arguments.trace)
+        if arguments.mistake:
+            return run_until_caught(seeds, arguments.mistake)
     return run_many(seeds, arguments.processes, world, arguments.minutes)
+
+
+def run_until_caught(seeds: range, mistake: str) -> int:
+    """Run seeds until one fails. Return 1 if one does."""
+    failure = first_caught(seeds, None, BrokerWorld)
+    print(f"no seed catches it of {len(seeds)}" if failure is None else f"{failure} --mistake '{mistake}'")
+    return 0 if failure is None else 1
 
 
 def run_one(seed: int, world: type[World], minutes: int | None, *, with_trace: bool) -> int:

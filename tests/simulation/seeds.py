@@ -111,7 +111,7 @@ def run_in_processes(seeds: range, processes: int, world: type[World], minutes: 
         pool.shutdown(cancel_futures=True)
 
 
-def first_caught(seeds: Iterable[int], build: Build, world: type[World] = World) -> Failure | None:
+def first_caught(seeds: Iterable[int], build: Build | None, world: type[World] = World) -> Failure | None:
     """The first failure among these seeds, with nodes of the given build."""
     for seed in seeds:
         failures = run_seed(seed, build=build, world=world).failures

@@ -36,6 +36,8 @@ class Statistics:
     moves: int = 0
     """Rollovers after which another node leads."""
     records_read: int = 0
+    records_accepted: int = 0
+    """By a share group."""
     transactions: int = 0
     faults: Counter[str] = field(default_factory=Counter)
     """How often each kind of fault has been injected."""

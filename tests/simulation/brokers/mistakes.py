@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 from pkgutil import resolve_name
 from typing import NamedTuple
 
-from simulation.brokers import checks, scenarios, transactions
+from simulation.brokers import checks, scenarios, sick_disks, transactions
 from simulation.brokers.scenarios import Scene, Script
 from simulation.brokers.world import WRITABLE
 from simulation.violations import Violation
@@ -46,11 +46,18 @@ def _edited(name: str, edits: list[Edit]) -> Iterator[None]:
         function.__code__ = code
 
 
-def play(script: Script, edits: tuple[Edit, ...] = (), show: Callable[[str], None] | None = None) -> tuple[str, str]:
-    """Run a scenario with these edits. Returns the check that fails and its text, or empty strings."""
+@contextmanager
+def planted(edits: tuple[Edit, ...]) -> Iterator[None]:
+    """The broker's code has these edits meanwhile."""
     with ExitStack() as stack:
         for name in {edit.function for edit in edits}:
             stack.enter_context(_edited(name, [edit for edit in edits if edit.function == name]))
+        yield
+
+
+def play(script: Script, edits: tuple[Edit, ...] = (), show: Callable[[str], None] | None = None) -> tuple[str, str]:
+    """Run a scenario with these edits. Returns the check that fails and its text, or empty strings."""
+    with planted(edits):
         try:
             Scene(script, show=show).run()
         except Violation as violation:
@@ -338,4 +345,19 @@ TRANSACTIONS = tuple(
     )
 )
 
-MISTAKES = OPEN_SEGMENTS + SEALED_SEGMENTS + ONE_COPY + TRANSACTIONS
+SICK_DISKS = (
+    Mistake(
+        "a node with a sick disk carries on",
+        scenarios.the_controllers_disk_hangs,
+        sick_disks.GOES_ON,
+        (Edit("runtime.disk_health:DiskHealth._set", "if fault != self.fault:", "if False:"),),
+    ),
+    Mistake(
+        "a node steps aside without a healthy majority",
+        scenarios.all_disks_hang_together,
+        sick_disks.STAYS,
+        (Edit("broker.cluster.controller:Controller.heartbeat", "bool(self.sick_nodes.healthy_majority())", "True"),),
+    ),
+)
+
+MISTAKES = OPEN_SEGMENTS + SEALED_SEGMENTS + ONE_COPY + TRANSACTIONS + SICK_DISKS

@@ -15,6 +15,7 @@ from simulation.brokers.clients import IdempotentProducer, Producer
 from simulation.brokers.disk import TOPICS
 from simulation.brokers.machine import Machine
 from simulation.brokers.plan import COMPACTED, ROTATING, Plan
+from simulation.brokers.sick_files import HANGS, SYNCS, Sickness
 from simulation.brokers.transactions import FIRST_PROTOCOL, CommittedReader, TransactionalProducer
 from simulation.brokers.world import BrokerWorld
 from simulation.events import US_PER_MS, US_PER_S
@@ -388,3 +389,25 @@ def nodes_die_as_a_commit_begins(scene: Scene) -> None:
         scene.wait(2_300)
         scene.restart(victim)
         scene.until(lambda: not producer.must_abort)
+
+
+# Sick disks
+
+
+@scenario(think_s=0.3)
+def the_controllers_disk_hangs(scene: Scene) -> None:
+    scene.start_clients()
+    scene.wait(500)
+    controller = scene.machine_of(scene.leader.node.proposer.controller_id)
+    for machine in dict.fromkeys([controller, scene.leader]):
+        scene.sick_disks.infect(machine, Sickness("syncs hang", SYNCS, HANGS))
+    scene.sick_disks.check_progress()
+    for machine in scene.machines:
+        scene.sick_disks.cure_after(machine, 0)
+
+
+@scenario(think_s=0.3)
+def all_disks_hang_together(scene: Scene) -> None:
+    scene.start_clients()
+    scene.wait(500)
+    scene.sick_disks.majority_hangs()

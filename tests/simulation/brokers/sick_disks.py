@@ -65,7 +65,7 @@ class SickDisks:
         if world.plan.copies == 1 or chance.random() >= SHARE:
             return
         world.run_for(chance.randint(0, 1_500) * US_PER_MS)
-        story = chance.choices([self._minority_is_sick, self._sector_is_bad, self._majority_hangs], [8, 2, 1])[0]
+        story = chance.choices([self._minority_is_sick, self._sector_is_bad, self.majority_hangs], [8, 2, 1])[0]
         story()
         world.statistics.faults["lasting: " + story.__name__.strip("_").replace("_", " ")] += 1
         for machine in world.in_service:
@@ -100,7 +100,7 @@ class SickDisks:
             self.infect(machine, Sickness("a bad sector", READS, errno.EIO, f"{re.escape(path)}$", True))
             self.check_progress()
 
-    def _majority_hangs(self) -> None:
+    def majority_hangs(self) -> None:
         """As on shared storage. Sessions that ended would only add a failover to the wait."""
         world = self._world
         before = {node.id: node.incarnation for node in world.checks.image.live_nodes}
@@ -119,12 +119,14 @@ class SickDisks:
             raise Violation(STAYS, f"the live nodes and their incarnations were {before}, and are {after}")
 
     def check_progress(self) -> None:
-        """New clients write and read each partition, and a group's commit succeeds."""
+        """New clients write and read each partition, a group's commit succeeds, and a queue is worked off."""
         world = self._world
         work = {f"using {where}": self._write_and_read(where) for where in world.partitions}
         work["committing"] = self._commit()
+        backlog = set(world.queue.backlog())
         tasks = {what: world.spawn(each) for what, each in work.items()}
         world.run_until(lambda: [what for what, task in tasks.items() if not task.done()], GOES_ON)
+        world.run_until(lambda: [record for record in world.queue.backlog() if record in backlog], GOES_ON)
 
     async def _write_and_read(self, where: tuple[str, int]) -> None:
         producer = Producer(self._world, f"patient {where[0]}/{where[1]}", where)

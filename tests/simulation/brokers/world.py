@@ -16,7 +16,7 @@ from dataclasses import replace
 from typing import Any
 
 from greenlet import getcurrent
-from simulation.brokers import system
+from simulation.brokers import shares, system
 from simulation.brokers.administrator import Operator
 from simulation.brokers.checks import Checks, log_path
 from simulation.brokers.clients import Committer, Consumer, IdempotentProducer, Producer
@@ -95,6 +95,7 @@ class BrokerWorld:
         self.checks = Checks(self)
         self.faults = Faults(self)
         self.sick_disks = SickDisks(self)
+        self.queue = shares.Queue(self)
         self.operator = Operator(self)
         self.machines: list[Machine] = []
         self.clients = Machine(self, CLIENTS_HOST, "clients")
@@ -146,6 +147,7 @@ class BrokerWorld:
             "offsets.topic.num.partitions": 1,
             "transaction.state.log.num.partitions": 2,
             "auto.leader.rebalance.enable": not plan.assigned,
+            **shares.SETTINGS,
         }
         if plan.copies == 1:
             given |= {"default.replication.factor": 1, "offsets.topic.replication.factor": 1}
@@ -241,6 +243,7 @@ class BrokerWorld:
             crowded_turmoil(self)
             return
         self.start_clients()
+        self.queue.start()
         self.run_for(US_PER_S // 2)
         self.sick_disks.last()
         self.faults.begin()
@@ -263,6 +266,7 @@ class BrokerWorld:
                 for each in self.partitions
             }
             self.run_until(lambda: [where for where, reader in stable.items() if not reader.done()], ENDS)
+        self.run_until(self.queue.backlog, shares.NONE_SKIPPED)
         self.run_until(self.lacking, COPIED)
         self.run_until(self._leftovers, TIDY)
         readers = {where: self.spawn(Consumer(self, f"reader {where}", where).read_all()) for where in self.partitions}
