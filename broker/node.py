@@ -23,7 +23,7 @@ from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.context import Context, OnDemand, Services
 from walrusmq.broker.handlers.routes import checked_route
 from walrusmq.broker.metadata.acls import ChangeAcls
-from walrusmq.broker.metadata.commands import ALL_NODES, CreateTopic, RemoveNode, ResourceType, SetConfigs
+from walrusmq.broker.metadata.commands import ALL_NODES, CreateTopic, Loss, RemoveNode, ResourceType, SetConfigs
 from walrusmq.broker.metadata.feature_levels import FeatureLevels
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer
@@ -416,6 +416,8 @@ class Node:
         self._run.look_back(restored)
         self.image.has_zero_epochs = self.me.has_zero_epochs
         self.partitions.start_store(restored, self._opened)
+        if self.store.has_lost_journal:
+            self._run.loss, restored = Loss.ANY, restored._replace(topics=True)
         assert self.internal_address is not None, "the internal listener starts first"
         me = Member(self.me.node_id, *self.internal_address, is_voter=True)
         founders = Configuration() if self.me.has_joined else Configuration((me,))

@@ -8,6 +8,7 @@ from functools import partial
 from typing import NamedTuple
 
 from walrusmq.protocol.errors import KafkaStorageError
+from walrusmq.runtime.recovery_table import judge
 from walrusmq.runtime.tasks import SharedWork
 from walrusmq.segments.follower_log import FollowerLog
 from walrusmq.segments.log.checkpoint import RecoveryPoint
@@ -32,6 +33,9 @@ class StoredCopy(NamedTuple):
     held: Sequence[SealedSegment]
     """The sealed segments that are here, from which the producer state can be rebuilt."""
     has_lost_power: bool
+    synced_bytes: int
+    """How much of the log was synced, by the journal and the clean marker."""
+    had_folder: bool
     is_offered: bool = False
 
 
@@ -46,6 +50,7 @@ class FollowerLogs:
         self._totals = ProducerTotals()
         self._recoveries = SharedWork()
         self._recovering: dict[PartitionKey, int] = {}
+        self._has_reported = False
         self.get = self._logs.get
         self.expiration_ms = 0
         """How long producers are remembered."""
@@ -96,18 +101,26 @@ class FollowerLogs:
             stored = find()
             thread = shared.file_thread(stored.folder)
             log, now_ms = shared.make_log(stored.folder, segment), shared.clock.now_ms()
-            scan = LogRecovery(shared.files, log, producers, stored.held, now_ms, has_lost_power=stored.has_lost_power)
+            scan = LogRecovery(
+                shared.files,
+                log,
+                producers,
+                stored.held,
+                now_ms,
+                has_lost_power=stored.has_lost_power,
+                synced_bytes=stored.synced_bytes,
+            )
             if stored.point is not None and await thread.run(partial(log.ends_at, stored.point)):
                 await thread.run(partial(scan.trust, stored.point))
             elif stored.folder.is_made:
                 is_doubted = await thread.run(scan.scan_prefix)
                 is_doubted |= stored.point is not None and stored.point.is_about(segment)
                 if is_doubted and is_member:  # first, because the cut removes the evidence
-                    path, topic = log.file.path, log.folder.topic
-                    logger.error("%s (%s) is damaged or missing: other copies replace it", path, topic)
-                    await self.report_loss()
+                    await self._report(log)
                 self._check_open(key, segment)
                 await thread.run(partial(scan.cut_to_prefix, is_kept=is_doubted))
+            elif is_member and judge(None, 0, synced_bytes=stored.synced_bytes, has_existed=stored.had_folder).is_loss:
+                await self._report(log)
         except OSError as error:
             raise KafkaStorageError(f"its copy can't be read: {error}") from error
         self._check_open(key, segment)
@@ -115,6 +128,12 @@ class FollowerLogs:
         follower = self.add(key, log, producers.snapshot(now_ms), config)
         follower.stop()
         return follower
+
+    async def _report(self, log: OpenLog) -> None:
+        logger.error("%s (%s) is damaged or missing: other copies replace it", log.file.path, log.folder.topic)
+        if not self._has_reported:  # one report covers all that the last run has left, and each disturbs the cluster
+            await self.report_loss()
+            self._has_reported = True
 
     def _check_open(self, key: PartitionKey, segment: OpenSegment) -> None:
         if self._recovering.get(key) != segment.id or key in self._logs:

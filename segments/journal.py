@@ -10,6 +10,7 @@ The journal only saves time. If it is full, or the disk refuses it, the commit t
 from __future__ import annotations
 
 import logging
+import os
 from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from threading import Lock
@@ -17,6 +18,9 @@ from typing import TypeVar
 
 from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.files import Buffer, Files
+from walrusmq.runtime.recovery_table import judge
+from walrusmq.segments.log.damage import ByteRange, copy_out
+from walrusmq.segments.log.expected_files import ExpectedFiles
 from walrusmq.segments.log.journal_files import (
     BATCHES,
     CREATED,
@@ -31,6 +35,7 @@ from walrusmq.segments.log.journal_files import (
 )
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import PartitionFolder
+from walrusmq.segments.log.set_aside import path_aside
 
 logger = logging.getLogger("walrusmq.segments")
 
@@ -55,6 +60,9 @@ class Journal:
         self._files = files
         self._sync_failed = sync_failed
         self._folder = ""
+        self.expected = ExpectedFiles(files)
+        self._listed: set[JournalFile] = set()
+        """The files that are `expected`."""
         self._lock = Lock()
         """Held while the journal's files are used. A flush syncs the logs without it."""
         self._turns: list[JournalFile] = []
@@ -72,17 +80,29 @@ class Journal:
         self._unreplayed: dict[str, OSError] = {}
         """The partitions' folders whose logs may lack acknowledged batches, and why."""
 
-    def start(self, topics_folder: str, *, is_outdated: bool = False) -> None:
-        """Replay what the last run left, unless the logs have been used since. Raises OSError."""
+    def start(
+        self, topics_folder: str, *, is_outdated: bool = False, is_copy: bool = False, has_lost_power: bool = True,
+        note_loss: Callable[[], None] = lambda: None,
+    ) -> None:  # fmt: skip
+        """Replay what the last run left, unless the logs have been used since. Raises OSError.
+
+        If the journal has lost entries, any log may lack its last batches. ``note_loss`` must then record that durably.
+        """
         self._folder = topics_folder
         self._turns = [JournalFile(self._files, f"{topics_folder}/{name}") for name in JOURNAL_FILES]
         self._logs = {file: set() for file in self._turns}
         self._needs_replay = True
+        self.expected.load(topics_folder, is_void=is_copy)
         found = load_journal(self._turns)
+        if not is_outdated and self._set_aside_damage(has_lost_power=has_lost_power):
+            note_loss()
         replayed: set[bytes] = set()
         if found and not is_outdated:
-            in_parallel(lambda log: self._replay(log, replayed), list(found.values()))
+            for log in () if is_copy else found.values():
+                self.expected.expect(log.place(self._files, topics_folder)[1], log.synced_bytes)
+            in_parallel(lambda log: self._replay(log, replayed, is_copy=is_copy), list(found.values()))
             logger.info("replayed the journal after an unclean stop: %d logs", len(replayed))
+        self.expected.rewrite(without=JOURNAL_FILES)
         if self._unreplayed:
             try:
                 self._turns[1].append(_synced_entries(sorted(replayed)))
@@ -94,9 +114,34 @@ class Journal:
         self._turns[1].begin(1)
         self.is_in_use, self._needs_replay = True, False
 
-    def _replay(self, log: JournaledLog, replayed: set[bytes]) -> None:
+    def _set_aside_damage(self, *, has_lost_power: bool) -> bool:
+        """Report each file that has lost entries, and keep a copy of it. Returns whether there is one."""
+        has_lost = False
+        for file in self._turns:
+            size = self._files.size_of(file.path)
+            # unless the machine has lost power, the logs have everything that a missing journal had
+            has_existed = has_lost_power and self.expected.synced_bytes(file.path) is not None
+            verdict = judge(None, 0, has_existed=has_existed) if size is None else file.verdict
+            if verdict.is_loss:
+                has_lost = True
+                logger.error(
+                    "%s %s, so any partition may lack records that were acknowledged in the last seconds before the "
+                    "stop. What is intact is replayed, and no offset is used again%s",
+                    file.path, verdict.value, self._keep_copy(file.path, size) if size else "",
+                )  # fmt: skip
+        return has_lost
+
+    def _keep_copy(self, path: str, size_bytes: int) -> str:
         try:
-            log.replay(self._files, self._folder)
+            kept_path = path_aside(self._files, self._folder, os.path.basename(path))
+            copy_out(self._files, path, [ByteRange(0, size_bytes)], kept_path)
+        except OSError as error:  # the disk may be full
+            return f". No copy of the file could be kept: {error}"
+        return f". The file is kept as {kept_path}"
+
+    def _replay(self, log: JournaledLog, replayed: set[bytes], *, is_copy: bool) -> None:
+        try:
+            log.replay(self._files, self._folder, is_copy=is_copy)
         except OSError as error:
             folder, path = log.place(self._files, self._folder)
             why = f"the journal has records for {path}, which can't be written: {error}. Fix that, and start again"
@@ -141,6 +186,12 @@ class Journal:
                     parts += pack_entry(log.id, CREATED, 0, len(topic)), topic
                 parts += pack_entry(log.id, BATCHES, position, len(data)), data
             return self._write(b"".join(parts))
+
+    def list_new_files(self, logs: Iterable[OpenLog]) -> None:
+        """After a round of syncs, list the journal's files and these new logs as `expected`."""
+        used = [file for file in self._turns if file.position and file not in self._listed]
+        self._listed.update(used)
+        self.expected.add(dict.fromkeys([*(file.path for file in used), *(log.file.path for log in logs)], 1))
 
     def folders_for(self, log: OpenLog, folders: tuple[str, ...]) -> tuple[str, ...]:
         """The folders to sync along with a log's file: these, and any that are durable only in the journal."""
@@ -196,6 +247,8 @@ class Journal:
         try:
             while not self.is_empty:
                 self.flush()
+            if self.is_in_use:
+                self.expected.rewrite(without=JOURNAL_FILES)
             for file in self._turns if self.has_files else ():
                 file.remove()
         except OSError as error:

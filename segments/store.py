@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from functools import partial
 
 from walrusmq.protocol.errors import NotLeaderOrFollower
 from walrusmq.runtime.clock import Clock, perf_counter
 from walrusmq.runtime.files import Files
+from walrusmq.runtime.recovery_table import Verdict, judge
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.append_queue import AppendQueue
 from walrusmq.segments.chain import Chain
@@ -32,7 +33,7 @@ from walrusmq.segments.partition import Partition
 from walrusmq.segments.segment import OpenSegment, PartitionKey, SealedSegment, is_taken_over
 from walrusmq.segments.shared import StoreResources
 from walrusmq.segments.slow_writes import SlowWrites
-from walrusmq.segments.stamps import STAMP_FILES
+from walrusmq.segments.stamps import STAMP_FILES, mark_as_copy
 from walrusmq.segments.unrecorded import FoundSegments
 
 logger = logging.getLogger("walrusmq.segments")
@@ -74,6 +75,9 @@ class SegmentStore:
         self.followed.expiration_ms = producer_id_expiration_ms
         self._has_lost_power = True
         self.is_restored = False
+        self.has_lost_journal = False
+        """Whether the start found the journal damaged or missing. The folder then counts as restored."""
+        self._expected = shared.commit.journal.expected
         self._found: set[str] = set()
         self._found_after_crash: set[str] = set()
         self._was_set_aside: set[str] = set()
@@ -86,22 +90,33 @@ class SegmentStore:
         self.files.sync_folder(self.folder)
         # a clean stop leaves no journal, so one beside the marker was ignored by an earlier release that ran since
         was_clean = self.files.exists(f"{self.folder}/{MARKER_FILE}") and not is_restored
-        self.shared.commit.journal.start(self._topics_folder, is_outdated=was_clean)
+        self._has_lost_power = may_have_lost_power(self.files, self.folder)
+        self.shared.commit.journal.start(
+            self._topics_folder, is_outdated=was_clean, is_copy=is_restored, has_lost_power=self._has_lost_power,
+            note_loss=self._note_journal_loss,
+        )  # fmt: skip
         self._clean_points = take_marker(self.files, self.folder)
         others = {SET_ASIDE, *STAMP_FILES, *RUN_FILES, *JOURNAL_FILES}
         self._found = set(self.files.listdir(self._topics_folder)) - others
         self._found_after_crash = set() if was_clean else set(self._found)
         self._was_set_aside = set(names_set_aside(self.files, self._topics_folder))
-        self._has_lost_power = may_have_lost_power(self.files, self.folder)
-        if is_restored:
+        if is_restored or self.has_lost_journal:
             self.treat_as_restored()
         if self._found:
             self.files.sync_folder(self._topics_folder)
+        folders = [f"{self._topics_folder}/{name}" for name in sorted(self._found) if parse_folder_name(name)]
+        self._expected.add({path: 0 for path in folders if self._expected.synced_bytes(path) is None})
+
+    def _note_journal_loss(self) -> None:
+        """Any log may be older than it was, as in a copy. The mark stays until the node has dealt with that."""
+        self.has_lost_journal = True
+        mark_as_copy(self.files, self._topics_folder)
 
     def treat_as_restored(self) -> None:
         """Trust nothing that the last stop has recorded. No partition may be open yet. Raises OSError."""
         self.is_restored = True
         self._clean_points.clear()
+        self._expected.forget()
         self._forget_compactions()
 
     @property
@@ -186,7 +201,7 @@ class SegmentStore:
             log.resume(point)
             recovery = Recovery(was_clean=True)
         elif folder.is_made:
-            recovery = self._recover(log, producers, sealed, config)
+            recovery = self._recover(log, producers, sealed, config, point)
             if point is not None and point.is_about(open_segment) and log.end_offset < point.end_offset:
                 log.skip_to(point.end_offset)  # the log is an older copy
                 recovery.needs_rollover = True
@@ -205,6 +220,31 @@ class SegmentStore:
         point = self._clean_points.get((topic_id, index))
         was_clean = (point is not None and point.is_about(segment)) or self._offers.has((topic_id, index), segment.id)
         return self.has_files(topic_id, index) and (is_compacted or not was_clean)
+
+    def may_have_lost(self, key: PartitionKey, sealed: Sequence[SealedSegment], segment: OpenSegment) -> bool:
+        """Whether `check_open_log` must be asked. After a clean stop, the marker has the exact end instead."""
+        point = self._clean_points.get(key)
+        if (point is not None and point.is_about(segment)) or self._offers.has(key, segment.id):
+            return False
+        return self.has_files(*key) or self._had_folder(self.folder_of("", *key), sealed)
+
+    def check_open_log(
+        self, topic: str, key: PartitionKey, sealed: Sequence[SealedSegment], segment: OpenSegment
+    ) -> Callable[[], Verdict]:
+        """Work for a thread, which finds out whether an open log is missing or short. Both raise OSError."""
+        folder = self.own_folder(topic, *key)
+        if not folder.is_made:
+            return partial(judge, None, 0, has_existed=self._had_folder(folder, sealed))
+        return self._scan_of(self.shared.make_log(folder, segment), Producers(), sealed).check_size
+
+    def settle_losses(self) -> None:
+        """The metadata now covers whatever the start has found missing."""
+        self._expected.is_settled = True
+
+    def _had_folder(self, folder: PartitionFolder, sealed: Sequence[SealedSegment]) -> bool:
+        if self._expected.synced_bytes(folder.path) is not None:
+            return True
+        return any(segment.size_bytes and self.holds(segment) for segment in sealed)
 
     def found_segments(self, topic: str, topic_id: bytes, index: int) -> FoundSegments:
         """The files of a partition that isn't open yet, to compare with the metadata. Raises OSError."""
@@ -272,7 +312,14 @@ class SegmentStore:
         folder = self.own_folder(topic, *key)
         offered = self._offers.open(key, folder, segment)
         point, held = offered or self._clean_points.get(key), list(filter(self.holds, sealed))
-        return StoredCopy(folder, point, held, self._has_lost_power, is_offered=offered is not None)
+        synced_bytes = self._synced_bytes(folder, segment, point)
+        had_folder = self._expected.synced_bytes(folder.path) is not None
+        return StoredCopy(folder, point, held, self._has_lost_power, synced_bytes, had_folder, offered is not None)
+
+    def _synced_bytes(self, folder: PartitionFolder, segment: OpenSegment, point: RecoveryPoint | None) -> int:
+        """How much of an open log was synced, as far as files outside its folder tell."""
+        at_stop = point.position if point is not None and point.is_about(segment) else 0
+        return max(at_stop, self._expected.synced_bytes(folder.file(segment.id, LOG)) or 0)
 
     def step_down(self, partition: Partition) -> None:
         """The partition's open segment is fenced. This node is one more member of it."""
@@ -432,13 +479,19 @@ class SegmentStore:
         )
         return True
 
+    def _scan_of(
+        self, log: OpenLog, producers: Producers, sealed: Sequence[SealedSegment], point: RecoveryPoint | None = None
+    ) -> LogRecovery:
+        return LogRecovery(
+            self.files, log, producers, list(filter(self.holds, sealed)), self.shared.clock.now_ms(),
+            has_lost_power=self._has_lost_power, synced_bytes=self._synced_bytes(log.folder, log.segment, point),
+        )  # fmt: skip
+
     def _recover(
-        self, log: OpenLog, producers: Producers, sealed: Sequence[SealedSegment], config: LogConfig
-    ) -> Recovery:
-        now_ms = self.shared.clock.now_ms()
-        scan = LogRecovery(
-            self.files, log, producers, list(filter(self.holds, sealed)), now_ms, has_lost_power=self._has_lost_power
-        )
+        self, log: OpenLog, producers: Producers, sealed: Sequence[SealedSegment], config: LogConfig,
+        point: RecoveryPoint | None,
+    ) -> Recovery:  # fmt: skip
+        scan = self._scan_of(log, producers, sealed, point)
         scan.scan()
         log.folder.remove_leftovers(sealed, log.segment.id, self.holds_alone)
         recovery = scan.recovery

@@ -57,6 +57,11 @@ Report = Callable[[list[LogSync], float], None]
 """Takes syncs that have ended. If they shared a sync of the journal, it gets the seconds of that, and otherwise 0."""
 
 
+def _is_first(sync: LogSync) -> bool:
+    """Whether this has made the first log in its folder durable. Each later log has a file beside it as proof."""
+    return sync.error is None and (sync.log.segment.id == 1 or len(sync.folders) > 1)
+
+
 class SyncRounds:
     """Used on the commit thread."""
 
@@ -94,7 +99,9 @@ class SyncRounds:
             sync.error = log.sync_error
             if sync.position > log.durable_position:
                 log.durable_position = sync.position
+        new = [sync.log for sync in syncs if sync.folders and sync.position and _is_first(sync)]
         self._report(syncs, journal_s)
+        self.journal.list_new_files(new)
 
     def _small_appends(self, syncs: list[LogSync], last: dict[OpenLog, LogSync]) -> list[Appended]:
         """What the journal should take of this round."""

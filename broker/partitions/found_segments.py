@@ -34,6 +34,7 @@ from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.time_slicer import batches
 from walrusmq.segments.folder_use import Restored
+from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.segment import SealedSegment, place_of
 from walrusmq.segments.store import SegmentStore
 from walrusmq.segments.unrecorded import FoundSegments, set_aside_later_logs
@@ -71,10 +72,12 @@ class StartupRepair:
         """
         is_restored = any(restored)
         if is_restored:
+            copies = " and ".join(name for name, is_copy in restored._asdict().items() if is_copy)
             logger.warning(
-                "the data folder was restored or copied (%s): each partition that this node leads continues after a "
-                "gap in its offsets, in a new leader epoch",
-                " and ".join(name for name, is_copy in restored._asdict().items() if is_copy),
+                "%s: each partition that this node leads continues after a gap in its offsets, in a new leader epoch",
+                "the journal has lost entries"
+                if self._store.has_lost_journal
+                else f"the data folder was restored or copied ({copies})",
             )
         if restored.metadata:
             await self._raise_floors()
@@ -84,6 +87,7 @@ class StartupRepair:
             for outcome in await asyncio.gather(*checks, return_exceptions=True):
                 if outcome is not None:
                     raise outcome
+        self._store.settle_losses()
         if len(self._image.nodes) > 1:
             await self._set_aside_later_logs()
 
@@ -126,18 +130,34 @@ class StartupRepair:
         await asyncio.sleep((EPOCH_MS - now_ms % EPOCH_MS) / 1000)  # so that the next restore gets a higher epoch
 
     def _is_suspect(self, topic: TopicImage, index: int) -> bool:
-        opened = topic.partitions[index].open
-        return self._store.may_have_unrecorded(
-            topic.id, index, opened, is_compacted=is_compacted(topic, self._settings)
+        store, partition = self._store, topic.partitions[index]
+        return store.may_have_lost((topic.id, index), partition.sealed, partition.open) or store.may_have_unrecorded(
+            topic.id, index, partition.open, is_compacted=is_compacted(topic, self._settings)
         )
 
     async def _check(self, topic: TopicImage, index: int) -> None:
         try:
             await self._record_found(topic, index)
+            if await self._has_lost_end(topic, index):
+                await self._continue_after_gap(topic, index)
         except OSError as error:
             logger.error("%s-%d can't be read: the node continues without it: %s", topic.name, index, error)
         except KafkaError as error:
             logger.error("segments of %s-%d can't be recorded, and are set aside: %s", topic.name, index, error)
+
+    async def _has_lost_end(self, topic: TopicImage, index: int) -> bool:
+        """Whether the open log is missing or short, so that nobody knows its last offset. Raises OSError."""
+        store, key, partition = self._store, (topic.id, index), self._image.partition(topic.id, index)
+        if not store.may_have_lost(key, partition.sealed, partition.open):
+            return False
+        verdict = await store.background.run(store.check_open_log(topic.name, key, partition.sealed, partition.open))
+        if verdict.is_loss:
+            logger.error(
+                "%s-%d has lost records from offset %d or later on: %s %s. It continues after a gap in its offsets",
+                topic.name, index, partition.open.first_offset,
+                store.folder_of(topic.name, *key).file(partition.open.id, LOG), verdict.value,
+            )  # fmt: skip
+        return verdict.is_loss
 
     async def _continue_after_gap(self, topic: TopicImage, index: int) -> None:
         try:

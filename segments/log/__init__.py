@@ -5,6 +5,6 @@
   producer state detects duplicate batches and gaps. ``transactions`` knows the open and the aborted ones, and
   ``abort_files`` stores the latter.
 - After a crash, the ``journal_files`` are replayed, and ``recovery`` scans from the last ``checkpoint``.
-  Any ``damage`` is ``set_aside``.
+  Any ``damage`` is ``set_aside``, and the list of ``expected_files`` shows what is missing.
 - ``partition_folder`` names the files, ``handles`` keeps them open, and ``small_files`` are written whole.
 """

@@ -20,11 +20,14 @@ from walrusmq.segments.log.indexes import MAX_RELATIVE_OFFSET
 
 COPY_BYTES = 1 << 20
 """The buffer size for searching or copying a log."""
+SECTOR_BYTES = 512
+"""The least that a disk writes or loses as a whole."""
 MAX_FALSE_BATCHES = 1000
 """A search gives up after this many false matches, because a client could plant many."""
 
 _EPOCH_AND_MAGIC = Struct(">ib")
 _EPOCH_AT = 12
+_UNWRITTEN = bytes(SECTOR_BYTES)
 
 
 class ByteRange(NamedTuple):
@@ -85,6 +88,19 @@ def find_damage(read: Read, position: int, end: int, next_offset: int, place: Lo
         else:
             break
     return ranges
+
+
+def may_be_unwritten(read: Read, bad: ByteRange) -> bool:
+    """Whether a power loss explains these bad bytes: a sector of them never reached the disk, and reads as zeros."""
+    first_end = bad.start + SECTOR_BYTES - bad.start % SECTOR_BYTES
+    if not any(read(min(first_end, bad.end) - bad.start, bad.start)):
+        return True
+    for position in range(first_end, bad.end, COPY_BYTES):
+        block = read(COPY_BYTES, position)
+        starts = range(0, min(COPY_BYTES, bad.end - position), SECTOR_BYTES)
+        if any(block.startswith(_UNWRITTEN, start) for start in starts):
+            return True
+    return False
 
 
 def next_whole_batch(read: Read, position: int, end: int, next_offset: int, place: LogPlace) -> int | None:
@@ -162,6 +178,15 @@ def take_out(files: Files, path: str, ranges: Sequence[ByteRange], kept_path: st
     finally:
         files.close(fd)
     files.replace(path + UNFINISHED, path)
+
+
+def copy_out(files: Files, path: str, ranges: Sequence[ByteRange], kept_path: str) -> None:
+    """Save these ranges of a file to `kept_path`. Raises OSError."""
+    fd = files.open(path)
+    try:
+        _copy(files, fd, ranges, kept_path)
+    finally:
+        files.close(fd)
 
 
 def _copy(files: Files, source: int, ranges: Sequence[ByteRange], path: str) -> None:

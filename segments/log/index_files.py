@@ -120,6 +120,11 @@ class IndexFiles:
         self.covered = covered
         return indexes, covered
 
+    def synced_bytes(self) -> int:
+        """How much of the log the offset index proves to have been synced. Raises OSError."""
+        offsets, data = SegmentIndexes(0).offsets, read_whole(self._files, self._index_path) or b""
+        return decode_blocks(data, (offsets.relative_offsets, offsets.positions), sys.maxsize)[1]
+
     def _decode(
         self, index_data: bytes, times_data: bytes, first_offset: int, end_position: int
     ) -> tuple[SegmentIndexes, int, int]:

@@ -3,6 +3,8 @@
 A frame is what one sync made durable. It holds entries, each about one log. A file is overwritten again and again,
 because a sync is fastest if the file doesn't grow. Each use of a file has a random mark that all its frames repeat, so
 neither an older frame nor the value of a record can pass for the next frame.
+
+A frame is written only once the one before it is synced. So an intact frame behind a bad one proves damage.
 """
 
 from __future__ import annotations
@@ -16,6 +18,7 @@ from typing import NamedTuple
 
 from walrusmq.protocol.records.crc import crc32c
 from walrusmq.runtime.files import Files
+from walrusmq.runtime.recovery_table import Verdict, judge
 from walrusmq.runtime.whole_files import read_exactly, read_whole, write_exactly
 from walrusmq.segments.log.partition_folder import LOG, TOPIC_ID_BYTES, PartitionFolder
 
@@ -59,6 +62,8 @@ class JournalFile:
         self.position = 0
         """Where the next frame goes."""
         self._size_bytes = 0
+        self.verdict = Verdict.WHOLE
+        """What `load` has found."""
 
     def begin(self, number: int) -> None:
         """Begin a new use of a file that has no frames."""
@@ -85,25 +90,21 @@ class JournalFile:
         self.position, self._size_bytes = end, max(self._size_bytes, position + len(frame))
 
     def frames(self) -> list[memoryview]:
-        """The entries of each frame, up to the first frame that isn't whole."""
-        data = memoryview(read_whole(self._files, self.path) or b"")
-        first_use, frames, at = data[: _USE.size], [], 0
-        while at + _FRAME.size <= len(data):
-            use, size, checksum = _FRAME.unpack_from(data, at)
-            at += _FRAME.size + size
-            entries = data[at - size : at]
-            if use != first_use or not use.startswith(_KIND) or crc32c(entries, crc32c(use)) != checksum:
-                break
-            frames.append(entries)
-        return frames
+        """The entries of each intact frame."""
+        return _scan(read_whole(self._files, self.path) or b"").frames
 
-    def load(self) -> list[memoryview]:
-        """Like `frames`, for a file of the last run. `append` then continues it."""
-        frames = self.frames()
+    def load(self, *, is_followed: bool = False) -> list[memoryview]:
+        """Like `frames`, for a file of the last run, which gets its `verdict`. `append` then continues it.
+
+        ``is_followed`` says that the other file has later frames.
+        """
+        data = read_whole(self._files, self.path) or b""
+        use, frames, intact_bytes, end = _scan(data)
         if frames:
-            self._use = bytes(memoryview(frames[0].obj)[: _USE.size])
-            self.number = _USE.unpack(self._use)[1]
-            self.position = sum(_FRAME.size + len(entries) for entries in frames)
+            self._use, self.number, self.position = use, _USE.unpack(use)[1], end
+        has_bad_end = bool(use) and data.startswith(use, end)
+        used_bytes = len(data) if has_bad_end else end
+        self.verdict = judge(used_bytes, intact_bytes, is_followed=intact_bytes < end or (is_followed and bool(frames)))
         return frames
 
     def clear(self) -> None:
@@ -131,6 +132,60 @@ class JournalFile:
         fd, self._fd = self._fd, None
         if fd is not None:
             self._files.close(fd)
+
+
+class _Scan(NamedTuple):
+    """The intact frames of a file's last use. Those up to ``intact_bytes`` are consecutive."""
+
+    use: bytes
+    frames: list[memoryview]
+    intact_bytes: int
+    end: int
+
+
+def _frame_at(data: bytes, at: int, use: bytes) -> memoryview | None:
+    """The entries of the frame here, if they were written in this use, and are intact."""
+    if at + _FRAME.size > len(data):
+        return None
+    _, size, checksum = _FRAME.unpack_from(data, at)
+    entries = memoryview(data)[at + _FRAME.size : at + _FRAME.size + size]
+    return entries if len(entries) == size and crc32c(entries, crc32c(use)) == checksum else None
+
+
+def _intact_frames(data: bytes, beginning: bytes) -> Iterator[tuple[int, bytes, memoryview]]:
+    """Position, use and entries of each intact frame that begins with these bytes."""
+    at = data.find(beginning)
+    while at >= 0:
+        use = data[at : at + _USE.size]
+        entries = _frame_at(data, at, use)
+        if entries is not None:
+            yield at, use, entries
+        at = data.find(beginning, at + (1 if entries is None else _FRAME.size + len(entries)))
+
+
+def _last_use(data: bytes) -> bytes:
+    """The use in the first frame. If that is damaged, the one that later frames have. Empty if the file is cleared."""
+    first = data[: _USE.size]
+    if len(data) < _FRAME.size or (not any(data[: _FRAME.size]) and any(data[_FRAME.size :][:ENTRY_BYTES])):
+        return b""
+    if first.startswith(_KIND) and _frame_at(data, 0, first) is not None:
+        return first
+    last = max((use for _, use, _ in _intact_frames(data, _KIND)), key=lambda use: _USE.unpack(use)[1], default=b"")
+    if not first.startswith(_KIND):
+        return last
+    # a torn first frame has a higher number than the frames that an earlier use has left behind it
+    is_torn = not last or (_USE.unpack(first)[1] > _USE.unpack(last)[1] and first[-8:] != last[-8:])
+    return first if is_torn and not (last and _frame_at(data, 0, last) is not None) else last
+
+
+def _scan(data: bytes) -> _Scan:
+    use, frames, intact_bytes, end = _last_use(data), [], 0, 0
+    for at, _, entries in _intact_frames(data, use) if use else ():
+        frames.append(entries)
+        end = at + _FRAME.size + len(entries)
+        if at == intact_bytes:
+            intact_bytes = end
+    return _Scan(use, frames, intact_bytes, end)
 
 
 class Run(NamedTuple):
@@ -166,10 +221,16 @@ class JournaledLog:
         finally:
             files.close(fd)
 
-    def replay(self, files: Files, topics_folder: str) -> None:
+    @property
+    def synced_bytes(self) -> int:
+        """How much of the log was durable. An entry is made only once everything before it is."""
+        return max((position + len(data) for position, data in self.runs), default=0)
+
+    def replay(self, files: Files, topics_folder: str, *, is_copy: bool = False) -> None:
         """Write the bytes to the log and sync it, along with its name. Raises OSError.
 
-        Bytes that the file seems to have are written too: after a failed sync, they may be only in the page cache.
+        Bytes that the file seems to have are written too: after a failed sync, they may be only in the page cache. A
+        log that has lost its end gets a hole, which its recovery sets aside. In a copy, it ends there instead.
         """
         folder, path = self.place(files, topics_folder)
         if self.topic is not None:
@@ -179,7 +240,7 @@ class JournaledLog:
         fd = files.open(path)
         try:
             for position, data in self.runs:
-                if position > files.size(fd):  # a backup may have copied the log long before the journal
+                if is_copy and position > files.size(fd):  # a backup may have copied the log long before the journal
                     logger.warning("%s ends before byte %d, where the journal continues it", path, position)
                     break
                 write_exactly(files, fd, data, position)
@@ -212,6 +273,8 @@ def load_journal(journal_files: list[JournalFile]) -> dict[bytes, JournaledLog]:
     """Load the files of the last run, and sort them with the older one first. Raises OSError."""
     frames = {file: file.load() for file in journal_files}
     journal_files.sort(key=lambda file: file.number)
+    if len(journal_files) > 1 and frames[journal_files[-1]] and journal_files[0].verdict is Verdict.TORN:
+        journal_files[0].load(is_followed=True)
     return journaled_logs(frame for file in journal_files for frame in frames[file])
 
 

@@ -1,13 +1,14 @@
 """Recovers an open segment's log at startup, by scanning it from its last trusted point.
 
 After a clean stop the trusted point is the exact end, and nothing is scanned. After an unclean stop, the log is read
-from the last checkpoint on, and synced before anybody sees it. A torn tail is cut off. A damaged stretch with intact
-batches after it is set aside (see `damage`).
+from the last checkpoint on, and synced before anybody sees it. The `recovery_table` judges what is found. The
+proofs of a sync are the log's checkpoint, its index, the journal and the clean marker.
 """
 
 from __future__ import annotations
 
 import logging
+import sys
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -15,14 +16,23 @@ from functools import partial
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.protocol.records.scan import DamagedLog, Read, scan_headers
 from walrusmq.runtime.files import Files
+from walrusmq.runtime.recovery_table import Verdict, judge
 from walrusmq.runtime.whole_files import write_exactly
 from walrusmq.segments.log.abort_files import find_aborts, read_aborts
 from walrusmq.segments.log.checkpoint import RecoveryPoint, read_checkpoint
-from walrusmq.segments.log.damage import COPY_BYTES, ByteRange, LogPlace, find_damage, scan_in_order, take_out
+from walrusmq.segments.log.damage import (
+    COPY_BYTES,
+    ByteRange,
+    LogPlace,
+    find_damage,
+    may_be_unwritten,
+    scan_in_order,
+    take_out,
+)
 from walrusmq.segments.log.index_files import IndexFiles
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.open_log import OpenLog
-from walrusmq.segments.log.partition_folder import ABORTS, CHECKPOINT, UNSYNCED
+from walrusmq.segments.log.partition_folder import ABORTS, CHECKPOINT, INDEXES, LOG, UNSYNCED
 from walrusmq.segments.log.producer_files import load_producers
 from walrusmq.segments.log.producer_snapshots import decode_snapshot
 from walrusmq.segments.log.producers import Producers
@@ -30,6 +40,9 @@ from walrusmq.segments.log.transactions import marker_at
 from walrusmq.segments.segment import NO_TIMESTAMP, SealedSegment
 
 logger = logging.getLogger("walrusmq.segments")
+
+UNKNOWN_ENTRIES = 2**30
+"""How many offsets are skipped for a damaged end whose headers are unreadable. It is more than its bytes can hold."""
 
 
 @dataclass(slots=True)
@@ -45,10 +58,14 @@ class Recovery:
     cut_reason: str = ""
     damaged_bytes: int = 0
     """The damaged bytes before intact batches, which were set aside."""
-    has_lost: bool = False
-    """Whether synced entries are missing."""
+    verdict: Verdict = Verdict.WHOLE
     rebuilt: list[str] = field(default_factory=list)
     """Files that were missing or wrong and have been rebuilt from the log."""
+
+    @property
+    def has_lost(self) -> bool:
+        """Whether synced entries are missing."""
+        return self.verdict.is_loss
 
     def __str__(self) -> str:
         parts = [f"{self.scanned_bytes} bytes scanned"]
@@ -73,8 +90,13 @@ class LogRecovery:
         now_ms: int,
         *,
         has_lost_power: bool = False,
+        synced_bytes: int = 0,
     ) -> None:
-        """With `has_lost_power`, unsynced writes may have reached the disk only in part, and out of order."""
+        """With `has_lost_power`, unsynced writes may have reached the disk only in part, and out of order.
+
+        `synced_bytes` is what files outside the partition's folder prove about the log.
+        """
+        self._synced_bytes = synced_bytes
         self._files = files
         self._has_lost_power = has_lost_power
         self._folder = log.folder
@@ -98,39 +120,61 @@ class LogRecovery:
         finally:
             self._files.close(fd)
 
+    def check_size(self) -> Verdict:
+        """Whether the log is missing or short. This reads none of it. Raises OSError."""
+        size = self._files.size_of(self._path)
+        self._gather_proofs()
+        return self._judge(size, size or 0)
+
+    def _gather_proofs(self) -> RecoveryPoint | None:
+        """Find out how much of the log was synced. Returns its checkpoint."""
+        segment = self._log.segment
+        point = read_checkpoint(self._files, self._folder, segment.id, segment.first_offset)
+        if point is not None:
+            self._synced_bytes, self._synced_offset = max(self._synced_bytes, point.position), point.end_offset
+        if self._path == self._folder.file(segment.id, LOG):  # a compacted log has indexes of its own
+            self._synced_bytes = max(self._synced_bytes, self._log.index_files.synced_bytes())
+        return point
+
+    def _judge(self, size: int | None, intact: int, *, is_followed: bool = False) -> Verdict:
+        segment_id = self._log.segment.id
+        # the first log and its companion are made without a sync, so a power loss may keep either
+        has_existed = size is None and (segment_id > 1 or not self._has_lost_power) and self._folder.had_log(segment_id)
+        return judge(size, intact, synced_bytes=self._synced_bytes, has_existed=has_existed, is_followed=is_followed)
+
     def scan(self, limit: int | None = None) -> None:
         """Find out where the log ends, deal with what is torn or damaged, and sync it.
 
         With `limit`, a sync failed after that position. Only the log before it is scanned, and nothing is changed.
         Raises OSError.
         """
-        size = self._files.size_of(self._path)
+        log, size, point = self._log, self._files.size_of(self._path), self._gather_proofs()
+        end = min(size or 0, sys.maxsize if limit is None else limit)
         if size is None:
-            if self._checkpoint(0) is None and not self.recovery.has_lost:
-                self._note_missing()
+            self._note(self._judge(None, 0), 0)
             self._load_producers()
             self._files.sync_folder(self._folder.path)
-            self._log.skip_to(0 if self._log.segment.is_shared else self._synced_offset)
+            log.skip_to(0 if log.segment.is_shared else self._synced_offset)
             return
-        end = size if limit is None else min(size, limit)
         fd = self._files.open(self._path)
         try:
             read = partial(self._files.pread, fd)
-            point = self._checkpoint(end)
-            if point is None:
+            if point is None or point.position > end:
                 self._load_producers()
             else:
                 self._begin_at(point, read)
-            begin = self._log.position
+            begin = log.position
             self._scan_from_here(read, end)
-            damage = self._damage(read, end) if limit is None else []
+            damage = self._damage(read, end)
+            is_followed = bool(damage) and not self._may_be_torn(read, damage[0])
+            self._note(self._judge(end, log.position, is_followed=is_followed), end)
+            damage = self._unusable(read, damage, end) if limit is None else []
             if limit is None and not damage:
                 self._finish(fd, begin, size)
         finally:
             self._files.close(fd)
         if damage:
             self._scan_without(damage, begin)
-        log = self._log
         log.synced_to(log.end_offset, log.position, log.indexes.max_timestamp)
         if limit is None:
             log.skip_to(self._synced_offset)
@@ -140,26 +184,24 @@ class LogRecovery:
 
         Returns whether batches that were acknowledged may be missing. A torn tail never was. Raises OSError.
         """
-        size = self._files.size_of(self._path)
-        self.scan(limit=size or 0)
+        self.scan(limit=self._files.size_of(self._path) or 0)
         log = self._log
-        if self.recovery.has_lost or self._files.exists(self._folder.file(log.segment.id, UNSYNCED)):
+        if self.recovery.verdict.is_loss or self._files.exists(self._folder.file(log.segment.id, UNSYNCED)):
             return True
-        if not self.recovery.cut_bytes or self._has_lost_power:
+        left = self.recovery.cut_bytes
+        if left < HEADER_BYTES or self._has_lost_power:
             return False
         fd = self._files.open(self._path)
-        try:
-            read, left = partial(self._files.pread, fd), self.recovery.cut_bytes
-            is_torn = left < HEADER_BYTES or parse_header(read(HEADER_BYTES, log.position)).size_bytes > left
-            return not is_torn or bool(self._damage(read, log.position + left))
+        try:  # a killed process leaves no bad batch of full length. With other copies at hand, doubt is cheap
+            return parse_header(self._files.pread(fd, HEADER_BYTES, log.position)).size_bytes <= left
         finally:
             self._files.close(fd)
 
     def cut_to_prefix(self, *, is_kept: bool) -> None:
         """After `scan_prefix`: cut the log there, and sync it. The rest may be set aside. Raises OSError."""
         log, size = self._log, self._files.size_of(self._path)
-        if self.recovery.has_lost:
-            self._folder.remove_file(log.segment.id, CHECKPOINT)
+        if self.recovery.verdict.is_loss:
+            self._remove_proofs()
         if size is None:
             return
         if is_kept and log.position < size:
@@ -170,26 +212,60 @@ class LogRecovery:
         finally:
             self._files.close(fd)
 
-    def _damage(self, read: Read, end: int) -> list[ByteRange]:
-        """The damaged ranges where the scan stopped. Empty if only a torn tail is left.
+    def _remove_proofs(self) -> None:
+        """The checkpoint and the indexes describe bytes that the log no longer has."""
+        for suffix in (CHECKPOINT, *INDEXES):
+            self._folder.remove_file(self._log.segment.id, suffix)
 
-        After a power loss there may be intact batches after a hole even though nothing is damaged. They were never
-        acknowledged, and their producers send them again with those that are missing. So everything from the hole on is
-        dropped.
-        """
+    def _damage(self, read: Read, end: int) -> list[ByteRange]:
+        """The bad ranges that intact batches follow, from where the scan stopped."""
         log = self._log
         if log.position == end:
             return []
         place = LogPlace(log.segment.first_offset, log.segment.leader_epoch)
-        damage = find_damage(read, log.position, end, log.end_offset, place)
-        return [ByteRange(log.position, end)] if damage and self._has_lost_power else damage
+        return find_damage(read, log.position, end, log.end_offset, place)
+
+    def _may_be_torn(self, read: Read, bad: ByteRange) -> bool:
+        """Whether a power loss can have left intact batches behind these bytes. It writes sectors in any order."""
+        return self._has_lost_power and bad.start >= self._synced_bytes and may_be_unwritten(read, bad)
+
+    def _unusable(self, read: Read, damage: list[ByteRange], end: int) -> list[ByteRange]:
+        """The ranges to set aside. If the last one reaches the end, the offsets in it won't be used again.
+
+        Batches behind a hole that a power loss has left were never acknowledged, and their producers send them again,
+        after those that are missing. So they go too. A sector that was zeroed later looks the same.
+        """
+        start = self._log.position
+        if not damage and self.recovery.verdict is Verdict.DAMAGED:
+            self._skip_offsets(read, start, end)
+            return [ByteRange(start, end)]
+        for place, bad in enumerate(damage):
+            if self._may_be_torn(read, bad):
+                self._skip_offsets(read, damage[-1].end, end, may_be_torn=True)
+                return [*damage[:place], ByteRange(bad.start, end)]
+        return damage
+
+    def _skip_offsets(self, read: Read, position: int, end: int, *, may_be_torn: bool = False) -> None:
+        """Have the log continue after the batches from here on, as far as their headers tell."""
+        end_offset, unknown = self._log.end_offset, self._log.end_offset + UNKNOWN_ENTRIES
+        try:
+            for _, header in scan_headers(read, position, end):
+                if not end_offset <= header.base_offset <= header.last_offset < unknown:
+                    raise DamagedLog(position, "an offset that doesn't fit")
+                end_offset = header.last_offset + 1
+        except DamagedLog:
+            end_offset = end_offset if may_be_torn else unknown
+        self._synced_offset = max(self._synced_offset, end_offset)
 
     def _scan_without(self, damage: list[ByteRange], begin: int) -> None:
         """Remove the damaged ranges, and resume the scan at the first of them."""
         log, files, recovery = self._log, self._files, self.recovery
         kept_path = self._folder.path_aside(self._path)
         damaged_at, last_offset, reason = log.position, log.end_offset - 1, recovery.cut_reason
+        reaches_end = damage[-1].end == files.size_of(self._path)
         take_out(files, self._path, damage, kept_path)
+        if damaged_at < self._synced_bytes:
+            self._remove_proofs()
         recovery.cut_bytes, recovery.cut_reason = 0, ""
         fd = files.open(self._path)
         try:
@@ -209,7 +285,7 @@ class LogRecovery:
             recovery.damaged_bytes,
             kept_path,
             "what followed them may not have been synced before the power loss, and is kept there too"
-            if self._has_lost_power
+            if self._has_lost_power and reaches_end and recovery.verdict is Verdict.TORN
             else "consumers skip them",
         )
 
@@ -236,31 +312,19 @@ class LogRecovery:
         if has_failed:
             self._folder.remove_file(segment_id, UNSYNCED)
 
-    def _checkpoint(self, end: int) -> RecoveryPoint | None:
-        segment = self._log.segment
-        point = read_checkpoint(self._files, self._folder, segment.id, segment.first_offset)
-        if point is not None and point.position > end:
-            self._note_lost(
-                f"has {end} bytes, and {point.position} were synced: entries up to offset {point.end_offset - 1} "
-                "are lost"
-            )
-            self._synced_offset = point.end_offset
-            return None
-        return point
-
-    def _note_missing(self) -> None:
-        """Handle a missing log. If it ever existed, clients must be able to detect the loss."""
-        folder, segment = self._folder, self._log.segment
-        if self._has_lost_power or not folder.had_log(segment.id):
-            return
-        self._note_lost(f"is gone, with all its records: the partition continues at offset {segment.first_offset}")
-
-    def _note_lost(self, what: str) -> None:
+    def _note(self, verdict: Verdict, size: int) -> None:
         """A shared segment loses nothing with one copy, so the caller of `scan_prefix` says what happens."""
-        self.recovery.has_lost = True
-        if not self._log.segment.is_shared:
-            advice = "If there is a copy of the file, put it back and start again"
-            logger.error("%s (%s) %s. %s", self._path, self._folder.topic, what, advice)
+        self.recovery.verdict = verdict
+        if verdict not in (Verdict.SHORT, Verdict.MISSING) or self._log.segment.is_shared:
+            return
+        if self._synced_offset:
+            what = f"has {size} bytes, and {self._synced_bytes} were synced: at least the entries up to offset "
+            what += f"{self._synced_offset - 1} are lost"
+        elif verdict is Verdict.SHORT:
+            what = f"has {size} bytes, and at least {self._synced_bytes} were synced: its last records are lost"
+        else:
+            what = f"is gone, with all its records from offset {self._log.segment.first_offset} on"
+        logger.error("%s (%s) %s. If there is a copy of the file, keep it", self._path, self._folder.topic, what)
 
     def _load_producers(self) -> None:
         if load_producers(self._files, self._log, self._sealed, self._producers, self._now_ms):

@@ -37,9 +37,9 @@ class Journaled:
         self.store = None
         self._count = 0
 
-    def start(self) -> Journaled:
+    def start(self, **how: bool) -> Journaled:
         self.store = None
-        self.store = a_store(self.folder, self.disk, **self._settings)
+        self.store = a_store(self.folder, self.disk, **self._settings, **how)
         self._partitions: dict[int, Partition] = {}
         return self
 

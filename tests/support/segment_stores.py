@@ -55,10 +55,17 @@ class Image:
         self.sealed = [facts for facts in self.sealed if facts.end_offset > self.log_start_offset]
 
 
-def a_store(folder: Path, files: Files | None = None, clock: StillClock | None = None, **settings: int) -> SegmentStore:
+def a_store(
+    folder: Path,
+    files: Files | None = None,
+    clock: StillClock | None = None,
+    *,
+    is_restored: bool = False,
+    **settings: int,
+) -> SegmentStore:
     """A store that has started."""
     store = SegmentStore(str(folder), files or OsFiles(), clock or StillClock(), **settings)  # type: ignore[arg-type]
-    store.start()
+    store.start(is_restored=is_restored)
     note_use(store.files, store.folder)
     return store
 

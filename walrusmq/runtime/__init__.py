@@ -7,7 +7,7 @@
   tasks go first, and a ``throttle`` limits bytes per second.
 - Disk: all calls go through ``files``. ``whole_files`` writes atomically, and ``saved_text`` reads users' files.
   Some of those are Java's ``properties``. ``disk_space`` says when a disk counts as full, and ``disk_health`` when
-  it is sick, from what the ``watched_files`` have seen.
+  it is sick, from what the ``watched_files`` have seen. The ``recovery_table`` tells a crash from damage.
 - Clients' regular expressions are ``patterns``, with their ``character_classes``.
 - Network: an ``address``, ``sockets``, and ``tls``.
 - Limits: those of the ``process``, fair ``shares`` for clients, and the ``log_budget`` for floods of log lines.

@@ -1,0 +1,105 @@
+"""The files and folders that the next start must find. Without this list, a removed one looks as if it never existed.
+
+It is a text file beside the topics folder. Each line has a name below that folder, and how many of its bytes were
+synced. A line is added only after that sync, and isn't synced itself: the list may lag, but never overstates. So losing
+it is safe. A clean stop removes it, because the clean marker says more.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import re
+from collections.abc import Collection, Mapping
+
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import read_whole, write_durably, write_exactly
+
+logger = logging.getLogger("walrusmq.segments")
+
+EXPECTED_FILE = "segments.expected"
+_LINE = re.compile(rb"^([-./\w]{1,100}) (\d{1,18})\n", re.MULTILINE)
+
+
+class ExpectedFiles:
+    """Changed by the start, then by the commit thread, and then by the stop."""
+
+    def __init__(self, files: Files) -> None:
+        self._files = files
+        self._topics_folder = self._path = ""
+        self._sizes: dict[str, int] = {}
+        """What the start expected, by name."""
+        self._end = 0
+        self._has_failed = False
+        self.is_settled = False
+        """Whether the node has dealt with what is missing. Until then, even a clean stop keeps the list."""
+
+    def load(self, topics_folder: str, *, is_void: bool) -> None:
+        """Read the list of the last run. Raises OSError."""
+        self._topics_folder, self._path = topics_folder, f"{os.path.dirname(topics_folder)}/{EXPECTED_FILE}"
+        content = b"" if is_void else read_whole(self._files, self._path) or b""
+        self._sizes = {name.decode(): int(size) for name, size in _LINE.findall(content)}
+        self._sizes |= {name.partition("/")[0]: 0 for name in self._sizes}
+
+    def synced_bytes(self, path: str) -> int | None:
+        """How much of this file the start expected, which is 0 for a folder. None if it wasn't expected."""
+        return self._sizes.get(self._name(path))
+
+    def expect(self, path: str, synced_bytes: int) -> None:
+        """During the start: note what the journal proves. `rewrite` stores it."""
+        name = self._name(path)
+        self._sizes |= {name: synced_bytes, name.partition("/")[0]: 0}
+
+    def forget(self) -> None:
+        """Expect nothing, because the folder is a copy, whose segment ids may be used again. Raises OSError."""
+        self._sizes.clear()
+        self._remove()
+
+    def rewrite(self, without: Collection[str]) -> None:
+        """Store what the start expected, but for these names, whose files may be removed then. Raises OSError."""
+        self._sizes = {name: size for name, size in self._sizes.items() if name not in without}
+        if self.is_settled or not self._sizes:
+            self._remove()
+            return
+        content = _encode(self._sizes)
+        try:
+            write_durably(self._files, self._path, content)
+        except OSError as error:  # the disk may be full
+            self._note_failure(error)
+            self._remove()
+        else:
+            self._end = len(content)
+
+    def add(self, sizes: Mapping[str, int]) -> None:
+        """These paths are on the disk now, with so many bytes."""
+        if not sizes or not self._path:
+            return
+        lines = _encode({self._name(path): size for path, size in sizes.items()})
+        try:
+            fd = self._files.open(self._path, create=True)
+            try:
+                write_exactly(self._files, fd, lines, self._end)
+            finally:
+                self._files.close(fd)
+        except OSError as error:
+            self._note_failure(error)
+        else:
+            self._end += len(lines)
+
+    def _name(self, path: str) -> str:
+        return path.removeprefix(f"{self._topics_folder}/")
+
+    def _remove(self) -> None:
+        self._end = 0
+        if self._files.exists(self._path):
+            self._files.unlink(self._path)
+            self._files.sync_folder(os.path.dirname(self._path))
+
+    def _note_failure(self, error: OSError) -> None:
+        if not self._has_failed:
+            logger.warning("%s can't be written, so the next start may overlook a removed file: %s", self._path, error)
+        self._has_failed = True
+
+
+def _encode(sizes: Mapping[str, int]) -> bytes:
+    return "".join(f"{name} {size}\n" for name, size in sizes.items()).encode()

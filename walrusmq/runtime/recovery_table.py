@@ -1,0 +1,49 @@
+"""Tells a crash from damage, for each file that is appended to: segments' logs, the journal and the metadata log.
+
+    found at a start                                                    it is     what happens
+    bad bytes, and no proof that they were synced                       TORN      they are cut
+    bad bytes that were synced                                          DAMAGED   a loss
+    a file that is shorter than it was when it was synced               SHORT     a loss
+    no file, though something proves that there was one                 MISSING   a loss
+
+After a loss, what is intact is kept, the rest is set aside, an error is logged, and no offset is given out again.
+A node in a cluster reports the loss. Each kind of file has its own proofs, and hands them to `judge`.
+"""
+
+from __future__ import annotations
+
+from enum import Enum
+
+
+class Verdict(Enum):
+    """A row of the table. The value completes "the file …"."""
+
+    WHOLE = "is whole"
+    TORN = "ends in a torn write"
+    DAMAGED = "is damaged"
+    SHORT = "is shorter than it was"
+    MISSING = "is gone"
+
+    @property
+    def is_loss(self) -> bool:
+        """Whether something that was acknowledged may be missing."""
+        return self not in (Verdict.WHOLE, Verdict.TORN)
+
+
+def judge(
+    size_bytes: int | None, intact_bytes: int, *, synced_bytes: int = 0, has_existed: bool = False,
+    is_followed: bool = False,
+) -> Verdict:  # fmt: skip
+    """The verdict on a file of this size, or None if it is missing, whose first ``intact_bytes`` are good.
+
+    ``synced_bytes`` is how much of it is known to have been synced. ``is_followed`` says that something intact lies
+    behind the first bad bytes, and that no crash can have left it there without them.
+    """
+    if size_bytes is None:
+        return Verdict.MISSING if has_existed or synced_bytes else Verdict.WHOLE
+    assert intact_bytes <= size_bytes
+    if size_bytes < synced_bytes:
+        return Verdict.SHORT
+    if intact_bytes == size_bytes:
+        return Verdict.WHOLE
+    return Verdict.DAMAGED if is_followed or intact_bytes < synced_bytes else Verdict.TORN
