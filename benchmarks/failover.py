@@ -7,8 +7,8 @@ of any one partition.
 librdkafka waits for a frozen leader until its own request times out, whatever the cluster does. So there the figure is
 the time until other nodes take records for all of its partitions.
 
-The second table has large failovers. All partitions are busy, a node that isn't the controller is killed, and the
-figure is the time until each partition has taken a record that was sent afterwards.
+The second table has large failovers. One producer writes to all partitions in turns. Between two turns, a node that
+isn't the controller is killed. The figure is the time of the next turn.
 """
 
 from __future__ import annotations
@@ -47,11 +47,7 @@ CALM_S = 1.0
 LARGE = "a large failover"
 LARGE_PARTITIONS = 3000
 LARGE_PATIENCE_S = 240.0
-LARGE_TURN_S = 1.0
-"""How often each partition of a large failover gets a record."""
 WARM_UP_TURNS = 10
-MAX_BACKLOG_TURNS = 20
-"""librdkafka queues at most 100,000 records."""
 
 Cluster = Callable[[], contextlib.AbstractContextManager[list[LocalNode]]]
 
@@ -74,17 +70,13 @@ class Writer:
             self._producer.produce(TOPIC, b"x" * 100, partition=partition, on_delivery=acknowledged)
         self._producer.poll(0)
 
-    def wait_for(self, sent_s: float, turn_s: float) -> None:
-        """Write once a turn, until each partition has acknowledged a record that was sent from ``sent_s`` on."""
-        due_s = time.monotonic()
-        while min(self.last_sent_s.values()) < sent_s:
-            if time.monotonic() > sent_s + LARGE_PATIENCE_S:
-                raise RuntimeError("some partition takes no records")
-            if time.monotonic() >= due_s and len(self._producer) < MAX_BACKLOG_TURNS * len(self.last_sent_s):
-                due_s = time.monotonic() + turn_s
-                self.write()
-            time.sleep(0.02)
-            self._producer.poll(0)
+    def write_all(self) -> float:
+        """Send a record to each partition, and return how long it took until all were acknowledged."""
+        began_s = time.monotonic()
+        self.write()
+        if self._producer.flush(LARGE_PATIENCE_S):
+            raise RuntimeError("some partition takes no records")
+        return time.monotonic() - began_s
 
     def _acknowledged(self, partition: int, sent_s: float, error: KafkaError | None, _: Message) -> None:
         if error is not None:
@@ -162,16 +154,11 @@ def large_failover_s(cluster: Cluster, partitions: int) -> float:
     with cluster() as nodes:
         nodes[0].create([NewTopic(TOPIC, partitions)])
         writer = Writer(",".join(node.target.bootstrap for node in nodes), range(partitions))
-        writer.wait_for(time.monotonic(), LARGE_PATIENCE_S)
-        writer.wait_for(time.monotonic() + WARM_UP_TURNS * LARGE_TURN_S, LARGE_TURN_S)
-        writer.close()
+        for _ in range(WARM_UP_TURNS):
+            writer.write_all()
         controller = asyncio.run(describe_quorum(nodes[0].target)).leader_id
         with nodes[-1 if controller != NODES else -2].failing(signal.SIGKILL):
-            killed_s = time.monotonic()
-            writer.wait_for(killed_s, LARGE_TURN_S)
-            took_s = time.monotonic() - killed_s
-            writer.close()
-    return took_s
+            return writer.write_all()
 
 
 def write_large_table(partitions: int, runs: int) -> None:

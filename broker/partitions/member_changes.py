@@ -145,7 +145,8 @@ class MemberChanges:
             if change is not None and (rollover := self._begin(topic.id, index, change)) is not None:
                 begun.append(rollover)
             if len(begun) >= ROLLOVERS_AT_ONCE:
-                await asyncio.wait(begun, timeout=PATIENCE_S)
+                is_stalled = change is not None and change[0] == "replica_lost"  # then waiting spares no producer
+                await asyncio.wait(begun, timeout=0 if is_stalled else PATIENCE_S)
                 # a partition that waits in line takes no records, and couldn't move up when a producer comes
                 async with self._rollovers.slots.taken(Urgency.IDLE):
                     begun.clear()
