@@ -17,7 +17,6 @@ from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.files import Files
 from walrusmq.segments.log.index_files import IndexBlocks
 from walrusmq.segments.log.open_log import OpenLog
-from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.log.producer_files import write_producers
 from walrusmq.segments.log.producer_snapshots import up_to
 from walrusmq.segments.log.producers import Producers, Snapshot
@@ -144,7 +143,6 @@ def finish(files: Files, log: OpenLog, blocks: IndexBlocks | None, producers: Sn
         log.write_aborts(log.position, log.end_offset)
         if files.exists(log.folder.path):
             write_producers(files, log.folder, segment.id + 1, log.end_offset, producers)
-            files.close(files.open(log.folder.file(segment.id + 1, LOG), create=True))
             files.sync_folder(log.folder.path)
     except OSError as error:
         logger.warning("%s is sealed, but its indexes or producers couldn't be written: %s", log.file.path, error)

@@ -332,9 +332,11 @@ class SegmentStore:
 
     def end_copy(self, topic: str, key: PartitionKey, segment_id: int) -> None:
         """A shared segment was sealed, of which this node may have a copy."""
+        follower = self.followed.get(key)
+        is_tidy = follower is not None and follower.log.position > follower.log.checkpoint_position == 0
         self.followed.end(key)
         self._clean_points.pop(key, None)
-        if folder_name(*key) in self._found:
+        if folder_name(*key) in self._found and not is_tidy:
             self.followed.tidy_up(self.folder_of(topic, *key), segment_id)
 
     def release(self, topic_id: bytes, index: int) -> None:

@@ -244,8 +244,8 @@ class Inventory:
             return None
         folder = self._store.folder_of(topic.name, topic.id, name.partition)
         asked = {*since_s, *([] if current is None else [current.segment.generation])}
-        # this node may have followed the segment, and still be writing
-        await self._store.shared.file_thread(folder).drained()
+        if (thread := self._store.shared.file_thread(folder)).is_busy:
+            await thread.drained()  # this node may have followed the segment, and still be writing
         sizes = await transfers.run(name, partial(self._sizes, folder, name.segment_id, asked))
         if find_sealed(self._image, name) != current or name.topic_id not in self._image.topics:
             return 0.0

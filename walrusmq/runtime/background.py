@@ -94,6 +94,11 @@ class Background:
 
         self.run(work).add_done_callback(ended)
 
+    @property
+    def is_busy(self) -> bool:
+        """Whether some of the work queued so far may not have ended."""
+        return self.finished < self.queued
+
     def drained(self) -> asyncio.Future[None]:
         """A future that is done once all work queued so far is."""
         return self.run(lambda: None)
@@ -123,7 +128,7 @@ class BackgroundPool:
 
     def drained(self) -> asyncio.Future[Any]:
         """A future that is done once all work queued so far is."""
-        return asyncio.gather(*(thread.drained() for thread in self._threads if thread.finished < thread.queued))
+        return asyncio.gather(*(thread.drained() for thread in self._threads if thread.is_busy))
 
     async def run(self, work: Callable[[], T]) -> T:
         """Run work that has no key, after all work queued so far."""

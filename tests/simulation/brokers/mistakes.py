@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 from pkgutil import resolve_name
 from typing import NamedTuple
 
-from simulation.brokers import checks, scenarios, sick_disks, transactions
+from simulation.brokers import checks, crowd, scenarios, sick_disks, transactions
 from simulation.brokers.scenarios import Scene, Script
 from simulation.brokers.world import WRITABLE
 from simulation.violations import Violation
@@ -204,6 +204,17 @@ OPEN_SEGMENTS = (
                 "sizes[node_id] = answer.size_bytes",
                 "sizes.setdefault(node_id, answer.size_bytes)",
             ),
+        ),
+    ),
+    Mistake(
+        "a failover begins anew whenever a disk is late",
+        scenarios.a_node_fails_in_a_crowd,
+        crowd.STEADY,
+        (
+            Edit("broker.replication.questions:Questions._send", "if response.has_advanced:", "if False:"),
+            Edit(f"{ANSWERS}._begin", "(segment, closer, work)", "object()"),
+            Edit("segments.offers:Offers.take", "if snapshot and self", "if False and self"),
+            Edit("broker.partitions.rollovers:Rollovers.__init__", "CLOSES_AT_ONCE", "10_000"),
         ),
     ),
 )

@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import Any
 
 from simulation.brokers.clients import IdempotentProducer, Producer
+from simulation.brokers.crowd import crowded_turmoil
 from simulation.brokers.disk import TOPICS
 from simulation.brokers.machine import Machine
 from simulation.brokers.plan import COMPACTED, ROTATING, Plan
@@ -411,3 +412,8 @@ def all_disks_hang_together(scene: Scene) -> None:
     scene.start_clients()
     scene.wait(500)
     scene.sick_disks.majority_hangs()
+
+
+@scenario(nodes=3, assigned=(), crowd=150, sync_us=30_000, sync_lanes=64, patience_us=60 * US_PER_S)
+def a_node_fails_in_a_crowd(scene: Scene) -> None:
+    crowded_turmoil(scene)
