@@ -11,4 +11,5 @@
 - Between nodes: ``peer_calls`` calls, ``peer_handlers`` answers, ``multi_node`` sets up both and ``relays``.
   ``secrecy`` keeps others out. ``node_status`` asks how the nodes are, and ``applied_everywhere`` waits until
   all have applied a change.
+  ``peer_names`` finds peers whose addresses change.
 """

@@ -15,8 +15,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from itertools import count
+from types import MappingProxyType
 from typing import NamedTuple
 
 from walrusmq.broker.cluster.errors import JoinRefused, NoClusterYet
@@ -63,6 +64,8 @@ class Joined(NamedTuple):
     has_zero_epochs: bool = False
     replaces: tuple[int, int] | None = None
     """See `NodeIdentity.replaces`."""
+    names: Mapping[int, str] = MappingProxyType({})
+    """The names by which the controller dials the members."""
 
 
 class Joining:
@@ -130,7 +133,8 @@ class Joining:
 
 def _joined(response: JoinClusterResponse) -> Joined:
     replaces = (response.replaced_node_id, response.replaced_incarnation) if response.replaced_node_id >= 0 else None
-    return Joined(response.node_id, response.cluster_id or "", members_in(response), response.has_zero_epochs, replaces)
+    members, names = members_in(response), {each.node_id: each.name for each in response.members}
+    return Joined(response.node_id, response.cluster_id or "", members, response.has_zero_epochs, replaces, names)
 
 
 def members_in(response: JoinClusterResponse) -> dict[int, Address]:

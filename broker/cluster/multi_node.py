@@ -82,7 +82,7 @@ class MultiNode:
         self.admission = Admission(parts)
         self.removal = Removal(parts, self.request, self.controller.has_no_lease)
         self.membership = Membership(
-            parts, self.peers.transport, request=self.peers.own_request, admit=self.admission.admit,
+            parts, self.peers.transport, request=self.peers.own_request, admit=self._answer_join,
             introduce=self.peers.introduce, withdraw=callbacks.withdraw, expelled=callbacks.expelled,
         )  # fmt: skip
         self.segment = NodeStatus(
@@ -211,7 +211,12 @@ class MultiNode:
             # the first peer will be given this node's address, so the log must have it by then
             self.peers.find_own_address([(request.host, request.port)])
             await self.admission.admit(self.peers.own_request())
-        return await self.admission.admit(request)
+        elif log.core.may_serve and self.membership.is_elsewhere:  # or the asker would be given the old address
+            await self.admission.admit(self.peers.own_request())
+        return await self._answer_join(request)
+
+    async def _answer_join(self, request: JoinClusterRequest) -> JoinClusterResponse:
+        return self.peers.with_names(await self.admission.admit(request))
 
     async def _check_not_live_elsewhere(self, request: JoinClusterRequest, peer: Peer) -> None:
         """A member may move, unless its old process still answers. Any node checks that, as it may be the controller's.

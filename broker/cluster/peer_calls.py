@@ -13,6 +13,7 @@ from typing import Any
 import walrusmq
 from walrusmq.broker.cluster.membership import Joined, Joining
 from walrusmq.broker.cluster.peer_handlers import PeerHandlers
+from walrusmq.broker.cluster.peer_names import PeerNames, is_name
 from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS, Relays
 from walrusmq.broker.data_folder import FORMAT_VERSION
 from walrusmq.broker.metadata.commands import COPIES_LEVEL
@@ -31,7 +32,7 @@ from walrusmq.consensus.transport.transport import Transport
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest
 from walrusmq.protocol.messages.internal import INTERNAL_API_BY_KEY, STREAM_KEY
 from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRequest, ForwardProposeResponse
-from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest
+from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse
 from walrusmq.protocol.messages.internal.relay import RelayRequest
 from walrusmq.runtime.address import Address, HostPort
 from walrusmq.runtime.sockets import farthest, is_wildcard, naming_setting, reachable
@@ -64,7 +65,7 @@ class Peers:
         self._bound: HostPort = ("", 0)
         self._towards: HostPort | None = None
         """The address of another machine. The route to it determines this node's advertised address."""
-        if parts.settings.join:
+        if parts.settings.join and not is_name(parts.settings.join[0].host):  # a lookup would block the event loop
             self._towards = parts.settings.join[0].host, parts.settings.join[0].port
         self._start_id = os.urandom(START_ID_BYTES)
         # before it has joined, a node has neither id nor cluster
@@ -76,6 +77,7 @@ class Peers:
             credentials=parts.encryption.between_nodes,
             counters=counters,
         )
+        self.transport.directory = self._names = PeerNames(parts, self.transport, self._dialing)
         self._relays = Relays(self.transport, self.serve, self.received)
         handlers.add({RelayRequest: self._relays.answer})
         self._members: Configuration | None = None
@@ -101,6 +103,7 @@ class Peers:
         joined = await self._ask_to_join(-1 if node_id is None else node_id, None, seeds)
         self.take_ids(joined.node_id, joined.cluster_id)
         self._introduced = joined.members
+        self._names.adopt(joined.names)
         return joined
 
     def take_ids(self, node_id: int, cluster_id: str) -> None:
@@ -114,8 +117,10 @@ class Peers:
     async def _ask_to_join(self, node_id: int, cluster_id: str | None, seeds: Sequence[HostPort]) -> Joined:
         async def request_for(seed: HostPort) -> JoinClusterRequest:
             # This node finds its own address from the route to a seed. A container's name resolves only once it runs.
-            if is_wildcard(self._bound) and not is_wildcard(await asyncio.to_thread(reachable, self._bound, seed)):
-                self.find_own_address([seed])
+            if is_wildcard(self._bound):
+                own = await asyncio.to_thread(reachable, self._bound, seed)
+                if not is_wildcard(own):
+                    self.find_own_address([own if is_name(seed[0]) else seed])
             return self._join_request(node_id, cluster_id)
 
         may_found = cluster_id is None and self._settings.join_or_found
@@ -124,11 +129,13 @@ class Peers:
     def open(self) -> None:
         """Start handling peer messages, now that the metadata log is open."""
         self._is_open = True
+        self._names.start()
 
     async def stop(self) -> None:
         """Close every connection."""
         await self._relays.stop()
         await self.transport.stop()
+        await self._names.stop()
 
     @property
     def has_met(self) -> bool:
@@ -154,7 +161,9 @@ class Peers:
             self._members = members
             known = {member.node_id: Address(member.host, member.port) for member in members.members}
             self.transport.set_peers(self._introduced | known)
-            self.find_own_address([each for node_id, each in known.items() if node_id != self._me.node_id])
+            others = (node_id for node_id in known if node_id != self._me.node_id)
+            # a named peer's old address may be in a network that is gone
+            self.find_own_address([known[node_id] for node_id in others if not self._names.is_named(node_id)])
 
     def _is_member(self, node_id: int) -> bool:
         """Whether the node belongs to the cluster, according to the log or a controller."""
@@ -170,6 +179,22 @@ class Peers:
         self._advertise()
         if self._towards != before:
             self._when_moved()
+
+    def _dialing(self, address: Address) -> None:
+        """Take the route to this peer if the one so far is of no use."""
+        if self._towards is None or is_wildcard(self.reached_at(self._bound)):
+            self.find_own_address([address])
+
+    def with_names(self, response: JoinClusterResponse) -> JoinClusterResponse:
+        """Add the members' names. Refer the asker to a named controller only at the address where it is now."""
+        for member in response.members:
+            member.name = self._names.names.get(member.node_id, "")
+            if member.node_id == response.controller_id != self._me.node_id and self._names.is_named(member.node_id):
+                if (address := self.transport.connected_at(member.node_id)) is None:
+                    response.controller_id = NOBODY
+                else:
+                    member.host, member.port = address
+        return response
 
     def _advertise(self) -> None:
         host, port = self.reached_at(self._bound)
@@ -237,6 +262,7 @@ class Peers:
 
     def peer_up(self, peer: Peer) -> None:
         """Report that the peer is connected."""
+        self._names.connected(peer.node_id)
         self._when_connected(peer.node_id)
 
     def peer_down(self, node_id: int) -> None:

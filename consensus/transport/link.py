@@ -1,6 +1,7 @@
 """A connection to one node for one purpose. It reconnects whenever the connection is lost.
 
-If a node claims to have moved, the link alternates between the claimed address and the known one.
+If a node claims to have moved, the link alternates between the claimed address and the known one. A node that
+has a name is dialed where that leads, and at a claimed address only once for each claim.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable
+from typing import Protocol
 
 from walrusmq.consensus.transport.backoff import Backoff
 from walrusmq.consensus.transport.dialed_connection import DialedConnection
@@ -29,6 +31,19 @@ CLOSED_PORT_RETRY_MS = 50
 Dial = Callable[[Address, Purpose, int], Awaitable[DialedConnection]]
 
 
+class Directory(Protocol):
+    """Knows the nodes whose addresses may change, and where they are now."""
+
+    dialing: Callable[[Address], None]
+    """Is told of each address before a link dials it."""
+
+    def is_named(self, node_id: int) -> bool:
+        """Whether the node must be located before it is dialed."""
+
+    async def locate(self, node_id: int, stored: Address) -> Address:
+        """Where it is now. Raises PeerUnreachable."""
+
+
 class Link:
     """Connects from ``start`` until ``stop``. ``connection`` is set from the end of the hello until it closes."""
 
@@ -41,6 +56,7 @@ class Link:
         backoff: Backoff,
         when_changed: Callable[[Link], None],
         is_expected: Callable[[Link], bool],
+        directory: Directory | None = None,
     ) -> None:
         """``dial`` connects and says hello, or raises TransportError.
 
@@ -54,6 +70,7 @@ class Link:
         self._backoff = backoff
         self._when_changed = when_changed
         self._is_expected = is_expected
+        self._directory = directory
         self._connection: DialedConnection | None = None
         self._task: asyncio.Task[None] | None = None
         self._wake = asyncio.Event()
@@ -68,6 +85,17 @@ class Link:
         """The connection, if it can be used now."""
         connection = self._connection
         return None if connection is None or connection.is_closing else connection
+
+    @property
+    def is_named(self) -> bool:
+        """Whether the node's earlier addresses mustn't be dialed: they may be strangers' by now."""
+        return self._directory is not None and self._directory.is_named(self.node_id)
+
+    async def locate(self, otherwise: Address) -> Address:
+        """Where the node's name leads, if it has one. Raises PeerUnreachable."""
+        if self._directory is None or not self.is_named:
+            return otherwise
+        return await self._directory.locate(self.node_id, self.address)
 
     def start(self) -> None:
         """Begin to dial."""
@@ -98,10 +126,17 @@ class Link:
             is_announced = address == self._announced_address
             max_wait_ms = float("inf")
             try:
+                if is_announced:
+                    self._forget_claim()
+                else:
+                    address = await self.locate(address)
+                if self._directory is not None:
+                    self._directory.dialing(address)
                 connection = await self._dial(address, self.purpose, self.node_id)
                 self.last_address = address
                 self._announced_was_tried = not is_announced  # try the last working address first
                 await self._be_connected(connection)
+                self._forget_claim()
             except TransportError as error:
                 self._announced_was_tried = is_announced
                 self._log_failure(address, error)
@@ -112,6 +147,10 @@ class Link:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(min(self._backoff.next_ms(), max_wait_ms) / 1000):
                     await self._wake.wait()
+
+    def _forget_claim(self) -> None:
+        if self.is_named:
+            self._announced_address = None
 
     def next_address(self) -> Address:
         """The address for the next try. An address that was only claimed is never tried twice in a row."""

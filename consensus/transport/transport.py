@@ -28,7 +28,7 @@ from walrusmq.consensus.transport.errors import (
 )
 from walrusmq.consensus.transport.hello import NO_NODE, DialerHello, HelloIdentity, Peer
 from walrusmq.consensus.transport.limits import TransportLimits, TransportTimes
-from walrusmq.consensus.transport.link import Link
+from walrusmq.consensus.transport.link import Directory, Link
 from walrusmq.consensus.transport.raft_messages import purpose_of
 from walrusmq.consensus.transport.receiver import Receiver
 from walrusmq.consensus.transport.secret import NONCE_BYTES, Secret
@@ -69,6 +69,8 @@ class Transport:
     ) -> None:
         """``credentials`` turn TLS on. ``monotonic`` returns seconds, ``jitter`` numbers from 0 to 1."""
         self.counters = counters or TransportCounters()
+        self.directory: Directory | None = None
+        """Set before the first peer, to find peers by name."""
         self._identity = identity
         self._listen = listen
         self._receiver = receiver
@@ -166,16 +168,24 @@ class Transport:
             self._linked += (Purpose.STREAM,)
             for node_id, links in self._links.items():
                 links[Purpose.STREAM] = self._begin(node_id, links[Purpose.CONTROL].address, Purpose.STREAM)
-                links[Purpose.STREAM].heard_of(links[Purpose.CONTROL].last_address)
+                if self.is_up(node_id) or not links[Purpose.CONTROL].is_named:
+                    links[Purpose.STREAM].heard_of(links[Purpose.CONTROL].last_address)
 
     @property
     def addresses(self) -> list[Address]:
-        """The addresses of the other nodes, as far as they are known."""
-        return [links[Purpose.CONTROL].last_address for links in self._links.values()]
+        """The addresses of the other nodes, as far as they are known. A named node's is known only while it is up."""
+        controls = (links[Purpose.CONTROL] for links in self._links.values())
+        return [each.last_address for each in controls if each.connection is not None or not each.is_named]
+
+    def connected_at(self, node_id: int) -> Address | None:
+        """The address at which a node is connected now."""
+        return self._links[node_id][Purpose.CONTROL].last_address if self.is_up(node_id) else None
 
     def _begin(self, node_id: int, address: Address, purpose: Purpose) -> Link:
         backoff = Backoff(self._times.reconnect_min_ms, self._times.reconnect_max_ms, self._jitter)
-        link = Link(node_id, address, purpose, self._dial, backoff, self._link_changed, self._is_expected)
+        link = Link(
+            node_id, address, purpose, self._dial, backoff, self._link_changed, self._is_expected, self.directory
+        )
         link.start()
         return link
 
@@ -208,7 +218,8 @@ class Transport:
         if links is None or self.is_up(node_id):
             return False
         try:
-            (await self._dial(links[Purpose.CONTROL].last_address, Purpose.JOIN, node_id)).abort()
+            address = await links[Purpose.CONTROL].locate(links[Purpose.CONTROL].last_address)
+            (await self._dial(address, Purpose.JOIN, node_id)).abort()
         except (PortClosed, OtherNode, OtherCluster):
             return not self.is_up(node_id) and not self._acceptor.is_connected(node_id)
         except TransportError as error:

@@ -32,8 +32,13 @@ def with_free_ports(text: str) -> str:
 
 
 @pytest.fixture
-def more_files(request: pytest.FixtureRequest, base_image: str) -> list[object]:
+def more_files(request: pytest.FixtureRequest, base_image: str, engine: docker.DockerClient) -> list[object]:
     """For the parameter "store", the object store's file, with this machine's SeaweedFS in place of its image."""
+    if getattr(request, "param", None) == "same subnet":
+        probe = engine.networks.create(f"walrusmq-{uuid.uuid4().hex}")
+        probe.remove()
+        subnet = {"subnet": probe.attrs["IPAM"]["Config"][0]["Subnet"]}
+        return [{"version": "3.7", "networks": {"default": {"internal": True, "ipam": {"config": [subnet]}}}}]
     if getattr(request, "param", None) != "store":
         return []
     weed = shutil.which("weed") or pytest.skip("needs SeaweedFS")
@@ -51,7 +56,7 @@ def compose(
     content = yaml.safe_load(with_free_ports(FILE.read_text()))
     services = content["services"]
     for name in NODES:
-        services[name]["image"] = image
+        services[name] |= {"image": image, "dns": "127.0.0.1"}  # names of stopped nodes fail at once
     del services["node-1"]["build"]
     services["prometheus"] |= {"image": base_image, "entrypoint": "/bin/prometheus"}
     services["prometheus"]["volumes"].append(f"{prometheus_program}:/bin/prometheus:ro")
@@ -113,6 +118,59 @@ def test_the_cluster_keeps_its_records_in_new_containers_even_without_the_first_
     prometheus = container("prometheus")
     wait_for_series(prometheus, "sum(walrus_ready) == 3")
     wait_for_series(prometheus, f'sum(kafka_topic_partition_current_offset{{topic="orders"}}) == {traffic.sent}')
+
+
+STRANGER = """
+import socket
+listener = socket.create_server(("0.0.0.0", 9093))
+print("listening", flush=True)
+while True:
+    print("dialed by", listener.accept()[1], flush=True)
+"""
+
+
+@pytest.mark.parametrize("more_files", ["same subnet"], indirect=True)
+@pytest.mark.parametrize("folders", ["as they are", "of an earlier version", "without the first"])
+def test_after_down_and_up_no_node_dials_the_strangers_that_have_its_peers_old_addresses(
+    folders: str, compose: Callable[..., str], engine: docker.DockerClient, base_image: str
+) -> None:
+    def nodes() -> list[Container]:
+        return [engine.containers.get(each) for each in compose("ps", "-q", *NODES).split()]
+
+    def addresses(containers: list[Container]) -> set[str]:
+        return {each.attrs["NetworkSettings"]["Networks"][network]["IPAddress"] for each in containers}
+
+    def knows_both_names(node: Container) -> bool:
+        return node.exec_run("cat /data/peer-names.json").output.count(b'": "') == 2
+
+    compose("up", "-d", "application")
+    first = nodes()
+    (network,) = first[0].attrs["NetworkSettings"]["Networks"]
+    assert engine.networks.get(network).attrs["Internal"]
+    assert engine.containers.get(compose("ps", "-a", "-q", "application")).wait()["StatusCode"] == 0
+    until(lambda: all(map(knows_both_names, first)))
+    volumes = [each.attrs["Mounts"][0]["Name"] for each in first]
+    compose("down")
+    if folders == "without the first":
+        engine.volumes.get(volumes[0]).remove()
+    for volume in volumes if folders == "of an earlier version" else ():
+        engine.containers.run(base_image, "rm /data/peer-names.json", volumes=[f"{volume}:/data"], remove=True)
+    compose("up", "--no-start", *NODES)
+    strangers = [
+        engine.containers.run(base_image, ["python", "-c", STRANGER], network=network, detach=True) for _ in NODES
+    ]
+    try:
+        until(lambda: all(each.reload() or each.logs() for each in strangers))
+        assert addresses(strangers) == addresses(first)
+        compose("start", *NODES[1:])  # they look for the first node for a while
+        until(lambda: all(b" ready on " in each.logs() for each in nodes()[1:]))
+        compose("start", NODES[0])
+        until(lambda: all(each.health == "healthy" and knows_both_names(each) for each in nodes()))
+        assert run(nodes()[0], "walrusmq", "consume", "greetings") == "hello\n"
+        assert [each.logs() for each in strangers] == [b"listening\n"] * len(NODES)
+    finally:
+        for each in strangers:
+            each.remove(force=True)
 
 
 @pytest.mark.soak

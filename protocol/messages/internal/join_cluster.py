@@ -35,6 +35,8 @@ class Member:
     node_id: int = field(Int32, "0+")
     host: str = field(String, "0+")
     port: int = field(Uint16, "0+")
+    name: str = field(String, "0+", tag=0)
+    """The name by which the answering node dials it, if there is one."""
 
 
 @message(api_key=10006, kind="response", versions="0", flexible="0+")

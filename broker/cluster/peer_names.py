@@ -1,0 +1,237 @@
+"""Finds peers by name. The metadata log has IP addresses, which may belong to strangers once containers are recreated.
+
+Each node learns the names itself, since only it knows what resolves there. A name counts once it has resolved to the
+address at which that peer is connected. The candidates are the names in ``join``, and in our image also what the
+reverse lookup of the address gives. The log doesn't change, so nodes of earlier versions notice nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ipaddress
+import json
+import logging
+import os
+import socket
+import threading
+from collections.abc import Callable, Iterable, Mapping
+from typing import TypeVar
+
+from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.settings.sources import IMAGE_VARIABLE
+from walrusmq.consensus.raft.types import NOBODY
+from walrusmq.consensus.transport.errors import PeerUnreachable
+from walrusmq.consensus.transport.transport import Transport
+from walrusmq.runtime.address import MAX_HOST_LENGTH, Address, is_loopback
+from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.saved_text import read_text
+from walrusmq.runtime.tasks import SharedWork, Tasks
+from walrusmq.runtime.whole_files import write_durably
+
+logger = logging.getLogger("walrusmq.cluster")
+
+FILE_NAME = "peer-names.json"
+CHECK_EVERY_S = 1.0
+RELEARN_EVERY_S = 10.0
+"""How often a connected peer without a name is looked up again. Kubernetes publishes a pod's name with a delay."""
+LOOKUP_TIMEOUT_S = 2.0
+SESSIONS_TO_FORGET = 2
+"""A peer that stays live for this many session timeouts, while its name leads nowhere, has lost that name."""
+FIRST_START_S = 30.0
+"""A folder of an earlier version has no names. For this long, only the addresses that ``join`` leads to are dialed."""
+
+T = TypeVar("T")
+
+
+class PeerNames:
+    """The transport's `Directory`. A peer that has a name is never dialed at the address in the log."""
+
+    def __init__(self, parts: NodeParts, transport: Transport, dialing: Callable[[Address], None]) -> None:
+        """``dialing`` is told of each address before it is dialed."""
+        self.names: dict[int, str] = {}
+        self.dialing = dialing
+        self._parts = parts
+        self._transport = transport
+        self._is_in_image = IMAGE_VARIABLE in os.environ
+        self._seeds = [each.host for each in parts.settings.join or () if is_name(each.host)]
+        self._path = os.path.join(parts.settings.data_dir, FILE_NAME)
+        self._saved: dict[int, str] | None = None
+        self._doubted: set[int] = set()
+        """The peers whose stored addresses wait for `FIRST_START_S`."""
+        self._started_s = 0.0
+        self._look_at_s: dict[int, float] = {}
+        self._missed_since_s: dict[int, float] = {}
+        self._lookups = SharedWork()
+        self._saving = asyncio.Lock()
+        self._tasks = Tasks(logger)
+
+    def start(self) -> None:
+        """Read the stored names, before the first peer is dialed."""
+        self._started_s = self._parts.clock.monotonic()
+        try:
+            self._saved = _parse(read_text(self._path))
+            self.names = self._saved | self.names
+        except FileNotFoundError:
+            if self._is_in_image and self._seeds:
+                self._doubted = {each.node_id for each in self._parts.proposer.log.core.configuration.members}
+        except (OSError, ValueError) as error:
+            logger.warning("ignoring %s, so peers are dialed at their last addresses: %s", self._path, error)
+        if self._is_in_image or self._seeds or self.names:
+            self._tasks.every(lambda: CHECK_EVERY_S, self._check, "checking the names of peers")
+
+    async def stop(self) -> None:
+        """Cancel all lookups."""
+        await self._tasks.end()
+        await self._lookups.end()
+
+    def is_named(self, node_id: int) -> bool:
+        """Whether the peer's stored address mustn't be dialed as it is."""
+        is_early = self._parts.clock.monotonic() - self._started_s < FIRST_START_S
+        return node_id in self.names or (is_early and node_id in self._doubted)
+
+    async def locate(self, node_id: int, stored: Address) -> Address:
+        """Where a named peer is now. Raises PeerUnreachable."""
+        name = self.names.get(node_id)
+        if name is None:
+            if any(stored.host in hosts for hosts in await asyncio.gather(*map(self._hosts_or_none, self._seeds))):
+                return stored
+            raise PeerUnreachable("no name in join leads to this address any more")
+        try:
+            hosts = await self._hosts(name)
+        except OSError as error:
+            is_unknown = isinstance(error, socket.gaierror) and error.errno != socket.EAI_AGAIN
+            if is_unknown or self._is_in_image:
+                raise PeerUnreachable(f"its name {name} doesn't resolve") from None
+            return stored  # machines keep their addresses, and an outage of DNS mustn't stop their cluster
+        return Address(min(_like(stored.host, hosts) or hosts), stored.port)
+
+    def adopt(self, names: Mapping[int, str]) -> None:
+        """Take another member's names, as a node that joins, until the peers have been reached."""
+        self.names = {node_id: name for node_id, name in names.items() if is_name(name)} | self.names
+
+    def connected(self, node_id: int) -> None:
+        """Learn or confirm the name of a peer."""
+        self._doubted.discard(node_id)
+        if self._is_in_image or self._seeds or self.names:
+            self._tasks.run(self._learn(node_id), f"finding the name of node {node_id}")
+
+    async def _learn(self, node_id: int) -> None:
+        self._look_at_s[node_id] = self._parts.clock.monotonic() + RELEARN_EVERY_S
+        address = self._transport.connected_at(node_id)
+        if address is None:
+            return
+        known = [self.names[node_id]] if node_id in self.names else []
+        name = await self._name_of(address.host, known) or await self._name_of(address.host, self._seeds)
+        if name is None and self._is_in_image and not is_loopback(address.host):
+            with contextlib.suppress(OSError):  # it has none
+                name = await self._name_of(address.host, [await self._look_up(_reverse, address.host)])
+        if self._transport.connected_at(node_id) != address:  # the name may have gone with the peer
+            return
+        if name is None:
+            self.names.pop(node_id, None)
+        elif self.names.get(node_id) != name:
+            logger.info("node %d is dialed by its name, %s", node_id, name)
+            self.names[node_id] = name
+        await self._save()
+
+    async def _name_of(self, host: str, candidates: list[str]) -> str | None:
+        """The first name that stands for this host alone. One that several nodes share is of no use."""
+        for name, hosts in zip(candidates, await asyncio.gather(*map(self._hosts_or_none, candidates)), strict=True):
+            if is_name(name) and _like(host, hosts) == {host}:
+                return name
+        return None
+
+    async def _check(self) -> None:
+        now_s, settings, log = self._parts.clock.monotonic(), self._parts.settings, self._parts.proposer.log
+        for node_id in self._transport.peers_up:
+            if node_id not in self.names and now_s >= self._look_at_s.get(node_id, now_s):
+                self.connected(node_id)
+        missed = [each for each in self.names if not self._transport.is_up(each) and self._parts.image.is_live(each)]
+        since_s = self._missed_since_s
+        self._missed_since_s = {each: since_s.get(each, now_s) for each in missed if log.leader != NOBODY}
+        for node_id, began_s in self._missed_since_s.items():
+            is_overdue = now_s - began_s > SESSIONS_TO_FORGET * (settings.lease_ms + settings.lease_margin_ms) / 1000
+            member, name = log.core.configuration.member(node_id), self.names.get(node_id)
+            if is_overdue and member and name and member.host not in await self._hosts_or_none(name):
+                logger.info("node %d is live, but no longer has the name %s", node_id, name)
+                self.names.pop(node_id, None)
+        for node_id in self.names.keys() & self._parts.image.removed_nodes:
+            if not log.core.is_member(node_id):
+                del self.names[node_id]
+        if self.names or self._saved:
+            await self._save()
+
+    async def _save(self) -> None:
+        async with self._saving:
+            if self.names != self._saved:
+                self._saved = names = dict(self.names)  # after a failure, the next change tries again
+                try:
+                    await asyncio.to_thread(write_durably, OsFiles(), self._path, json.dumps(names).encode())
+                except OSError as error:
+                    logger.warning("can't store the names of peers in %s: %s", self._path, error)
+
+    async def _hosts(self, name: str) -> set[str]:
+        return await self._look_up(_forward, name)
+
+    async def _hosts_or_none(self, name: str) -> set[str]:
+        try:
+            return await self._hosts(name)
+        except OSError:
+            return set()
+
+    async def _look_up(self, ask: Callable[[str], T], what: str) -> T:
+        """Raises OSError. Each question has at most one thread, however slow the resolver is."""
+        async with asyncio.timeout(LOOKUP_TIMEOUT_S):
+            return await self._lookups.outcome(what, lambda: _on_own_thread(ask, what))
+
+
+def is_name(host: str) -> bool:
+    """Whether the host may stand for another address tomorrow."""
+    with contextlib.suppress(ValueError):
+        ipaddress.ip_address(host)
+        return False
+    return 0 < len(host) <= MAX_HOST_LENGTH and host.isprintable() and not is_loopback(host)
+
+
+def _parse(text: str) -> dict[int, str]:
+    try:
+        names = {int(node_id): name for node_id, name in json.loads(text).items()}
+    except (AttributeError, RecursionError) as error:
+        raise ValueError("it isn't a JSON object") from error
+    if not all(isinstance(name, str) and is_name(name) for name in names.values()):
+        raise ValueError("it has something that isn't a name")
+    return names
+
+
+def _like(host: str, hosts: Iterable[str]) -> set[str]:
+    """Those of the same family."""
+    return {each for each in hosts if (":" in each) == (":" in host)}
+
+
+def _forward(name: str) -> set[str]:
+    try:
+        return {str(each[4][0]) for each in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)}
+    except UnicodeError:
+        raise socket.gaierror(socket.EAI_NONAME, "not a name") from None
+
+
+def _reverse(host: str) -> str:
+    return socket.getnameinfo((host, 0), socket.NI_NAMEREQD)[0]
+
+
+async def _on_own_thread(ask: Callable[[str], T], what: str) -> T:
+    """A resolver that hangs must neither occupy the loop's executor, nor hold up the exit."""
+    from concurrent.futures import Future
+
+    answer = Future[T]()
+    answer.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            answer.set_result(ask(what))
+        except OSError as error:
+            answer.set_exception(error)
+
+    threading.Thread(target=run, name="lookup", daemon=True).start()
+    return await asyncio.wrap_future(answer)

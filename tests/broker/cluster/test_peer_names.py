@@ -1,0 +1,69 @@
+"""A peer that was named is dialed by that name, and never at its old address."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import socket
+import sys
+from pathlib import Path
+
+import pytest
+from support.broker_process import free_port
+from support.embedded import running_node
+from support.waiting import until
+
+from walrusmq.broker.cluster import peer_names
+
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs several loopback addresses")
+
+OLD, NEW = "127.0.0.2", "127.0.0.3"
+
+
+@pytest.fixture
+def dns(monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
+    """Names that end in .test are looked up here."""
+    hosts, real = {"first.test": OLD}, socket.getaddrinfo
+
+    def getaddrinfo(host, *more, **options):
+        if str(host).endswith(".test") and host not in hosts:
+            hosts["missed"] = host
+            raise socket.gaierror(socket.EAI_NONAME, "unknown")
+        return real(hosts.get(host, host), *more, **options)
+
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    return hosts
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["moves along", "is gone"])
+async def test_a_stranger_at_the_old_address_is_left_alone_and_the_peer_is_found(
+    tmp_path: Path, dns: dict[str, str], name: str
+) -> None:
+    port, file = free_port(), tmp_path / "2" / peer_names.FILE_NAME
+    second = {"internal_listen": f"127.0.0.1:{free_port()}", "join": f"first.test:{port}"}
+    async with running_node(tmp_path / "1", internal_listen=f"{OLD}:{port}"), running_node(tmp_path / "2", **second):
+        await until(file.exists)
+    assert json.loads(file.read_text()) == {"1": "first.test"}
+    dialed, is_up = [], asyncio.Event()
+
+    async def restart() -> None:
+        async with running_node(tmp_path / "2", **second):
+            await until(lambda: name == "moves along" or file.read_text() == "{}")
+            is_up.set()
+
+    del dns["first.test"]
+    async with await asyncio.start_server(lambda _, writer: dialed.append(writer.close()), OLD, port):
+        restarting = asyncio.create_task(restart())
+        await until(lambda: "missed" in dns)
+        if name == "moves along":
+            dns["first.test"] = NEW
+        async with running_node(tmp_path / "1", internal_listen=f"{NEW}:{port}"):
+            await restarting
+    assert (is_up.is_set(), dialed) == (True, [])
+
+
+@pytest.mark.parametrize("text", ["", "[]", '{"a": "b"}', '{"1": 2}', '{"1": "10.0.0.1"}', "[" * 100_000], ids=len)
+def test_a_damaged_file_of_names_is_not_believed(text: str) -> None:
+    with pytest.raises(ValueError):  # noqa: PT011
+        peer_names._parse(text)
