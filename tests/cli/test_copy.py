@@ -5,41 +5,31 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-import random
 import shutil
-import signal
+import subprocess
+import sys
 import time
-import uuid
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-import confluent_kafka
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from support.apache_kafka import running_kafka
+from support.copying import SMALL, assert_same, commit, committed, delete_records, fill_with_gaps, killed_at, read
 from support.embedded import running_node
-from support.forked_command import ForkedCommand
-from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq import client
 from walrusmq.blocking import Admin, Consumer, Producer
 from walrusmq.cli import main
-from walrusmq.cli.transfer import journal, partitions
+from walrusmq.cli.transfer import journal, keys, partitions
 from walrusmq.cli.transfer.marks import Mark
 from walrusmq.cli.transfer.passes import Transfer
 from walrusmq.cli.transfer.sides import Side
 from walrusmq.client import Acl, TopicPartition
-from walrusmq.protocol.messages.delete_records import DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic
-from walrusmq.testing import Broker, Cluster
+from walrusmq.testing import Broker
 
-SMALL = {"offsets_topic_num_partitions": 1, "transaction_state_log_num_partitions": 1}
 Copy = Callable[..., tuple[int, str]]
-
-
-class Killed(BaseException):
-    """Ends the command without any further request."""
 
 
 @pytest.fixture
@@ -63,78 +53,15 @@ def copy(source: Broker, target: Broker, capsys: pytest.CaptureFixture[str]) -> 
     return run
 
 
+@pytest.fixture(autouse=True)
+def quick_takeovers(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(journal, "TAKEOVER_S", 0)
+
+
 @pytest.fixture
 def small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(partitions, "MAX_BATCH_RECORDS", 3)
     monkeypatch.setattr(journal, "MAX_BOOKMARKS", 2)
-
-
-def read(servers: str, topic: str, isolation: Any = "read_committed") -> list[Any]:
-    async def records() -> list[Any]:
-        async with client.Consumer(servers, topic, auto_offset_reset="earliest", isolation_level=isolation) as consumer:
-            return [each async for each in consumer.read(until="end")]
-
-    return sorted(asyncio.run(records()), key=lambda each: (each.partition, each.offset))
-
-
-def assert_same(source: str, target: str, topic: str) -> None:
-    """Even a reader of uncommitted records finds nothing else."""
-    expected = [each._replace(offset=0) for each in read(source, topic)]
-    assert expected
-    assert [each._replace(offset=0) for each in read(target, topic, "read_uncommitted")] == expected
-
-
-def fill_with_gaps(servers: str, topic: str, rounds: int, size: int = 2) -> None:
-    """Committed and aborted transactions in partition 0."""
-
-    async def fill() -> None:
-        async with client.Producer(servers, transactional_id=topic) as producer:
-            for number in range(rounds):
-                await producer.begin_transaction()
-                for each in range(size):
-                    await producer.enqueue(topic, f"{number}.{each}", key=f"{number}.{each}", partition=0)
-                await producer.flush()
-                await (producer.abort_transaction if number % 3 == 1 else producer.commit_transaction)()
-
-    asyncio.run(fill())
-    with Admin(servers) as admin:
-        while admin.find_offsets(topic) != admin.find_offsets(topic, isolation_level="read_committed"):
-            pass  # the last marker is on its way
-
-
-def commit(servers: str, group: str, topic: str, offset: int) -> None:
-    with Admin(servers) as admin:
-        admin.reset_group(group, {TopicPartition(topic, 0): offset})
-
-
-def committed(servers: str, group: str) -> int | None:
-    with Admin(servers) as admin:
-        return next(iter(admin.group_offsets(group).values()), None)
-
-
-def delete_records(servers: str, topic: str, offset: int) -> None:
-    wanted = DeleteRecordsTopic(name=topic, partitions=[DeleteRecordsPartition(partition_index=0, offset=offset)])
-    with Admin(servers) as admin:
-        response = admin.ask(DeleteRecordsRequest(topics=[wanted], timeout_ms=10_000), leader=(topic, 0))
-    assert not response.topics[0].partitions[0].error_code
-
-
-@contextlib.contextmanager
-def killed_at(write: int, *, arrives: bool = True) -> Iterator[list[bytearray]]:
-    """End the command at its nth write, be it a mark or records. Yields a list that gets that batch."""
-    produce, left, last = Side.produce, [write], []
-
-    async def fatal(side: Side, where: TopicPartition, batch: bytearray) -> int:
-        left[0] -= 1
-        offset = await produce(side, where, batch) if left[0] > 0 or (arrives and left[0] == 0) else -1
-        if left[0] <= 0:
-            last.append(batch)
-            raise Killed
-        return offset
-
-    with pytest.MonkeyPatch.context() as patch, contextlib.suppress(Killed):
-        patch.setattr(Side, "produce", fatal)
-        yield last
 
 
 def test_records_and_settings_arrive_unchanged(source: Broker, target: Broker, copy: Copy) -> None:
@@ -256,7 +183,8 @@ def test_records_that_either_side_has_removed_meanwhile_do_not_confuse_it(
     delete_records(source.bootstrap_servers, "t", 5)
     commit(source.bootstrap_servers, "g", "t", 6)
     code, said = copy("t")
-    assert (code, "the source has deleted offsets 3 to 4 of t-0 before they could be copied" in said) == (0, True)
+    assert (code, "the source has deleted offsets 3 to 4 of t-0 before they could be copied" in said) == (1, True)
+    assert copy("t")[0] == 0  # the target has nothing from before those either
     assert [(each.offset, each.value) for each in target.records("t")] == list(enumerate([b"f", b"g", b"h", b"i"], 3))
     assert committed(target.bootstrap_servers, "g") == 4
 
@@ -484,8 +412,119 @@ def test_an_open_transaction_is_named_and_not_copied(source: Broker, target: Bro
     source.send("t", "a")
     with Producer(source.bootstrap_servers, transactional_id="open") as producer, producer.transaction():
         producer.send("t", "b")
-        assert "an open transaction holds back the rest of t-0, from offset 1" in copy("t")[1]
+        code, said = copy("t")
+        assert (code, "an open transaction holds back the rest of t-0, from offset 1" in said) == (1, True)
     assert [each.value for each in target.records("t")] == [b"a"]
+
+
+def test_a_hole_is_named_by_each_run_and_so_are_records_that_only_the_target_has_deleted(
+    source: Broker, target: Broker, copy: Copy
+) -> None:
+    for value in "abcd":
+        source.send("t", value)
+        assert value != "a" or copy("t")[0] == 0
+    delete_records(source.bootstrap_servers, "t", 3)
+    for code, said in (copy("t"), copy("t")):
+        assert (code, said.count("the source has deleted offsets 1 to 2 of t-0")) == (1, 1)
+    delete_records(target.bootstrap_servers, "t", 1)
+    assert copy("t")[0] == 0
+    delete_records(target.bootstrap_servers, "t", 2)
+    code, said = copy("t")
+    assert (code, "t-0 on the target has deleted records that the source still has" in said) == (1, True)
+
+
+def test_a_group_that_still_reads_on_the_source_is_named(source: Broker, copy: Copy) -> None:
+    source.send("t", "a")
+    source.send("other", "a")
+    with Consumer(source.bootstrap_servers, "t", group="g", auto_offset_reset="earliest") as consumer:
+        consumer.getone()
+        code, said = copy("t")
+        assert (code, "group g isn't up to date: it still has members on the source" in said) == (1, True)
+        assert copy("other")[0] == copy("t", "--no-groups")[0] == 0
+    assert copy("t")[0] == 0
+
+
+@pytest.mark.parametrize("marks", ["of today", "of an earlier version"])
+def test_keys_whose_tombstones_are_gone_are_deleted_in_little_memory(
+    source: Broker, target: Broker, copy: Copy, monkeypatch: pytest.MonkeyPatch, marks: str
+) -> None:
+    def as_earlier(mark: Mark) -> bytes:
+        fields = json.loads(encode(mark))
+        return json.dumps({name: fields[name] for name in list(fields)[:11]}).encode()
+
+    async def unchecked(*_: object, **__: object) -> None:
+        pass
+
+    monkeypatch.setattr(keys, "MAX_KEYS_BYTES", 300)
+    source.create_topic("t", cleanup_policy="compact", delete_retention_ms=0)
+    encode = Mark.encode
+    with pytest.MonkeyPatch.context() as earlier:
+        if marks == "of an earlier version":
+            earlier.setattr(Mark, "encode", as_earlier)
+            earlier.setattr(partitions.PartitionCopy, "check_keys", unchecked)
+        for key in "abcdefghij":
+            source.send("t", "value", key=key)
+        assert copy("t")[0] == 0
+        for key in "acegi":
+            source.send("t", None, key=key)
+        for _ in range(2):
+            source.send("t", "newer", key="b")
+            source.clock.advance(seconds=1)
+            source.compact()
+        if marks == "of an earlier version":
+            copy("t")
+            assert list(json.loads(target.records(journal.TOPIC)[-1].value))[-1] == "room"
+    code, said = copy("t")
+    assert (code, "t-0: deleted 5 keys whose tombstones the source has removed" in said) == (0, True)
+    assert [key for key, value in {each.key: each.value for each in target.records("t")}.items() if value] == [
+        *(b"b", b"d", b"f", b"h", b"j")
+    ]
+
+
+@pytest.mark.usefixtures("small_batches")
+def test_a_run_that_wakes_up_after_another_writes_nothing_though_the_target_has_forgotten_the_producer(
+    source: Broker, target: Broker, copy: Copy, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def sleepy(side: Side, where: TopicPartition) -> None:
+        batches.append(where)
+        if len(batches) == 2:
+            other = started(source.bootstrap_servers, target.bootstrap_servers)
+            assert await asyncio.to_thread(other.wait) == 0
+            await asyncio.to_thread(target.clock.advance, days=2)
+
+    def started(first: str, second: str) -> subprocess.Popen[bytes]:
+        return subprocess.Popen([sys.executable, "-m", "walrusmq", "copy", "t", "--from", first, "--to", second])
+
+    batches: list[TopicPartition] = []
+    for value in "abcdefghi":
+        source.send("t", value)
+    monkeypatch.setattr(Side, "connect", sleepy)
+    code, said = copy("t")
+    assert (code, "another `walrusmq copy` is writing to t" in said) == (1, True)
+    assert_same(source.bootstrap_servers, target.bootstrap_servers, "t")
+
+
+@pytest.mark.usefixtures("small_batches")
+def test_a_late_batch_that_takes_the_place_of_other_records_is_named_by_each_run(
+    source: Broker, target: Broker, copy: Copy, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source.create_topic("t", cleanup_policy="compact")
+    for key in "abc":
+        source.send("t", "old", key=key)
+    with killed_at(3, arrives=False) as late:
+        copy("t")
+    source.send("t", "new", key="a")
+    source.compact()
+    produce = Side.produce
+
+    async def overtaken(side: Side, where: TopicPartition, batch: bytearray) -> int:
+        if late and where.topic == "t":
+            await produce(side, where, late.pop())
+        return await produce(side, where, batch)
+
+    monkeypatch.setattr(Side, "produce", overtaken)
+    for code, said in (copy("t"), copy("t")):
+        assert (code, "has a late batch of an earlier run" in said) == (1, True)
 
 
 def test_each_side_has_its_own_login_and_tls_and_needs_only_the_rights_in_the_guide(
@@ -524,122 +563,9 @@ def test_wrong_usage_is_refused(words: str, capsys: pytest.CaptureFixture[str]) 
     assert capsys.readouterr().err.count("\n") == 1
 
 
-def started(folder: Path, source: str, target: str, *words: str) -> ForkedCommand:
-    return ForkedCommand(["copy", "--from", source, "--to", target, *words], {}, folder, folder / "log")
-
-
-@pytest.mark.slow
-@pytest.mark.timeout(300)
-def test_following_takes_new_topics_and_partitions_and_ends_with_a_last_pass(
-    source: Broker, target: Broker, tmp_path: Path
-) -> None:
-    source.send("t", "a")
-    source.create_topic("gone")
-    process = started(tmp_path, source.bootstrap_servers, target.bootstrap_servers, "--all", "--follow")
-    try:
-        target.wait_for(lambda: "caught up" in (tmp_path / "log").read_text(), timeout=PROCESS_PATIENCE_S)
-        source.restart()
-        source.send("t", "b")
-        target.wait_for_records("t", 2, timeout=PROCESS_PATIENCE_S)
-        with Admin(source.bootstrap_servers) as admin:
-            admin.add_partitions("t", 2)
-            admin.delete_topic("gone")
-        # a pass that has just begun waits for that topic until its requests time out
-        target.wait_for(lambda: "gone was deleted" in (tmp_path / "log").read_text(), timeout=3 * PROCESS_PATIENCE_S)
-        source.send("t", "c", partition=1)
-        source.send("new", "d")
-        commit(source.bootstrap_servers, "g", "t", 2)
-        process.send_signal(signal.SIGINT)
-        assert process.wait(PROCESS_PATIENCE_S) == 0
-    finally:
-        process.kill()
-    assert (tmp_path / "log").read_text().endswith("copied 4 records of 2 topics, and the offsets of 1 group\n")
-    assert_same(source.bootstrap_servers, target.bootstrap_servers, "t")
-    assert committed(target.bootstrap_servers, "g") == 2
-
-
-@pytest.mark.soak
-@pytest.mark.timeout(600)
-def test_runs_that_overlap_or_are_killed_double_nothing_while_segments_move_and_a_node_dies(
-    source: Broker, tmp_path: Path, chance: random.Random
-) -> None:
-    def arrived() -> int:
-        return sum(admin.find_offsets("t").values())
-
-    source.create_topic("t", partitions=2)
-    fill_with_gaps(source.bootstrap_servers, "t", 150, 3_001)
-    commit(source.bootstrap_servers, "g", "t", source.records("t")[77_777].offset)
-    with (
-        Cluster(nodes=3, max_segment_entries=7_000, monitor_check_ms=50, **SMALL) as cluster,
-        Admin(cluster.bootstrap_servers) as admin,
-    ):
-        cluster.create_topic("t", partitions=2)
-        for number in range(6):
-            before = arrived()
-            runs = [started(tmp_path, source.bootstrap_servers, cluster.bootstrap_servers, "t") for _ in range(2)]
-            source.wait_for(lambda before=before: arrived() > before, timeout=PROCESS_PATIENCE_S)
-            if number == 3:
-                before = arrived()
-                cluster.leader("t").kill()
-                source.wait_for(lambda before=before: arrived() > before, timeout=PROCESS_PATIENCE_S)
-            time.sleep(chance.random() / 20)
-            for run in runs:
-                run.kill()
-                run.wait(PROCESS_PATIENCE_S)
-        assert started(tmp_path, source.bootstrap_servers, cluster.bootstrap_servers, "t").wait(300) == 0
-        assert_same(source.bootstrap_servers, cluster.bootstrap_servers, "t")
-        assert committed(cluster.bootstrap_servers, "g") == 77_777
-
-
 @given(st.lists(st.integers(0, 60), unique=True, min_size=1).map(sorted), st.integers(0, 61))
 def test_a_mark_gives_back_its_offsets(offsets: list[int], wanted: int) -> None:
     mark = Mark(("t", "", 0), 0, "", "", 0, 0, 0, 0).after(0, offsets)
     assert Mark.decode(mark.encode()) == mark
     assert all(mark.covers(written, offsets[written:]) for written in range(len(offsets)))
     assert min(mark.count_before(wanted), len(offsets)) == sum(offset < wanted for offset in offsets)
-
-
-def consumed_by(servers: str, group: str, topic: str, count: int) -> list[bytes]:
-    consumer = confluent_kafka.Consumer(
-        {"bootstrap.servers": servers, "group.id": group, "auto.offset.reset": "earliest"}
-    )
-    consumer.subscribe([topic])
-    values = [consumer.poll(PROCESS_PATIENCE_S).value() for _ in range(count)]
-    consumer.close()
-    return values
-
-
-@pytest.mark.soak
-@pytest.mark.timeout(600)
-@pytest.mark.parametrize("direction", ["from Kafka", "to Kafka"])
-def test_with_apache_kafka_a_group_goes_on_at_the_right_record_after_interruptions(
-    target: Broker, tmp_path: Path, direction: str
-) -> None:
-    def arrived() -> int:
-        with Admin(second) as admin:
-            return sum(admin.find_offsets(topic).values()) if topic in admin.list_topics() else 0
-
-    topic, group = f"copy-{uuid.uuid4()}", f"copy-{uuid.uuid4()}"
-    with running_kafka(tmp_path) as kafka:
-        first, second = (kafka, target.bootstrap_servers)[:: 1 if direction == "from Kafka" else -1]
-        with Admin(first) as admin:
-            only_ours = {} if first == kafka else {"walrus.segment.entries": "50000"}
-            admin.create_topic(topic, partitions=1, configs={"retention.ms": "-1", **only_ours})
-        fill_with_gaps(first, topic, 120, 3_333)
-        delete_records(first, topic, 1_000)
-        records = read(first, topic)
-        values = [each.value for each in records]
-        assert consumed_by(first, group, topic, 23_456) == values[:23_456]
-        assert committed(first, group) == records[23_455].offset + 1
-        for number in (signal.SIGKILL, signal.SIGINT, signal.SIGKILL):
-            before, process = arrived(), started(tmp_path, first, second, topic, "-g", group)
-            target.wait_for(lambda before=before: arrived() > before, timeout=PROCESS_PATIENCE_S)
-            process.send_signal(number)
-            assert process.wait(PROCESS_PATIENCE_S) in (-signal.SIGKILL, 130)
-        assert arrived() < len(values)
-        assert started(tmp_path, first, second, topic, "-g", group).wait(PROCESS_PATIENCE_S) == 0
-        assert_same(first, second, topic)
-        assert ("the target refuses walrus.segment.entries" in (tmp_path / "log").read_text()) == bool(only_ours)
-        assert consumed_by(second, group, topic, 10) == values[23_456:23_466]
-        with Admin(kafka) as admin:
-            admin.delete_topic(topic)

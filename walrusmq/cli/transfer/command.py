@@ -54,7 +54,7 @@ async def copy(
 
     Either may be any Kafka cluster. Records keep their partitions, order, timestamps and headers, topics their
     settings, and each consumer group goes on at the same record. After an interruption, run the same command again: no
-    record is lost or doubled.
+    record is lost or doubled. It exits with 0 only if the target equals the source.
     """
     from walrusmq.cli.transfer.passes import Transfer
     from walrusmq.cli.transfer.progress import Progress
@@ -73,7 +73,7 @@ async def copy(
         await transfer.start()
         if follow:
             await _follow(transfer, progress)
-        is_complete = await transfer.finish()
+        is_equal = await transfer.finish()
     except asyncio.CancelledError:
         progress.say(f"interrupted after {count(progress.records.total(), 'record')}. Run it again to go on")
         raise
@@ -88,8 +88,7 @@ async def copy(
         "notes": list(progress.notes),
     }
     show_result(as_json, result, transfer.summary())
-    # After following comes the switch, and then no run can copy the rest.
-    return FAILED if left_out or (follow and not is_complete) else 0
+    return 0 if is_equal else FAILED
 
 
 def _servers() -> tuple[str, str]:

@@ -37,11 +37,23 @@ class Groups:
         """The groups' offsets in these partitions of the source."""
         names, found = self._names, {}
         self.left_out.clear()  # each is tried again, unless it is gone
+
+        async def read_share_group(name: str) -> None:
+            try:
+                if any(
+                    where in partitions for where in await self._source.call(self._source.share_group_offsets(name))
+                ):
+                    self._leave_out(
+                        name, "share groups aren't copied. Name the others with --group, or add --no-groups"
+                    )
+            except SideFailed as failure:
+                if failure.code != ErrorCode.GROUP_ID_NOT_FOUND:
+                    self._leave_out(name, failure.message)
+
         if names is None:
             protocols = await self._source.call(self._source.list_group_protocols())
             names = [name for name, protocol in protocols.items() if protocol != "share"]
-            if len(names) < len(protocols):
-                self._progress.note("the source has share groups, and those aren't copied")
+            await for_each(protocols.keys() - names, read_share_group)
 
         async def read_one(name: str) -> None:
             try:
@@ -60,6 +72,31 @@ class Groups:
         await for_each(names, read_one)
         return found
 
+    async def name_active(self, partitions: Collection[TopicPartition], copied: Mapping[str, Offsets]) -> None:
+        """Leave out the groups that still read these partitions on the source, or have committed since ``copied``."""
+
+        async def look(name: str) -> None:
+            try:
+                members = (await self._source.call(self._source.describe_group(name))).members
+            except SideFailed as failure:
+                if failure.code != ErrorCode.GROUP_ID_NOT_FOUND:
+                    raise
+                return
+            assigned = [where for member in members for where in member.partitions]
+            # during a rebalance, members have no partitions
+            if any(where in partitions for where in assigned) or (members and not assigned and name in self.copied):
+                self._leave_out(name, "it still has members on the source. Stop them, and run this again")
+
+        if self._names is None or self._names:
+            states = await self._source.call(self._source.list_groups())
+            active = {name for name, state in states.items() if state not in ("Empty", "Dead")} - self.left_out.keys()
+            await for_each(active if self._names is None else active.intersection(self._names), look)
+        known = dict(self.left_out)  # last, since a member may have committed and left just now
+        for name, offsets in (await self.read(partitions)).items():
+            if offsets != copied.get(name) and name not in known:
+                self._leave_out(name, "it has just committed on the source. Run this again")
+        self.left_out |= known
+
     def check_again(self) -> None:
         """Have the next `write` look at all groups on the target. They may have been used or deleted there."""
         self._settled.clear()
@@ -67,13 +104,12 @@ class Groups:
     async def write(self, groups: Mapping[str, Offsets], copies: Mapping[TopicPartition, PartitionCopy]) -> None:
         """Translate and commit offsets that were read before the records were copied."""
         changed = {name: offsets for name, offsets in groups.items() if offsets != self._settled.get(name)}
-        marks = await self._journal.find(
+        found = await self._journal.translate(
             {(copies[where].key, offset) for offsets in changed.values() for where, offset in offsets.items()}
         )
 
         def translated(copy: PartitionCopy, offset: int) -> int:
-            mark = marks[copy.key, offset]
-            return min(mark.target_offset + mark.count_before(offset), copy.target_end)
+            return min(found[copy.key, offset], copy.target_end)
 
         async def write_one(name: str) -> None:
             offsets = changed[name]
@@ -96,6 +132,7 @@ class Groups:
                 if present.get(where, -1) > offset and present[where] != own.get(where):
                     return f"it is further ahead in {where} on the target. To move it back, delete it there"
             if changes := {where: offset for where, offset in offsets.items() if present.get(where) != offset}:
+                await self._journal.hold_lease()
                 await self._target.call(self._target.reset_group(name, changes))
         except SideFailed as failure:
             if failure.error.is_retriable:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import secrets
 import time
 from bisect import bisect_right
@@ -26,6 +27,11 @@ SETTINGS = {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes":
 LOST = f"{TOPIC} was deleted on the target during the copy: delete the copied topics there to start again"
 MAX_BOOKMARKS = 256
 """How many of a partition's marks are remembered by their place. The others are found by reading on from those."""
+LEASE_S = 2.0
+"""A run writes only this long after it has last seen that no other has taken over."""
+TAKEOVER_S = 3.0
+"""How long a run waits for the one that it takes over from: its lease, and a batch's way to the broker."""
+MAX_RENEWALS = 10
 
 
 class Chain:
@@ -46,9 +52,10 @@ class Chain:
             self._bookmarks, self._spacing = self._bookmarks[::2], 2 * self._spacing
 
     def where_to_look(self, source_offset: int) -> tuple[int, int]:
-        """The range of the journal that has the mark for a source offset. It begins with a mark of this chain."""
+        """The journal's range with the mark for a source offset, and the next. It begins with one of this chain."""
         at = max(bisect_right(self._bookmarks, source_offset, key=lambda each: each[0]), 1)
-        return self._bookmarks[at - 1][1], self._bookmarks[at][1] if at < len(self._bookmarks) else self.last_offset
+        last = self._bookmarks[at][1] if at < len(self._bookmarks) else self.last_offset
+        return self._bookmarks[at - 1][1], last + 1
 
 
 @dataclass(slots=True)
@@ -57,17 +64,22 @@ class _Search:
     first: int
     end: int
     best: Mark | None = None
+    following: Mark | None = None
 
     def consider(self, mark: Mark, offset: int) -> None:
         is_next = self.best is not None and mark.number == self.best.number + 1
         if offset == self.first or (is_next and mark.source_offset <= self.source_offset):
             self.best = mark
         elif is_next:
-            self.end = offset
+            self.end, self.following = offset, mark
 
 
 class Journal:
-    """The marks count only as they are read back in order. So a repeated or late one changes nothing."""
+    """The marks count only as they are read back in order. So a repeated or late one changes nothing.
+
+    It also keeps two runs apart. A partition belongs to the run that has its last mark, and a run that sees another's
+    mark for one of its partitions stops.
+    """
 
     def __init__(self, target: Side) -> None:
         self.chains: dict[Key, Chain] = {}
@@ -76,6 +88,7 @@ class Journal:
         self._claimed: set[Key] = set()
         self._end = 0
         self._lock = asyncio.Lock()
+        self._seen_s = (-math.inf, -math.inf)
         self.exists = False
 
     async def open(self) -> None:
@@ -109,7 +122,25 @@ class Journal:
     async def catch_up(self) -> None:
         """Read the marks that have been added."""
         async with self._lock:
-            await self._read_to((await self._target.offsets([WHERE], LATEST, READ_UNCOMMITTED))[WHERE])
+            await self._read_all()
+
+    async def _read_all(self) -> None:
+        asked_s = _clocks_s()
+        await self._read_to((await self._target.offsets([WHERE], LATEST, READ_UNCOMMITTED))[WHERE])
+        self._seen_s = asked_s
+
+    async def hold_lease(self) -> None:
+        """Call this last before a write. Raises Failed if another run has taken over, such as while this one slept."""
+        for _ in range(MAX_RENEWALS):
+            if self._has_lease():
+                return
+            async with self._lock:
+                if not self._has_lease():
+                    await self._read_all()
+        raise Failed("the target answers too slowly to rule out that another `walrusmq copy` writes: run it again")
+
+    def _has_lease(self) -> bool:
+        return all(now_s - seen_s < LEASE_S for now_s, seen_s in zip(_clocks_s(), self._seen_s, strict=True))
 
     async def add(self, mark: Mark) -> None:
         """Store a mark. An earlier attempt of this run may turn out to have taken its place."""
@@ -151,13 +182,16 @@ class Journal:
                         "`walrusmq copy` didn't write: delete that topic and the copied ones to start again"
                     ) from None
 
-    async def find(self, places: Iterable[tuple[Key, int]]) -> dict[tuple[Key, int], Mark]:
-        """For each partition and source offset, the mark of the first copied record at or after it."""
+    async def translate(self, places: Iterable[tuple[Key, int]]) -> dict[tuple[Key, int], int]:
+        """For each partition and source offset, the target's offset of the first copied record at or after it.
+
+        A plan counts only up to the next mark. The caller limits the last one by what has arrived.
+        """
         found, searches = {}, dict[Key, list[_Search]]()
         for key, source_offset in places:
             chain = self.chains[key]
             if source_offset >= chain.last.source_offset or chain.last.number == 0:
-                found[key, source_offset] = chain.last
+                found[key, source_offset] = chain.last.target_offset + chain.last.count_before(source_offset)
             else:
                 searches.setdefault(key, []).append(_Search(source_offset, *chain.where_to_look(source_offset)))
         for start, end in joined([(each.first, each.end) for some in searches.values() for each in some]):
@@ -167,7 +201,13 @@ class Journal:
                         search.consider(mark, offset)
         for key, some in searches.items():
             for search in some:
-                if search.best is None:
+                if search.best is None or search.following is None:
                     raise Failed(f"records of {TOPIC} were deleted on the target, so offsets can't be translated")
-                found[key, search.source_offset] = search.best
+                planned = search.best.target_offset + search.best.count_before(search.source_offset)
+                found[key, search.source_offset] = min(planned, search.following.target_offset)
         return found
+
+
+def _clocks_s() -> tuple[float, float]:
+    """The monotonic clock stands still while the machine sleeps, and the other can be set back."""
+    return time.monotonic(), time.time()

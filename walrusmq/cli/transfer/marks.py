@@ -40,6 +40,12 @@ class Mark:
     """How many source offsets to skip, to take, to skip, and so on. After the last skip, all are taken."""
     room: int = 0
     """How many records may be written. A run that has finished leaves none."""
+    is_repair: bool = False
+    """Its records are tombstones that the source no longer has, so they have no source offsets."""
+    has_unchecked_keys: bool = True
+    """Offsets were missing since the keys were last compared, perhaps tombstones. Earlier versions didn't say."""
+    hole: tuple[int, ...] = ()
+    """The last records that the source deleted too early: their first offset and end, and their place on the target."""
 
     def encode(self) -> bytes:
         """The value of its record in the journal."""
@@ -53,11 +59,14 @@ class Mark:
             is_known = fields.pop("format") == FORMAT
             name, topic_id, partition = fields.pop("key")
             steps = tuple(fields.pop("steps"))
-            mark = cls(key=(name, topic_id, partition), steps=steps, **fields)
+            hole = tuple(fields.pop("hole", ()))
+            mark = cls(key=(name, topic_id, partition), steps=steps, hole=hole, **fields)
         except (TypeError, KeyError, AttributeError, RecursionError) as error:
             raise ValueError("not a mark") from error
         numbers = partition, mark.number, mark.source_offset, mark.target_offset, mark.producer_id, mark.sequence
-        has_numbers = all(type(each) is int and each >= 0 for each in (*numbers, mark.room, *steps))
+        has_numbers = all(type(each) is int and each >= 0 for each in (*numbers, mark.room, *steps, *hole)) and len(
+            hole
+        ) in (0, 3)
         if not (is_known and has_numbers and len(steps) % 2 and type(name) is type(topic_id) is str):
             raise ValueError("not a mark")
         return mark
@@ -70,14 +79,14 @@ class Mark:
     def source_offsets(self, first: int, count: int) -> list[int]:
         """The source offsets of ``count`` records, from the one with the index ``first`` on."""
         offsets: list[int] = []
-        for run in self._runs():
+        for run in () if self.is_repair else self._runs():
             offsets += run[first : first + count - len(offsets)]
             first = max(0, first - len(run))
         return offsets
 
     def source_after(self, written: int) -> int:
         """Where reading goes on after that many records."""
-        return self.source_offsets(written - 1, 1)[0] + 1 if written else self.source_offset
+        return self.source_offsets(written - 1, 1)[0] + 1 if written and not self.is_repair else self.source_offset
 
     def sequence_after(self, written: int) -> int:
         """The sequence number that follows that many records."""
@@ -85,6 +94,8 @@ class Mark:
 
     def count_before(self, source_offset: int) -> int:
         """How many of the planned records come before a source offset."""
+        if self.is_repair:
+            return self.room
         return sum(min(max(source_offset - run.start, 0), len(run)) for run in self._runs())
 
     def covers(self, written: int, offsets: list[int]) -> bool:
@@ -102,6 +113,7 @@ class Mark:
             sequence=self.sequence_after(written),
             steps=_steps(source_offset, offsets),
             room=MAX_RECORDS if offsets else 0,
+            is_repair=False,
         )
 
 

@@ -2,16 +2,19 @@
 
 All runs write with the producer id in the partition's marks, and continue its sequence numbers. So the headers of the
 target's batches tell how far the copy has got, and which batches are somebody else's. And the broker refuses a batch
-if one from a killed run has arrived just before it.
+if one from a killed run has arrived just before it. But brokers forget producers, so that doesn't keep two runs apart:
+a run writes only under a mark of its own, and while it holds the journal's lease.
 """
 
 from __future__ import annotations
 
+import time
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
-from walrusmq.cli.commands import Failed
+from walrusmq.cli.commands import Failed, count
 from walrusmq.cli.transfer.journal import Journal
+from walrusmq.cli.transfer.keys import deleted_keys
 from walrusmq.cli.transfer.marks import Key, Mark
 from walrusmq.cli.transfer.progress import Progress
 from walrusmq.cli.transfer.sides import Side, SideFailed
@@ -43,6 +46,13 @@ IN_THE_WAY = {
 }
 """A topic may hold records from before it had its present settings, which the target's topic has from the start."""
 START_AGAIN = "delete the topic on the target to copy it again"
+SPOILT = "spoilt"
+"""The origin in the marks of a partition that no run can make equal."""
+
+
+def spoilt_in_words(where: TopicPartition) -> str:
+    """Why a partition is `SPOILT`."""
+    return f"{where} on the target has a late batch of an earlier run in place of other records: {START_AGAIN}"
 
 
 class PartitionCopy:
@@ -62,6 +72,9 @@ class PartitionCopy:
         self._read_to = 0
         self._bytes_since_mark = 0
         self._batch_bytes = MAX_BATCH_BYTES
+        self._has_missed_offsets = False
+        self._is_repairing = False
+        self._may_get_late_batch = False
 
     @property
     def _mark(self) -> Mark:
@@ -81,12 +94,45 @@ class PartitionCopy:
         """All records before this source offset have been copied."""
         return max(self._read_to, self._mark.source_after(self._written))
 
-    def skip_to(self, source_start: int) -> None:
-        """Go past records that the source no longer has."""
-        if source_start > (position := self.position):
-            what = f"offsets {position} to {source_start - 1} of {self.where}"
-            self._progress.note(f"the source has deleted {what} before they could be copied")
-            self._read_to = source_start
+    @property
+    def hole(self) -> tuple[int, ...]:
+        """See `Mark.hole`."""
+        return self._mark.hole
+
+    @property
+    def has_unchecked_keys(self) -> bool:
+        """Whether a tombstone may have been missed."""
+        return self._has_missed_offsets or self._mark.has_unchecked_keys
+
+    async def take_over(self) -> bool:
+        """Stop a run that may still be writing here, if there is one. The caller then waits for its lease to end.
+
+        The new mark has that run's plan, so a batch that is on its way still fits.
+        """
+        if not self._mark.room or self._mark.run == self._journal.run:
+            return False
+        await self._journal.add(replace(self._mark, number=self._mark.number + 1))
+        self._may_get_late_batch = True
+        return True
+
+    async def _add_mark(self, offsets: list[int], **changes: Any) -> None:
+        """Plan these source offsets next. The caller checks whether an earlier attempt has taken its place."""
+        mark = replace(self._mark.after(self._written, offsets), has_unchecked_keys=self.has_unchecked_keys)
+        await self._journal.add(replace(mark, **changes))
+
+    async def _skip_to(self, source_start: int) -> None:
+        """Go past records that the source no longer has. The marks keep that, so that later runs know it too."""
+        first, self._has_missed_offsets = self.position, True
+        self._progress.fail(self.hole_in_words(first, source_start))
+        while self._mark.source_offset < source_start:
+            await self._add_mark([], source_offset=source_start, hole=(first, source_start, self.target_end))
+
+    def hole_in_words(self, first: int, end: int) -> str:
+        """What is missing, and what to do."""
+        return (
+            f"the source has deleted offsets {first} to {end - 1} of {self.where} before they could be copied: raise "
+            f"its retention, and {START_AGAIN}"
+        )
 
     async def copy_to(self, end: int) -> None:
         """Copy the committed records before a source offset."""
@@ -99,13 +145,17 @@ class PartitionCopy:
                 start = (await self._source.offsets([self.where], EARLIEST, READ_COMMITTED))[self.where]
                 if start <= self.position:
                     raise
-                self.skip_to(start)
+                await self._skip_to(start)
 
     async def _copy(self, start: int, end: int) -> None:
         offsets: list[int] = []
         records: Unsent = []
-        size_bytes, codec = 0, Codec.NONE
+        size_bytes, codec, expected = 0, Codec.NONE, start
         async for header, batch in self._source.batches(self.where, self._topic.source_id, start, end, READ_COMMITTED):
+            self._has_missed_offsets |= header.base_offset > expected or (
+                batch is not None and header.record_count <= header.last_offset - header.base_offset
+            )
+            expected = header.last_offset + 1
             if batch is None:
                 continue
             for _, _, offset, timestamp, key, value, headers in self._source.records_in(self.where, batch):
@@ -121,10 +171,59 @@ class PartitionCopy:
                 size_bytes += record_bytes
                 codec = codec or Codec(header.codec)
         await self._write(offsets, records, codec)
+        self._has_missed_offsets |= expected < end
         self._read_to = end
+
+    async def check_keys(self, *, is_compacted: bool) -> None:
+        """Give each key that the source has deleted a tombstone, if its own may have been missed."""
+        deleted = 0
+        if is_compacted:
+            async for keys in deleted_keys(self._source, self._target, self._topic, self.where.partition):
+                await self._delete(keys)
+                deleted += len(keys)
+        if deleted:
+            self._progress.note(
+                f"{self.where}: deleted {count(deleted, 'key')} whose tombstones the source has removed"
+            )
+        while self._mark.has_unchecked_keys or self._mark.is_repair:
+            await self._add_mark([], source_offset=self.position, has_unchecked_keys=False)
+        self._has_missed_offsets = False
+
+    async def _delete(self, keys: list[bytes]) -> None:
+        """After a surprise, a batch is sent again whole: a second tombstone does no harm."""
+        self._is_repairing = True
+        try:
+            step = max(
+                1, min(MAX_BATCH_RECORDS, MAX_BATCH_BYTES // (RECORD_OVERHEAD_BYTES + max(map(len, keys or [b""]))))
+            )
+            for some in (keys[at : at + step] for at in range(0, len(keys), step)):
+                records: Unsent = []
+                for key in some:
+                    records += (time.time_ns() // 1_000_000, key, None, NO_HEADERS)
+                await self._write([self.position] * len(some), records, Codec.NONE)
+        finally:
+            self._is_repairing = False
 
     async def _write(self, offsets: list[int], records: Unsent, codec: Codec) -> None:
         """Store records. After any surprise, the target is asked what it has, and only the rest is sent."""
+        must_compare, first = self._may_get_late_batch and bool(offsets), self.target_end
+        await self._write_rest(offsets, records, codec)
+        if must_compare:
+            self._may_get_late_batch = False
+            await self._compare(first, records)
+
+    async def _compare(self, first: int, records: Unsent) -> None:
+        """A late batch of the last run may be in these records' place. It differs if the source was compacted."""
+        start = max(first, (await self._target.offsets([self.where], EARLIEST, READ_UNCOMMITTED))[self.where])
+        end = min(first + len(records) // FIELDS, self.target_end)
+        async for _, batch in self._target.batches(self.where, self._topic.target_id, start, end, READ_UNCOMMITTED):
+            for each in () if batch is None else self._target.records_in(self.where, batch):
+                at = (each.offset - first) * FIELDS
+                if start <= each.offset < end and records[at + 1 : at + 3] != [each.key, each.value]:
+                    await self._add_mark([], origin=SPOILT)
+                    raise Failed(spoilt_in_words(self.where))
+
+    async def _write_rest(self, offsets: list[int], records: Unsent, codec: Codec) -> None:
         backoff = self._target.backoff()
         while offsets:
             try:
@@ -156,26 +255,33 @@ class PartitionCopy:
     async def _write_halves(self, offsets: list[int], records: Unsent, codec: Codec) -> None:
         half = len(offsets) // 2
         self._batch_bytes = max(self._batch_bytes // 2, MAX_BATCH_BYTES // 64)
-        await self._write(offsets[:half], records[: half * FIELDS], codec)
-        await self._write(offsets[half:], records[half * FIELDS :], codec)
+        await self._write_rest(offsets[:half], records[: half * FIELDS], codec)
+        await self._write_rest(offsets[half:], records[half * FIELDS :], codec)
 
     async def _send(self, offsets: list[int], records: Unsent, codec: Codec) -> bool:
         """Try once. Returns whether the batch is where its mark expects it."""
-        while self._bytes_since_mark > MAX_BYTES_PER_MARK or not self._mark.covers(self._written, offsets):
-            await self._journal.add(self._mark.after(self._written, offsets))
+        while self._is_repairing and not (self._mark.is_repair and self._written + len(offsets) <= self._mark.room):
+            await self._add_mark([], source_offset=self.position, is_repair=True, room=len(offsets))
+        while not self._is_repairing and (
+            self._bytes_since_mark > MAX_BYTES_PER_MARK or not self._mark.covers(self._written, offsets)
+        ):
+            await self._add_mark(offsets)
             self._bytes_since_mark = 0
         batch = encode_batch(records, codec, self._mark.producer_id, 0, self._mark.sequence_after(self._written))
         self._bytes_since_mark += len(batch)
+        await self._target.connect(self.where)
+        await self._journal.hold_lease()
         if await self._target.produce(self.where, batch) != self.target_end:
             return False
         self._reached = self.target_end + len(offsets)
-        self._progress.add(self.where, len(offsets), offsets[-1] + 1)
+        if not self._is_repairing:
+            self._progress.add(self.where, len(offsets), offsets[-1] + 1)
         return True
 
     async def finish(self) -> None:
         """Note that no more records are on their way, so that the next run has nothing to check."""
         if self._mark.room or self._read_to > self._mark.source_offset:
-            await self._journal.add(replace(self._mark.after(self._written, ()), source_offset=self.position))
+            await self._add_mark([], source_offset=self.position)
 
     async def look_at_target(self) -> None:
         """Find out how many records have arrived. Raises Failed if the target has others too, or has lost some."""
@@ -215,7 +321,7 @@ class PartitionCopy:
         self._reached = gap_start
         while self._mark.target_offset != offset:
             planned = self._mark.source_offsets(self._written, min(MAX_BATCH_RECORDS, self._mark.room - self._written))
-            await self._journal.add(replace(self._mark.after(self._written, planned), target_offset=offset))
+            await self._add_mark(planned, target_offset=offset)
 
     def _lost(self) -> Failed:
         return Failed(f"{self.where} on the target has lost records that were copied: {START_AGAIN}")

@@ -9,12 +9,12 @@ from collections.abc import Collection, Mapping
 
 from walrusmq.cli.commands import Failed, count
 from walrusmq.cli.transfer import journal
-from walrusmq.cli.transfer.groups import Groups
+from walrusmq.cli.transfer.groups import Groups, Offsets
 from walrusmq.cli.transfer.marks import Mark
-from walrusmq.cli.transfer.partitions import START_AGAIN, PartitionCopy
+from walrusmq.cli.transfer.partitions import SPOILT, START_AGAIN, PartitionCopy, spoilt_in_words
 from walrusmq.cli.transfer.progress import Progress
 from walrusmq.cli.transfer.sides import Side, SideFailed, for_each
-from walrusmq.cli.transfer.topics import TopicPair, check_partitions, copy_settings, make_room
+from walrusmq.cli.transfer.topics import Keeping, TopicPair, check_partitions, copy_settings, make_room
 from walrusmq.client.descriptions import TopicDescription
 from walrusmq.client.gaps import find_gaps
 from walrusmq.client.isolation import READ_COMMITTED, READ_UNCOMMITTED
@@ -28,6 +28,8 @@ FULL_PASS_EVERY_S = 3.0
 """How often such a copy also looks for new partitions, and at the groups."""
 FAR_BEHIND = 1_000_000
 """A partition with this many offsets to copy may have a jump among them, which mustn't count as progress."""
+LAST_PASSES = 3
+"""How often the last pass is made while the source moves on. A transaction's marker may just be on its way."""
 
 
 class Transfer:
@@ -53,6 +55,8 @@ class Transfer:
         self._copies: dict[TopicPartition, PartitionCopy] = {}
         self._cluster_id: str | None = None
         self._producer_id: int | None = None
+        self._alone_at_s = 0.0
+        """From then on, no run that this one has taken over from can write."""
 
     async def start(self) -> None:
         """Connect, and copy what the source has."""
@@ -92,18 +96,52 @@ class Transfer:
         return ids != {name: each.source_id for name, each in self.topics.items()}
 
     async def finish(self) -> bool:
-        """Make the last pass. Returns whether it has reached the end of each partition."""
+        """Make the last pass, and name each difference. Returns whether the target equals the source."""
         self.groups.check_again()
-        await self._full_pass()
+        for _ in range(LAST_PASSES):
+            offsets = await self._full_pass()
+            ends = await self._source.offsets(self._copies, LATEST, READ_UNCOMMITTED)
+            if all(ends[where] <= copy.position for where, copy in self._copies.items()):
+                break
         await for_each(self._copies.values(), PartitionCopy.finish)
-        ends = await self._source.offsets(self._copies, LATEST, READ_UNCOMMITTED)
+        await self._name_missing()
+        await self.groups.name_active(self._copies, offsets)
         stable = await self._source.offsets(self._copies, LATEST, READ_COMMITTED)
+        ends = await self._source.offsets(self._copies, LATEST, READ_UNCOMMITTED)
+        arrived = await self._target.offsets(self._copies, LATEST, READ_UNCOMMITTED)
         for where, copy in self._copies.items():
+            if arrived[where] != copy.target_end:
+                await copy.look_at_target()
             if stable[where] > copy.position:
-                self._progress.note(f"{where.topic} is still being written on the source: run this again for the rest")
+                self._progress.fail(f"{where.topic} is still being written on the source: run this again for the rest")
             elif ends[where] > copy.position:
-                self._progress.note(f"an open transaction holds back the rest of {where}, from offset {copy.position}")
-        return all(max(ends[where], stable[where]) <= copy.position for where, copy in self._copies.items())
+                self._progress.fail(f"an open transaction holds back the rest of {where}, from offset {copy.position}")
+        return not (self._progress.has_failed or self.groups.left_out)
+
+    async def _name_missing(self) -> None:
+        """Name the records that the target lacks before its end."""
+        keeping = await self._keeping(self.topics)
+        for name, (theirs, ours) in keeping.items():
+            if ours.is_compacted and not theirs.is_compacted:
+                self._progress.fail(f"{name} is compacted only on the target, so it loses records there: {START_AGAIN}")
+        starts = await self._target.offsets(self._copies, EARLIEST, READ_UNCOMMITTED)
+        firsts = {}
+        for where, copy in self._copies.items():
+            if copy.hole and starts[where] < copy.hole[2]:
+                self._progress.fail(copy.hole_in_words(*copy.hole[:2]))
+            # Each side expires whole segments, so records that are past the source's own limits may go here first.
+            theirs, ours = keeping[where.topic]
+            is_by_size = 0 <= theirs.retention_bytes <= ours.retention_bytes
+            if starts[where] and not is_by_size and not (theirs.is_compacted and ours == theirs):
+                at = EARLIEST if theirs.retention_ms < 0 else max(0, int(time.time() * 1000) - theirs.retention_ms)
+                firsts[where] = copy.key, (await self._source.offsets([where], at, READ_COMMITTED))[where]
+        translated = await self._journal.translate(firsts.values())
+        for where, place in firsts.items():
+            if min(translated[place], self._copies[where].target_end) < starts[where]:
+                self._progress.fail(
+                    f"{where} on the target has deleted records that the source still has: check its retention, and "
+                    f"{START_AGAIN}"
+                )
 
     def summary(self) -> str:
         """What this run has copied."""
@@ -111,14 +149,17 @@ class Transfer:
         topics = next(iter(self.topics)) if len(self.topics) == 1 else count(len(self.topics), "topic")
         return f"copied {count(records, 'record')} of {topics}, and the offsets of {count(groups, 'group')}"
 
-    async def _full_pass(self) -> None:
+    async def _full_pass(self) -> dict[str, Offsets]:
+        """Returns the groups' offsets on the source."""
         await self._prepare_topics()
         offsets = await self.groups.read(self._copies)  # first, so that the records before them get copied
         await self._copy_records()
         await self.groups.write(offsets, self._copies)
+        return offsets
 
     async def _copy_records(self) -> None:
         copies = self._copies
+        await asyncio.sleep(self._alone_at_s - time.monotonic())
         arrived = await self._target.offsets(copies, LATEST, READ_UNCOMMITTED)
         unsure = [copy for where, copy in copies.items() if arrived[where] != copy.target_end]
         await for_each(unsure, PartitionCopy.look_at_target)
@@ -134,6 +175,20 @@ class Transfer:
             await for_each(ends, lambda where: copies[where].copy_to(ends[where]))
         finally:
             self._progress.end()
+        unchecked = [copy for copy in copies.values() if copy.has_unchecked_keys]
+        keeping = await self._keeping({copy.where.topic for copy in unchecked})
+        for copy in unchecked:  # one at a time, since it takes memory
+            await copy.check_keys(is_compacted=any(each.is_compacted for each in keeping[copy.where.topic]))
+
+    async def _keeping(self, topics: Collection[str]) -> dict[str, tuple[Keeping, Keeping]]:
+        """On the source, and on the target."""
+        found = {}
+
+        async def ask(name: str) -> None:
+            found[name] = await Keeping.of(self._source, name), await Keeping.of(self._target, name)
+
+        await for_each(topics, ask)
+        return found
 
     async def _source_topics(self) -> dict[str, TopicDescription]:
         try:
@@ -169,6 +224,11 @@ class Transfer:
         if new:
             await self._journal.create(self._replicas)
         await for_each(new, lambda each: self._set_up(each, ours.get(each.name)))
+        await for_each(self._copies.values(), self._take_over)
+
+    async def _take_over(self, copy: PartitionCopy) -> None:
+        if await copy.take_over():
+            self._alone_at_s = time.monotonic() + journal.TAKEOVER_S
 
     def _origin(self, topic: TopicDescription) -> str:
         return f"{self._cluster_id}/{topic.topic_id.hex()}"
@@ -181,6 +241,8 @@ class Transfer:
         pair = TopicPair(topic.name, topic.topic_id, existing.topic_id)
         for number in range(len(existing.partitions)):
             chain = self._journal.chains.get(pair.key(number))
+            if chain is not None and chain.last.origin == SPOILT:
+                raise Failed(spoilt_in_words(TopicPartition(topic.name, number)))
             if chain is not None and chain.last.origin != self._origin(topic):
                 raise Failed(
                     f"{topic.name} on the target was copied from another cluster, or from an earlier topic of that "
@@ -214,7 +276,9 @@ class Transfer:
             if self._producer_id is None:
                 self._producer_id = await self._target.new_producer_id()
             key, origin = pair.key(where.partition), self._origin(topic)
-            await self._journal.add(Mark(key, 0, "", origin, starts[where], ends[where], self._producer_id, 0))
+            await self._journal.add(
+                Mark(key, 0, "", origin, starts[where], ends[where], self._producer_id, 0, has_unchecked_keys=False)
+            )
         self.topics[name] = pair
         for number in range(partitions):
             copy = PartitionCopy(pair, number, self._source, self._target, self._journal, self._progress)

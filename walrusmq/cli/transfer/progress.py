@@ -30,6 +30,8 @@ class Progress:
         self.records: Counter[str] = Counter()
         """How many records this run has copied, by topic."""
         self.notes: dict[str, None] = {}
+        self.has_failed = False
+        """Whether something was named that makes the target differ from the source."""
         self._left: dict[TopicPartition, tuple[int, int, Gaps]] = {}
         self._total = self._done = 0
         self._began_s = self._told_s = time.monotonic()
@@ -75,6 +77,11 @@ class Progress:
             self.say(line)
             if len(self.notes) < MAX_NOTES:
                 self.notes[line] = None
+
+    def fail(self, line: str) -> None:
+        """Name a difference that this run can't make right. It goes on with the rest, and exits with an error."""
+        self.has_failed = True
+        self.note(line)
 
     def say(self, line: str) -> None:
         """Print a line. The copy goes on if nobody reads it."""

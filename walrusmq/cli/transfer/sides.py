@@ -105,6 +105,11 @@ class Side(Admin):
         """Repeat an attempt while that may help."""
         return await self.call(self._retry(what, attempt, [code for code in ErrorCode if code.is_retriable]))
 
+    async def connect(self, where: TopicPartition) -> None:
+        """Connect to a partition's leader, so that `produce` sends at once. Raises a ClientError."""
+        async with self._leader(where) as leader:
+            await self._cluster.connection(leader)
+
     async def produce(self, where: TopicPartition, batch: bytearray) -> int:
         """Try once to store a batch. Returns its offset, or -1 for a duplicate. Raises a ClientError."""
         data = TopicProduceData(

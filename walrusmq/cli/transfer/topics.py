@@ -49,6 +49,25 @@ class TopicPair(NamedTuple):
         return self.name, self.target_id.hex(), partition
 
 
+class Keeping(NamedTuple):
+    """Which records a topic keeps. A limit of -1 is none."""
+
+    is_compacted: bool
+    retention_ms: int
+    retention_bytes: int
+
+    @classmethod
+    async def of(cls, side: Side, name: str) -> Keeping:
+        """Ask a cluster."""
+        configs = await side.retried(f"asking for the settings of {name}", lambda: side.describe_configs(name))
+        values = {setting: each.value for setting, each in configs.items()}
+        policy = values.get("cleanup.policy") or ""
+        limits = (
+            int(values.get(each) or -1) if "delete" in policy else -1 for each in ("retention.ms", "retention.bytes")
+        )
+        return cls("compact" in policy, *limits)
+
+
 def check_partitions(source: TopicDescription, target: TopicDescription) -> None:
     """Raise Failed if keys would hash to other partitions on the target."""
     if len(target.partitions) > len(source.partitions):

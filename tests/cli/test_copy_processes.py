@@ -1,0 +1,145 @@
+"""``walrusmq copy`` as a process that gets signals, and with Apache Kafka on one side."""
+
+from __future__ import annotations
+
+import random
+import signal
+import time
+import uuid
+from collections.abc import Iterator
+from pathlib import Path
+
+import confluent_kafka
+import pytest
+from support.apache_kafka import running_kafka
+from support.copying import SMALL, assert_same, commit, committed, delete_records, fill_with_gaps, read
+from support.forked_command import ForkedCommand
+from support.waiting import PROCESS_PATIENCE_S
+
+from walrusmq.blocking import Admin
+from walrusmq.testing import Broker, Cluster
+
+
+@pytest.fixture
+def source() -> Iterator[Broker]:
+    with Broker(**SMALL) as broker:
+        yield broker
+
+
+@pytest.fixture
+def target() -> Iterator[Broker]:
+    with Broker(**SMALL) as broker:
+        yield broker
+
+
+def started(folder: Path, source: str, target: str, *words: str) -> ForkedCommand:
+    return ForkedCommand(["copy", "--from", source, "--to", target, *words], {}, folder, folder / "log")
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_following_takes_new_topics_and_partitions_and_ends_with_a_last_pass(
+    source: Broker, target: Broker, tmp_path: Path
+) -> None:
+    source.send("t", "a")
+    source.create_topic("gone")
+    process = started(tmp_path, source.bootstrap_servers, target.bootstrap_servers, "--all", "--follow")
+    try:
+        target.wait_for(lambda: "caught up" in (tmp_path / "log").read_text(), timeout=PROCESS_PATIENCE_S)
+        source.restart()
+        source.send("t", "b")
+        target.wait_for_records("t", 2, timeout=PROCESS_PATIENCE_S)
+        with Admin(source.bootstrap_servers) as admin:
+            admin.add_partitions("t", 2)
+            admin.delete_topic("gone")
+        # a pass that has just begun waits for that topic until its requests time out
+        target.wait_for(lambda: "gone was deleted" in (tmp_path / "log").read_text(), timeout=3 * PROCESS_PATIENCE_S)
+        source.send("t", "c", partition=1)
+        source.send("new", "d")
+        commit(source.bootstrap_servers, "g", "t", 2)
+        process.send_signal(signal.SIGINT)
+        assert process.wait(PROCESS_PATIENCE_S) == 0
+    finally:
+        process.kill()
+    assert (tmp_path / "log").read_text().endswith("copied 4 records of 2 topics, and the offsets of 1 group\n")
+    assert_same(source.bootstrap_servers, target.bootstrap_servers, "t")
+    assert committed(target.bootstrap_servers, "g") == 2
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(600)
+def test_runs_that_overlap_or_are_killed_double_nothing_while_segments_move_and_a_node_dies(
+    source: Broker, tmp_path: Path, chance: random.Random
+) -> None:
+    def arrived() -> int:
+        return sum(admin.find_offsets("t").values())
+
+    source.create_topic("t", partitions=2)
+    fill_with_gaps(source.bootstrap_servers, "t", 150, 3_001)
+    commit(source.bootstrap_servers, "g", "t", source.records("t")[77_777].offset)
+    with (
+        Cluster(nodes=3, max_segment_entries=7_000, monitor_check_ms=50, **SMALL) as cluster,
+        Admin(cluster.bootstrap_servers) as admin,
+    ):
+        cluster.create_topic("t", partitions=2)
+        for number in range(6):
+            before = arrived()
+            runs = [started(tmp_path, source.bootstrap_servers, cluster.bootstrap_servers, "t") for _ in range(2)]
+            source.wait_for(lambda before=before: arrived() > before, timeout=PROCESS_PATIENCE_S)
+            if number == 3:
+                before = arrived()
+                cluster.leader("t").kill()
+                source.wait_for(lambda before=before: arrived() > before, timeout=PROCESS_PATIENCE_S)
+            time.sleep(chance.random() / 20)
+            for run in runs:
+                run.kill()
+                run.wait(PROCESS_PATIENCE_S)
+        assert started(tmp_path, source.bootstrap_servers, cluster.bootstrap_servers, "t").wait(300) == 0
+        assert_same(source.bootstrap_servers, cluster.bootstrap_servers, "t")
+        assert committed(cluster.bootstrap_servers, "g") == 77_777
+
+
+def consumed_by(servers: str, group: str, topic: str, count: int) -> list[bytes]:
+    consumer = confluent_kafka.Consumer(
+        {"bootstrap.servers": servers, "group.id": group, "auto.offset.reset": "earliest"}
+    )
+    consumer.subscribe([topic])
+    values = [consumer.poll(PROCESS_PATIENCE_S).value() for _ in range(count)]
+    consumer.close()
+    return values
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("direction", ["from Kafka", "to Kafka"])
+def test_with_apache_kafka_a_group_goes_on_at_the_right_record_after_interruptions(
+    target: Broker, tmp_path: Path, direction: str
+) -> None:
+    def arrived() -> int:
+        with Admin(second) as admin:
+            return sum(admin.find_offsets(topic).values()) if topic in admin.list_topics() else 0
+
+    topic, group = f"copy-{uuid.uuid4()}", f"copy-{uuid.uuid4()}"
+    with running_kafka(tmp_path) as kafka:
+        first, second = (kafka, target.bootstrap_servers)[:: 1 if direction == "from Kafka" else -1]
+        with Admin(first) as admin:
+            only_ours = {} if first == kafka else {"walrus.segment.entries": "50000"}
+            admin.create_topic(topic, partitions=1, configs={"retention.ms": "-1", **only_ours})
+        fill_with_gaps(first, topic, 120, 3_333)
+        delete_records(first, topic, 1_000)
+        records = read(first, topic)
+        values = [each.value for each in records]
+        assert consumed_by(first, group, topic, 23_456) == values[:23_456]
+        assert committed(first, group) == records[23_455].offset + 1
+        for number in (signal.SIGKILL, signal.SIGINT, signal.SIGKILL):
+            before, process = arrived(), started(tmp_path, first, second, topic, "-g", group)
+            target.wait_for(lambda before=before: arrived() > before, timeout=PROCESS_PATIENCE_S)
+            process.send_signal(number)
+            assert process.wait(PROCESS_PATIENCE_S) in (-signal.SIGKILL, 130)
+        assert arrived() < len(values)
+        assert started(tmp_path, first, second, topic, "-g", group).wait(PROCESS_PATIENCE_S) == 0
+        assert_same(first, second, topic)
+        assert ("the target refuses walrus.segment.entries" in (tmp_path / "log").read_text()) == bool(only_ours)
+        assert consumed_by(second, group, topic, 10) == values[23_456:23_466]
+        with Admin(kafka) as admin:
+            admin.delete_topic(topic)

@@ -1,0 +1,70 @@
+"""Finds the keys that live on in a compacted partition of the target, although the source has deleted them.
+
+The source keeps a tombstone only for ``delete.retention.ms``. A copy that comes later finds just a gap in the offsets.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import AsyncIterator
+
+from walrusmq.cli.transfer.sides import Side, SideFailed
+from walrusmq.cli.transfer.topics import TopicPair
+from walrusmq.client.isolation import READ_COMMITTED
+from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.offsets import EARLIEST, LATEST
+from walrusmq.protocol.error_codes import ErrorCode
+
+MAX_KEYS_BYTES = 256 << 20
+"""The memory for keys. If a partition has more, both sides are read once for each share of them."""
+KEY_OVERHEAD_BYTES = 100
+MAX_CATCH_UPS = 3
+"""Compaction may replace a key's record ahead of the reader by one after the end. So reading goes on to the new end."""
+
+
+async def deleted_keys(source: Side, target: Side, topic: TopicPair, number: int) -> AsyncIterator[list[bytes]]:
+    """The keys that have a value on the target, and no record on the source, a share at a time."""
+    where, shares = TopicPartition(topic.name, number), [(1, 0)]
+    while shares:
+        (parts, part), live, size_bytes = shares.pop(), set[bytes](), 0
+        async for key, has_value in _keys(target, where, topic.target_id):
+            if not has_value:
+                live.discard(key)
+            elif key not in live and _share(key, parts) == part:
+                live.add(key)
+                size_bytes += len(key) + KEY_OVERHEAD_BYTES
+            if size_bytes > MAX_KEYS_BYTES and len(live) > 1:
+                shares.append((2 * parts, part + parts))
+                parts *= 2
+                live = {each for each in live if _share(each, parts) == part}
+                size_bytes = sum(len(each) + KEY_OVERHEAD_BYTES for each in live)
+        if live:
+            async for key, _ in _keys(source, where, topic.source_id):
+                live.discard(key)
+            yield sorted(live)
+
+
+def _share(key: bytes, parts: int) -> int:
+    return int.from_bytes(hashlib.blake2b(key, digest_size=8).digest()) % parts if parts > 1 else 0
+
+
+async def _keys(side: Side, where: TopicPartition, topic_id: bytes) -> AsyncIterator[tuple[bytes, bool]]:
+    """Each record's key, and whether it has a value."""
+    position, catch_ups = 0, 0
+    while catch_ups <= MAX_CATCH_UPS:
+        start = max(position, (await side.offsets([where], EARLIEST, READ_COMMITTED))[where])
+        end = (await side.offsets([where], LATEST, READ_COMMITTED))[where]
+        if start >= end:
+            return
+        try:
+            async for header, batch in side.batches(where, topic_id, start, end, READ_COMMITTED):
+                for record in () if batch is None else side.records_in(where, batch):
+                    if record.key is not None and record.offset >= start:
+                        yield record.key, record.value is not None
+                position = header.last_offset + 1
+            position, catch_ups = max(position, end), catch_ups + 1
+        except SideFailed as failure:  # retention may have overtaken the reader
+            if failure.code != ErrorCode.OFFSET_OUT_OF_RANGE:
+                raise
+            if (await side.offsets([where], EARLIEST, READ_COMMITTED))[where] <= max(start, position):
+                raise
