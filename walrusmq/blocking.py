@@ -233,6 +233,7 @@ class Producer(Blocking[AsyncProducer]):
         except BaseException as error:
             if self._in_use is transaction:
                 self._end_transaction(partial(self._client._abort_for, error))
+            self._client._send_back()
             raise
         if self._in_use is transaction or self._thread is None:  # else the block has ended it
             self.commit_transaction()
@@ -242,7 +243,11 @@ class Producer(Blocking[AsyncProducer]):
         if not all(isinstance(each, Consumer) for each in consumers):
             raise TypeError("a blocking producer's transaction takes blocking consumers")
         begin = self._client.begin_transaction(*(each._client for each in consumers))
-        self._run(begin, lambda: self._client._leave(self._in_use))
+        try:
+            self._run(begin, lambda: self._client._leave(self._in_use))
+        except client.Closed:
+            self._client._send_back(each._client for each in consumers)
+            raise
 
     def commit_transaction(self) -> None:
         """Commit the open transaction. After OutcomeUnknown, call it again to learn the outcome."""
@@ -266,6 +271,7 @@ class Producer(Blocking[AsyncProducer]):
         try:
             self._run(end())
         except Exception:
+            self._client._send_back()
             raise
         except BaseException:
             with suppress(client.Closed):  # a signal handler has closed the producer

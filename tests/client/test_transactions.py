@@ -487,3 +487,26 @@ def test_blocking_clients_copy_exactly_once(bootstrap: str, topic: str, failure:
                     raise failure
         assert consumer.committed(TopicPartition(topic, 0)) == 3
     assert asyncio.run(values(bootstrap, f"{topic}-out", 3)) == [b"0", b"1", b"2"]
+
+
+def test_a_consumer_goes_back_if_its_transaction_finds_the_producer_closed(bootstrap: str, topic: str) -> None:
+    asyncio.run(fill(bootstrap, topic, 2))
+    with blocking.Consumer(bootstrap, topic, group=topic, enable_auto_commit=False) as consumer:
+        with blocking.Producer(bootstrap, transactional_id=topic) as producer:
+            consumer.getone()
+        with pytest.raises(ClientError, match="isn't open"):
+            producer.begin_transaction(consumer)
+        assert consumer.getone().offset == 0
+
+
+async def test_what_a_block_reads_after_its_producer_was_closed_comes_again(bootstrap: str, topic: str) -> None:
+    await fill(bootstrap, topic, 2)
+    async with member(bootstrap, topic) as consumer, Producer(bootstrap, transactional_id=topic) as producer:
+
+        async def close_and_read() -> None:
+            await producer.close()
+            await consumer.getone()
+
+        with pytest.raises(ClientError, match="closed"):
+            await copy_one(consumer, producer, topic, close_and_read)
+        assert (await consumer.getone()).offset == 0

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Iterable
 from enum import Enum
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
-from walrusmq.client.errors import Closed, TransactionAborted
+from walrusmq.client.errors import ClientError, Closed, TransactionAborted
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.positions import IN_DOUBT, Position
 
@@ -53,7 +53,7 @@ class Consumed:
         self._reader = reader
         self._committer = committer
         self._offsets: dict[Position, tuple[bytes, int]] = {}
-        self._is_over = False
+        self._is_entered = self._is_over = False
 
     async def enter(self) -> None:
         """Begin. Raises ValueError if the consumer can't take part."""
@@ -68,7 +68,7 @@ class Consumed:
             raise ValueError("the consumer is in another transaction")
         if any(each.is_shared for each in positions):
             raise ValueError("process() reads ahead, so its records can't be part of a transaction: use batches()")
-        self._is_over, self._reader.is_in_transaction = False, True
+        self._is_over, self._is_entered, self._reader.is_in_transaction = False, True, True
 
     async def take_offsets(self) -> None:
         """The transaction covers what has been returned up to now. Raises TransactionAborted."""
@@ -113,17 +113,20 @@ class Consumed:
     def _aborted(self, what: str) -> TransactionAborted:
         return TransactionAborted(f"the transaction was aborted: its consumer in group {self._member.group} {what}")
 
+    def _consumed(self) -> Consumed:
+        return Consumed(self._member, self._reader, self._committer)
+
     def leave(self, outcome: Outcome) -> None:
         """Go on according to the outcome. This takes effect before the consumer's next call."""
         loop = self._reader.loop
-        if loop is asyncio.get_running_loop():
+        if loop is asyncio._get_running_loop():
             self._leave(outcome)
         else:
             with contextlib.suppress(RuntimeError):  # the consumer is closed, and its loop with it
                 loop.call_soon_threadsafe(self._leave, outcome)
 
     def _leave(self, outcome: Outcome) -> None:
-        if self._is_over:
+        if self._is_over or (self._reader.is_in_transaction and not self._is_entered):
             return
         reader, self._is_over = self._reader, True
         offsets = {each: offset for each, (topic_id, offset) in self._offsets.items() if each.topic_id == topic_id}
@@ -170,3 +173,10 @@ class GroupConsumer(Protocol):
     """A `Consumer`, as a producer's transaction sees it."""
 
     def _consumed(self) -> Consumed: ...
+
+
+def send_back(consumers: Iterable[GroupConsumer]) -> None:
+    """Their transaction has lost its producer. They go back as after an abort."""
+    for each in consumers:
+        with contextlib.suppress(ClientError, ValueError):  # a consumer that can't take part has nothing to undo
+            each._consumed().leave(Outcome.ABORTED)

@@ -15,7 +15,7 @@ from typing import Generic, Self
 from walrusmq.client.accumulator import STALL_S, Accumulator
 from walrusmq.client.batch import Delivery, RecordMetadata
 from walrusmq.client.cluster import Cluster
-from walrusmq.client.consumed import Consumed, GroupConsumer, GroupOffsets
+from walrusmq.client.consumed import Consumed, GroupConsumer, GroupOffsets, send_back
 from walrusmq.client.encoding import NO_HEADERS, RECORD_OVERHEAD_BYTES, pack_headers, size_of
 from walrusmq.client.errors import AsyncioOnly, BufferFull, Closed, Timeout, check_offset, check_positive
 from walrusmq.client.login import TokenProvider
@@ -368,7 +368,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         Nothing is committed then. After OutcomeUnknown, or a cancellation as the block ends, it may have committed:
         `commit_transaction` finds out. Without a consumer, no transaction begins after OutcomeUnknown until it has.
         """
-        transactions = self._transactional()
+        transactions = self._transactional(consumers)
         transaction = await transactions.begin(_parts_of(consumers))
         try:
             yield
@@ -376,6 +376,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         except BaseException as error:
             if transactions.in_use is transaction:
                 await transactions.abort(error)
+            transactions.send_back()
             raise
         if transactions.in_use is transaction:  # else the block has ended it
             await transactions.commit()
@@ -391,7 +392,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         ...     await producer.send_offsets_to_transaction({TopicPartition("debits", 0): 1}, "auditors")
         ...     await producer.commit_transaction()
         """
-        await self._transactional().begin(_parts_of(consumers))
+        await self._transactional(consumers).begin(_parts_of(consumers))
 
     async def commit_transaction(self) -> None:
         """Commit the open transaction, which then takes no more records. Raises as the end of `transaction` does.
@@ -430,11 +431,20 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         if self._transactions is not None and transaction is not None:
             self._transactions.leave(transaction)
 
-    def _transactional(self) -> Transactions:
+    def _transactional(self, consumers: Iterable[GroupConsumer] = ()) -> Transactions:
         if self._transactions is None:
             raise ValueError("only a producer with a transactional_id has transactions")
-        self._started()
+        try:
+            self._started()
+        except Exception:
+            self._send_back(consumers)
+            raise
         return self._transactions
+
+    def _send_back(self, consumers: Iterable[GroupConsumer] = ()) -> None:
+        send_back(each for each in consumers if hasattr(each, "_consumed"))
+        if self._transactions is not None:
+            self._transactions.send_back()
 
     def _started(self) -> Sender:
         """The sender, if it accepts records."""

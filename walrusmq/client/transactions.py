@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from walrusmq.client.accumulator import Accumulator
 from walrusmq.client.backoff import Backoff
 from walrusmq.client.cluster import GRACE_S, Cluster
-from walrusmq.client.consumed import Consumed, GroupOffsets, Outcome
+from walrusmq.client.consumed import Consumed, GroupOffsets, Outcome, send_back
 from walrusmq.client.errors import (
     BrokerError,
     ClientError,
@@ -100,6 +100,7 @@ class Transactions:
         self._accumulator = accumulator
         self._identity = self.requests.identity
         """The one that the accumulator was given last."""
+        self._cut_short: Sequence[Consumed] = ()
         self._fenced: Fenced | None = None
         self._starting = asyncio.Lock()
         self._ending: asyncio.Task[BaseException | None] | None = None
@@ -315,12 +316,18 @@ class Transactions:
             for each in transaction.consumed:
                 each.leave(transaction.outcome or unsettled)
 
+    def send_back(self) -> None:
+        """The caller learns that closing has aborted its transaction. Until now, it may have read on for it."""
+        consumed, self._cut_short = self._cut_short, ()
+        send_back(consumed)
+
     async def close(self) -> None:
         """Abort an open transaction, and wait a while for the broker to end the last one."""
         if (transaction := self.in_use) is not None and not transaction.is_committing:
             log.warning("the producer is closed in the middle of a transaction, which is aborted")
             self.fail(Closed("the producer is closed"))
             self.leave(transaction)
+            self._cut_short = transaction.consumed
         if (doubtful := self.current) is not None and doubtful.outcome is None:
             doubtful.is_withdrawn = True  # the caller may have seen that it is uncommitted, and will send it again
         try:
