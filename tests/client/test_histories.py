@@ -6,6 +6,8 @@ move, and nodes are killed. Whatever happens:
 - A send ends as stored, exactly once and where it says, or as an error that its caller sees.
 - No offset is committed before all records below it are handled, and no commit goes back.
 - Once the faults stop, every record is handled, and every key can be sent.
+
+`test_transaction_histories.py` and `test_share_histories.py` do the same to transactions and to share consumers.
 """
 
 from __future__ import annotations
