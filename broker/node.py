@@ -164,7 +164,9 @@ class Node:
             transaction_traffic=coordinators.traffic,
             share_store=coordinators.share_store,
             shares=OnDemand(coordinators.start_deliveries),
+            reads=lambda: self._ports.reads(),
         )
+        partitions.hand_overs.is_failing_over = self.services.failovers.is_under_way
         coordinators.attach(self.services)
         self.cluster.register_handlers(self.services.gateway_tokens.peer_handlers)
         new_route = partial(checked_route, self.services, new_route)
@@ -487,6 +489,7 @@ class Node:
 
     async def _stop_listener(self) -> None:
         await self.listener.stop(self._answer_grace_s())
+        await self._ports.stop_forwarding()
 
     def _answer_grace_s(self) -> float:
         """How much longer the stop waits for clients."""

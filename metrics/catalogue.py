@@ -200,6 +200,17 @@ ENTRIES_APPENDED = Metric(
 BYTES_APPENDED = Metric(
     "walrus_bytes_appended_total", Kind.COUNTER, "Bytes of batches appended to the segments that this node leads."
 )
+FORWARDED = Metric(
+    "walrus_forwarded_total",
+    Kind.COUNTER,
+    "Batches and reads that this node passed on to a partition's leader, because their client had come here.",
+    ("api",),
+)
+DROPPED_RECORDS = Metric(
+    "walrus_dropped_records_total",
+    Kind.COUNTER,
+    "Records sent with acks=0 that were refused, or whose outcome is unknown. Their producers aren't told.",
+)
 TOPIC_ENTRIES_APPENDED = Metric(
     "walrus_topic_entries_appended_total", Kind.COUNTER, "Entries that this node appended, by topic.", ("topic",)
 )

@@ -93,6 +93,8 @@ class Metrics:
     connections_opened: int = _value_of(catalogue.CONNECTIONS_OPENED)
     entries_appended: int = _value_of(catalogue.ENTRIES_APPENDED)
     bytes_appended: int = _value_of(catalogue.BYTES_APPENDED)
+    forwarded: dict[LabelValues, int] = _value_of(catalogue.FORWARDED)
+    dropped_records: int = _value_of(catalogue.DROPPED_RECORDS)
     retention_segments: int = _value_of(catalogue.RETENTION_SEGMENTS)
     replicated_bytes: int = _value_of(catalogue.REPLICATED_BYTES)
     retention_bytes: int = _value_of(catalogue.RETENTION_BYTES)

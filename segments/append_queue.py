@@ -151,6 +151,8 @@ class AppendQueue:
         for each in waiting:
             if each.is_withdrawn:
                 self._report(line, each, RequestTimedOut(f"the batch waited too long for {partition}"))
+            elif each.is_from_peer:
+                self._report(line, each, NotLeaderOrFollower(f"{partition} has moved on: nothing was written"))
             else:
                 self._release(line, each)
                 handed_over.append(HandedOver(each.batch, each.sender, partial(_report, partition, each), each.origin))

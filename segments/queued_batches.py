@@ -39,6 +39,7 @@ class QueuedBatch:
         "batch",
         "done",
         "is_checked",
+        "is_from_peer",
         "is_overdue",
         "is_withdrawn",
         "origin",
@@ -59,6 +60,8 @@ class QueuedBatch:
         self.is_checked = False
         """Whether a thread has verified its header and checksum."""
         self.is_withdrawn = False
+        self.is_from_peer = False
+        """Whether another node has forwarded it. Only that node keeps its order, so it is never handed over."""
         self.timer: asyncio.TimerHandle | None = None
         """Limits its wait for earlier batches, and then sets `is_overdue`."""
         self.is_overdue = False

@@ -292,6 +292,10 @@ class SegmentStore:
         if folder.is_made:
             self._found.add(folder_name(topic_id, index))
 
+    def was_offered(self, topic_id: bytes, index: int, segment_id: int) -> bool:
+        """Whether this node has accepted that segment, and hasn't opened it yet."""
+        return self._offers.has((topic_id, index), segment_id)
+
     def follow(self, topic: str, key: PartitionKey, segment: OpenSegment, config: LogConfig) -> FollowerLog:
         """Begin the copy of a segment that another node leads, of which this incarnation is a member."""
         return self.followed.begin(key, segment, self._stored_copy(topic, key, (), segment), config)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.handlers.context import Services
+from walrusmq.broker.handlers.context import OnDemand, Services
 from walrusmq.broker.monitoring.node_metrics import new_metrics
 from walrusmq.broker.server.dispatcher import Dispatcher
 from walrusmq.broker.server.encryption import Encryption
@@ -18,6 +18,7 @@ from walrusmq.runtime.sockets import naming_setting
 
 if TYPE_CHECKING:
     from walrusmq.broker.gateway.listener import Gateway
+    from walrusmq.broker.gateway.stale_reads import StaleReads
 
 
 class ClientPorts:
@@ -36,6 +37,7 @@ class ClientPorts:
             services.slicer,
         )
         self.gateway: Gateway | None = None
+        self.reads = OnDemand(self._start_reads)
 
     @property
     def listeners(self) -> list[Listener]:
@@ -62,10 +64,25 @@ class ClientPorts:
         with naming_setting("gateway.listen", address):
             return self.gateway.bind(port, address)
 
+    def _start_reads(self) -> StaleReads:
+        from walrusmq.broker.gateway.stale_reads import StaleReads
+
+        reads = StaleReads(self._services, self.listener.ports, self._encryption, _limits(self._settings))
+        self.listener.on_closed = reads.forget
+        reads.start()
+        return reads
+
+    async def stop_forwarding(self) -> None:
+        """Close the links on which the listener's clients read from other nodes."""
+        if self.reads.started is not None:
+            await self.reads.started.stop()
+
     def follow_settings(self) -> None:
         """Apply limits that were changed at run time."""
         for listener in self.listeners:
             listener.change_limits(_limits(self._settings))
+        if self.reads.started is not None:
+            self.reads.started.change_limits(_limits(self._settings))
 
     def follow_rules(self, *, has_new_quotas: bool) -> None:
         """Apply changed ACLs and quotas to the open connections."""

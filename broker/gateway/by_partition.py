@@ -6,17 +6,18 @@ import asyncio
 from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
-from walrusmq.broker.gateway.context import GatewayContext, changed
+from walrusmq.broker.gateway.context import ForwardingContext, GatewayContext, changed
 from walrusmq.broker.gateway.link import NoResponse
-from walrusmq.broker.gateway.upstreams import MOVED, RETRY_PAUSES_S
 from walrusmq.broker.handlers.fetch_sessions import PartitionKey, TopicKey
 from walrusmq.broker.handlers.partition_placement import NO_EPOCH
+from walrusmq.broker.handlers.stale_clients import Entry
+from walrusmq.broker.partitions.hand_overs import MOVED, RETRY_PAUSES_S
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import delete_records, describe_producers, list_offsets, offset_for_leader_epoch
 from walrusmq.runtime.time_slicer import Steps
 
-Entry = tuple[PartitionKey, Any]
-"""A partition, and what a request or a response says about it."""
+Refusal = Callable[[PartitionKey], ErrorCode | None]
+"""The error for a partition that the client may not use, where no guard has checked that."""
 
 
 class Shape(NamedTuple):
@@ -27,14 +28,13 @@ class Shape(NamedTuple):
     results: Callable[[Any], Iterable[Entry]]
     failure: Callable[[int, ErrorCode], Any]
     """Makes the result for a partition's index and an error."""
-    refusal: Callable[[TopicKey, GatewayContext], ErrorCode | None] = lambda topic, context: None
-    """The error for a topic that the client may not use, where no guard has checked that."""
 
 
 class Scatter:
     """One request on its way to the leaders of its partitions."""
 
-    def __init__(self, shape: Shape, context: GatewayContext) -> None:
+    def __init__(self, shape: Shape, context: ForwardingContext, refusal: Refusal = lambda key: None) -> None:
+        self._refusal = refusal
         self.results: dict[PartitionKey, Any] = {}
         self.unreachable: set[int] = set()
         self._shape = shape
@@ -62,7 +62,7 @@ class Scatter:
         for entry in entries:
             key = entry[0]
             segment = self._context.links.upstreams.open_segment(*key)
-            if code := self._shape.refusal(key[0], self._context):
+            if code := self._refusal(key):
                 self.results[key] = self._shape.failure(key[1], code)
             elif segment is None:
                 self.results[key] = self._shape.failure(key[1], self._context.node.led.why_not_led(*key).code)
@@ -134,22 +134,33 @@ def _entries(message: Any) -> Iterable[Entry]:
     return (((topic.name, each.partition_index), each) for topic in message.topics for each in topic.partitions)
 
 
-def _unfenced(entries: Iterable[Entry]) -> Iterable[Entry]:
+def unfenced(entries: Iterable[Entry]) -> Iterable[Entry]:
     """Remove the client's leader epochs. It may know some from records, but isn't told of new ones."""
     for key, requested in entries:
         requested.current_leader_epoch = min(requested.current_leader_epoch, NO_EPOCH)
         yield key, requested
 
 
+def _epoch_entries(message: Any) -> Iterable[Entry]:
+    return (((topic.topic, each.partition), each) for topic in message.topics for each in topic.partitions)
+
+
+LIST_OFFSETS = Shape(
+    _named(list_offsets.ListOffsetsTopic),
+    _entries,
+    lambda index, code: list_offsets.ListOffsetsPartitionResponse(partition_index=index, error_code=code),
+)
+OFFSET_FOR_LEADER_EPOCH = Shape(
+    lambda name, partitions: offset_for_leader_epoch.OffsetForLeaderTopic(topic=name, partitions=partitions),
+    _epoch_entries,
+    lambda index, code: offset_for_leader_epoch.EpochEndOffset(partition=index, error_code=code),
+)
+
+
 async def forward_list_offsets(request: list_offsets.ListOffsetsRequest, context: GatewayContext) -> Any:
     """Forward ListOffsets."""
-    shape = Shape(
-        _named(list_offsets.ListOffsetsTopic),
-        _entries,
-        lambda index, code: list_offsets.ListOffsetsPartitionResponse(partition_index=index, error_code=code),
-    )
     topic = _named(list_offsets.ListOffsetsTopicResponse)
-    topics = await _ask_leaders(request, _unfenced(_entries(request)), shape, topic, context)
+    topics = await _ask_leaders(request, unfenced(_entries(request)), LIST_OFFSETS, topic, context)
     return list_offsets.ListOffsetsResponse(topics=topics)
 
 
@@ -186,11 +197,8 @@ async def forward_offset_for_leader_epoch(
 ) -> Any:
     """Forward OffsetForLeaderEpoch. Metadata shows -1 as the current epoch, so that is what -1 means here."""
 
-    def entries(message: Any) -> Iterable[Entry]:
-        return (((topic.topic, each.partition), each) for topic in message.topics for each in topic.partitions)
-
     def with_real_epochs() -> Iterable[Entry]:
-        for key, requested in _unfenced(entries(request)):
+        for key, requested in unfenced(_epoch_entries(request)):
             if requested.leader_epoch == NO_EPOCH and (segment := context.links.upstreams.open_segment(*key)):
                 requested.leader_epoch = segment.leader_epoch
             yield key, requested
@@ -198,10 +206,5 @@ async def forward_offset_for_leader_epoch(
     def topic(name: str, partitions: list[Any]) -> Any:
         return offset_for_leader_epoch.OffsetForLeaderTopicResult(topic=name, partitions=partitions)
 
-    shape = Shape(
-        lambda name, partitions: offset_for_leader_epoch.OffsetForLeaderTopic(topic=name, partitions=partitions),
-        entries,
-        lambda index, code: offset_for_leader_epoch.EpochEndOffset(partition=index, error_code=code),
-    )
-    topics = await _ask_leaders(request, with_real_epochs(), shape, topic, context)
+    topics = await _ask_leaders(request, with_real_epochs(), OFFSET_FOR_LEADER_EPOCH, topic, context)
     return offset_for_leader_epoch.OffsetForLeaderEpochResponse(topics=topics)

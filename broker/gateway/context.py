@@ -8,12 +8,11 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-from walrusmq.broker.gateway.lanes import Lanes
 from walrusmq.broker.gateway.link import Link, NoResponse, PendingResponse, format_of, header
 from walrusmq.broker.gateway.response_memory import Account
 from walrusmq.broker.gateway.upstreams import Links
 from walrusmq.broker.handlers.context import Context, NodeAddress
-from walrusmq.broker.handlers.fetch import GATEWAY_CLIENT_ID
+from walrusmq.broker.handlers.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.server.handling import FETCH_KEY, SHARE_FETCH_KEY, SHORT_ELEMENTS
 from walrusmq.broker.server.request_memory import LARGEST_POOLED_BYTES
 from walrusmq.broker.shares.sessions import OPENING_EPOCH, PartitionKey, Sessions
@@ -44,32 +43,13 @@ class Relayed:
 
 
 @dataclass(slots=True, kw_only=True)
-class GatewayContext(Context):
-    """The context of a request that came in through the gateway."""
+class ForwardingContext(Context):
+    """The context of a request that other nodes have to answer."""
 
     links: Links
-    lanes: Lanes
     account: Account
     share_bytes: Callable[[], int]
     """How much memory one client may take now."""
-    share_sessions: Sessions[Relayed]
-
-    def only_broker(self) -> NodeAddress:
-        """The cluster as one broker. It has the lowest node id, so gateways behind a load balancer all agree."""
-        return NodeAddress(min(self.node.image.nodes), *self._address(), rack=None)
-
-    def _address(self) -> HostPort:
-        via = _VIA.search(self.client_id or "")
-        if via and 0 < int(via[3]) <= MAX_PORT:
-            return via[1] or via[2], int(via[3])
-        connection, settings = self.connection, self.node.settings
-        advertised, of_node = settings.gateway_advertised_listener, settings.advertised_listener
-        if advertised is not None and (not is_loopback(advertised.host) or connection.is_on_this_machine):
-            return advertised.host, advertised.port
-        comes_from_host = connection.is_on_this_machine and not is_loopback(connection.peer_host)
-        if comes_from_host and of_node is not None and is_loopback(of_node.host):
-            return of_node.host, connection.local_port  # a container whose ports are published
-        return connection.local_host, connection.local_port
 
     async def ask(self, node_id: int, request: Any) -> Any:
         """Send a node a request in the client's version. Returns the response, or a `NoResponse`."""
@@ -108,6 +88,30 @@ class GatewayContext(Context):
             return {node_id: await self.ask(node_id, request) for node_id, request in requests.items()}
         responses = await asyncio.gather(*(self.ask(*each) for each in requests.items()))
         return dict(zip(requests, responses, strict=True))
+
+
+@dataclass(slots=True, kw_only=True)
+class GatewayContext(ForwardingContext):
+    """The context of a request that came in through the gateway."""
+
+    share_sessions: Sessions[Relayed]
+
+    def only_broker(self) -> NodeAddress:
+        """The cluster as one broker. It has the lowest node id, so gateways behind a load balancer all agree."""
+        return NodeAddress(min(self.node.image.nodes), *self._address(), rack=None)
+
+    def _address(self) -> HostPort:
+        via = _VIA.search(self.client_id or "")
+        if via and 0 < int(via[3]) <= MAX_PORT:
+            return via[1] or via[2], int(via[3])
+        connection, settings = self.connection, self.node.settings
+        advertised, of_node = settings.gateway_advertised_listener, settings.advertised_listener
+        if advertised is not None and (not is_loopback(advertised.host) or connection.is_on_this_machine):
+            return advertised.host, advertised.port
+        comes_from_host = connection.is_on_this_machine and not is_loopback(connection.peer_host)
+        if comes_from_host and of_node is not None and is_loopback(of_node.host):
+            return of_node.host, connection.local_port  # a container whose ports are published
+        return connection.local_host, connection.local_port
 
 
 def changed(message: Any, **fields: Any) -> Any:

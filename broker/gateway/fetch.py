@@ -1,4 +1,4 @@
-"""Fetch through the gateway: read from all leaders, and if that isn't enough, wait for the first that has more.
+"""A forwarded fetch: read from all leaders, and if that isn't enough, wait for the first that has more.
 
 The client's session lives here, so it survives whatever happens to the nodes. No records are kept between requests.
 The fetches that are still waiting on other nodes end when the next request comes on their links.
@@ -7,14 +7,15 @@ The fetches that are still waiting on other nodes end when the next request come
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any
 
-from walrusmq.broker.gateway.by_partition import Entry, Scatter, Shape, by_topic
-from walrusmq.broker.gateway.context import GatewayContext
+from walrusmq.broker.gateway.by_partition import Refusal, Scatter, Shape, by_topic
+from walrusmq.broker.gateway.context import ForwardingContext, GatewayContext
 from walrusmq.broker.handlers.fetch import MAX_WAIT_MS, FetchPlan, wanted_partitions
 from walrusmq.broker.handlers.fetch_errors import read_refusal
-from walrusmq.broker.handlers.fetch_sessions import NO_SESSION, TopicKey
+from walrusmq.broker.handlers.fetch_sessions import NO_SESSION, PartitionKey, TopicKey
+from walrusmq.broker.handlers.stale_clients import Entry
 from walrusmq.protocol.codec import EncodeParts
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.fetch import (
@@ -52,7 +53,6 @@ _SHAPE = Shape(
     lambda topic, partitions: FetchTopic(**_name_or_id(topic), partitions=partitions),
     _results,
     lambda index, code: PartitionData(partition_index=index, error_code=code, high_watermark=-1, records=b""),
-    read_refusal,
 )
 
 
@@ -62,7 +62,7 @@ async def fetch(request: FetchRequest, context: GatewayContext) -> FetchResponse
         plan = await context.slicer.run(wanted_partitions(request, context))
     except KafkaError as error:
         return FetchResponse(error_code=error.code)
-    return await _Fetch(request, plan, context).answer()
+    return await ForwardedFetch(request, plan, context).answer()
 
 
 def encode_in_slices(encode: EncodeParts[Any], response: FetchResponse, parts: list[Any], left: int) -> None:
@@ -72,14 +72,23 @@ def encode_in_slices(encode: EncodeParts[Any], response: FetchResponse, parts: l
     parts += [part[start : start + SLICE_BYTES] for part in whole for start in range(0, len(part), SLICE_BYTES)]
 
 
-class _Fetch:
+class ForwardedFetch:
     """One fetch of a client."""
 
-    def __init__(self, request: FetchRequest, plan: FetchPlan, context: GatewayContext) -> None:
+    def __init__(
+        self,
+        request: FetchRequest,
+        plan: FetchPlan,
+        context: ForwardingContext,
+        refusal: Refusal = lambda key: None,
+        last_fetched_epoch: Callable[[PartitionKey], int] | None = None,
+    ) -> None:
+        """``last_fetched_epoch`` says what the leader gets in place of the client's."""
+        self._last_fetched_epoch = last_fetched_epoch
         self._request = request
         self._partitions, self._session, self._is_full = plan
         self._context = context
-        self._scatter = Scatter(_SHAPE, context)
+        self._scatter = Scatter(_SHAPE, context, lambda key: read_refusal(key[0], context) or refusal(key))
         limits = (request.max_bytes, context.node.settings.fetch_max_bytes, context.share_bytes(), MAX_RESPONSE_BYTES)
         self._max_bytes = min(limits)
         self._now_s = asyncio.get_running_loop().time
@@ -103,13 +112,14 @@ class _Fetch:
     def _entries(self) -> Iterable[Entry]:
         """What is asked of each partition. The client's leader epoch is left out: it isn't told of new leaders."""
         for requested in self._partitions:
+            key, in_place = (requested.topic, requested.index), self._last_fetched_epoch
             partition = FetchPartition(
                 partition=requested.index,
                 fetch_offset=requested.fetch_offset,
-                last_fetched_epoch=requested.last_fetched_epoch,
+                last_fetched_epoch=requested.last_fetched_epoch if in_place is None else in_place(key),
                 partition_max_bytes=requested.max_bytes,
             )
-            yield (requested.topic, requested.index), partition
+            yield key, partition
 
     def _for_nodes(self, nodes: int, max_wait_ms: int) -> FetchRequest:
         return FetchRequest(

@@ -15,7 +15,7 @@ import walrusmq
 from walrusmq.broker.gateway.response_memory import Account
 from walrusmq.broker.handlers.api_versions import FIRST_VERSION_WITH_EXPECTATIONS
 from walrusmq.broker.handlers.context import Services
-from walrusmq.broker.handlers.fetch import GATEWAY_CLIENT_ID
+from walrusmq.broker.handlers.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.broker.server.handling import API_VERSIONS_KEY
 from walrusmq.broker.server.request_memory import LARGEST_POOLED_BYTES
@@ -137,7 +137,9 @@ class Upstream:
         self.failures += 1
         more = self._lines.take(self._monotonic())
         if more is not None:
-            logger.warning("the gateway can't reach node %d: %s%s", self.node_id, reason, more)
+            logger.warning(
+                "can't forward clients' requests to the client port of node %d: %s%s", self.node_id, reason, more
+            )
 
     @property
     def owes_responses(self) -> bool:
@@ -301,7 +303,7 @@ class Link(asyncio.BufferedProtocol):
             self._wait_for_memory(pending)
 
     def _pending(self) -> PendingResponse | None:
-        """Who gets the next response, unless that is the greeting or a response to Produce."""
+        """Who gets the next response, unless that is the greeting."""
         done = self.unanswered[0] if self._is_confirmed and self.unanswered else None
         return done if isinstance(done, PendingResponse) else None
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -10,10 +9,7 @@ from typing import Any
 from walrusmq.broker.gateway import by_name, by_partition, share_fetch, transactions
 from walrusmq.broker.gateway.context import GatewayContext, Relayed
 from walrusmq.broker.gateway.fetch import encode_in_slices, fetch
-from walrusmq.broker.gateway.lanes import Lanes
-from walrusmq.broker.gateway.produce import ProduceRelay, produce, produce_in_turns
-from walrusmq.broker.gateway.response_memory import Account, ResponseMemory
-from walrusmq.broker.gateway.upstreams import Links, Upstreams
+from walrusmq.broker.gateway.forwarder import Forwarder, collect
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.handlers.routes import checked_route
@@ -28,11 +24,10 @@ from walrusmq.broker.shares.sessions import Sessions
 from walrusmq.metrics import catalogue
 from walrusmq.metrics.counters import Metrics, Reading
 from walrusmq.protocol.messages import API_BY_KEY
-from walrusmq.runtime.tasks import SharedWork, end_task
+from walrusmq.runtime.tasks import SharedWork
 
-#: The APIs that only certain nodes can answer. The gateway's own node answers all others.
+#: The APIs that only certain nodes can answer. The node's own handlers answer all others, and forward batches.
 FORWARDED: dict[str, Function] = {
-    "Produce": produce,
     "Fetch": fetch,
     "ShareFetch": share_fetch.forward,
     "ShareAcknowledge": share_fetch.forward,
@@ -74,22 +69,13 @@ FORWARDED: dict[str, Function] = {
 
 
 async def _collect(forward: Function, request: Any, context: GatewayContext) -> Any:
-    """Forward a request, and count the nodes' responses as its client's memory."""
-    account = context.account
-    account.release()  # the previous response has been sent
-    account.is_collecting = True
-    try:
-        return await forward(request, context)
-    finally:
-        account.is_collecting = False
+    return await collect(partial(forward, request), context)
 
 
 def _route(module: str, api_key: int, version: int) -> Route:
     route = Route(module, api_key, version)
     forward = FORWARDED.get(API_BY_KEY[api_key].name)
-    if route.is_produce:
-        route.function, route.long_function, route.remember = produce, produce_in_turns, ProduceRelay
-    elif forward is not None:
+    if forward is not None:
         route.function = route.long_function = partial(_collect, forward)
         route.remember = None
     if api_key in (FETCH_KEY, SHARE_FETCH_KEY):
@@ -105,12 +91,10 @@ class Gateway(Listener):
     ) -> None:
         """``node_ports`` are those of the node's listeners. ``metrics`` are the gateway's, so nothing counts twice."""
         self._node = replace(node, shared_work=SharedWork())  # a copy has its own fetch sessions and cached answers
-        self.upstreams = Upstreams(node, node_ports, encryption)
+        self._forwarder = Forwarder(node, node_ports, encryption, limits)
+        self.upstreams, self.response_memory = self._forwarder.upstreams, self._forwarder.response_memory
         self._all_limits = limits
-        self._clients: dict[Connection, tuple[Links, Lanes, Account]] = {}
-        self.response_memory = ResponseMemory(limits.buffered_bytes)
         self._share_sessions = Sessions(lambda: node.settings.group_share_max_share_sessions, Relayed)
-        self._watching: asyncio.Task[None] | None = None
         new_route = partial(checked_route, node, _route)
         self.handling = Dispatcher(HANDLER_MODULES, self._context, node.clock, metrics, node.slicer, new_route)
         max_frame_bytes = node.settings.socket_request_max_bytes
@@ -119,78 +103,63 @@ class Gateway(Listener):
 
     async def accept(self) -> None:
         """Start to accept connections, and to watch the nodes."""
-        self._watching = asyncio.create_task(self.upstreams.watch(), name="gateway")
+        self._forwarder.start()
         await super().accept()
 
     async def stop(self, grace_s: float) -> None:
         """Close every connection and link, after waiting up to ``grace_s`` for answers."""
         await super().stop(grace_s)
-        for links, _, _ in self._clients.values():
-            links.close()
-        self.response_memory.stop()
+        await self._forwarder.stop()
         await self.handling.finish(0.0)
-        await end_task(self._watching)
 
     def change_limits(self, limits: ConnectionLimits) -> None:
         """Apply the node's limits. Clients get equal shares of the memory, and each needs extra files for its links."""
-        self._all_limits, files = limits, limits.connections_for_files
-        files_per_client = len(self._node.image.nodes) + 2  # both ends of one link are in this process
+        self._all_limits = limits
+        self._forwarder.change_limits(limits)
         shared = replace(
             limits,
-            unanswered_bytes=min(limits.unanswered_bytes, self._share_bytes()),
-            connections_for_files=None if files is None else max(1, files // 2 // files_per_client),
+            unanswered_bytes=min(limits.unanswered_bytes, self._forwarder.share_bytes()),
+            connections_for_files=self._forwarder.max_clients,
         )
-        self.response_memory.max_bytes = limits.buffered_bytes
         super().change_limits(shared)
 
     def opened(self, connection: Connection) -> None:
         """Admit a new client."""
-        links = Links(self.upstreams, connection)
-        account = Account(self.response_memory, connection)
-        self._clients[connection] = links, Lanes(links, self._node, self.memory), account
+        self._forwarder.admit(connection)
         self.change_limits(self._all_limits)
         super().opened(connection)
 
     def closed(self, connection: Connection) -> None:
-        """Handle a disconnect. The client's queued batches are still forwarded, unless there are too many."""
+        """Handle a disconnect. The client's batches are still forwarded."""
         super().closed(connection)
-        if self.memory.is_short or len(self._clients) > (self.limits.connections_for_files or self.limits.connections):
-            self._forget(connection)
-        else:
-            self._clients[connection][1].when_empty(partial(self._forget, connection))
+        self._forwarder.forget(connection)
+        self.change_limits(self._all_limits)
 
     def readings(self) -> dict[catalogue.Metric, Reading]:
         """The values of the gateway's metrics."""
-        own, nodes = self.metrics, self.upstreams.by_id.values()
+        own, nodes, batches = self.metrics, self.upstreams.by_id.values(), self._node.led.hand_overs
+        forwarded, failures = batches.requests.copy(), batches.failures.copy()
+        forwarded.update({each.node_id: each.forwarded for each in nodes})
+        failures.update({each.node_id: each.failures for each in nodes})
         return {
             catalogue.GATEWAY_CONNECTIONS: len(self.connections),
             catalogue.GATEWAY_ACCEPTED: own.connections_opened,
             catalogue.GATEWAY_BYTES: {("received",): own.bytes_received, ("sent",): own.bytes_sent},
             catalogue.GATEWAY_BUFFERED: self.memory.used_bytes + self.response_memory.release_sent(),
-            catalogue.GATEWAY_FORWARDED: {(str(each.node_id),): each.forwarded for each in nodes},
-            catalogue.GATEWAY_FAILURES: {(str(each.node_id),): each.failures for each in nodes},
-            catalogue.GATEWAY_RETRIES: self.upstreams.retries,
+            catalogue.GATEWAY_FORWARDED: {(str(node_id),): count for node_id, count in forwarded.items()},
+            catalogue.GATEWAY_FAILURES: {(str(node_id),): failures[node_id] for node_id in forwarded},
+            catalogue.GATEWAY_RETRIES: self.upstreams.retries + batches.retries,
         }
 
-    def _forget(self, connection: Connection) -> None:
-        links, _, account = self._clients.pop(connection)
-        links.close()
-        account.release()
-        self.change_limits(self._all_limits)
-
-    def _share_bytes(self) -> int:
-        return self._all_limits.buffered_bytes // (len(self._clients) + 1)
-
     def _context(self, connection: Connection, api_version: int, client_id: str | None) -> GatewayContext:
-        links, lanes, account = self._clients[connection]
+        links, account = self._forwarder.clients[connection]
         return GatewayContext(
             self._node,
             connection,
             api_version,
             client_id,
             links=links,
-            lanes=lanes,
             account=account,
-            share_bytes=self._share_bytes,
+            share_bytes=self._forwarder.share_bytes,
             share_sessions=self._share_sessions,
         )

@@ -73,7 +73,7 @@ class Account:
 
 
 class ResponseMemory:
-    """Shared by all clients of a gateway. Requests get memory in the order in which they first needed some."""
+    """Shared by the clients of one listener. Requests get memory in the order in which they first needed some."""
 
     def __init__(self, max_bytes: int) -> None:
         self.max_bytes = max_bytes

@@ -13,9 +13,10 @@ from walrusmq.broker.gateway.by_name import (
     coordinator_of,
     forward_commit,
 )
-from walrusmq.broker.gateway.by_partition import Entry, Scatter, Shape, by_topic
+from walrusmq.broker.gateway.by_partition import Scatter, Shape, by_topic
 from walrusmq.broker.gateway.context import GatewayContext
 from walrusmq.broker.gateway.link import NoResponse
+from walrusmq.broker.handlers.stale_clients import Entry
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import add_partitions_to_txn as adding

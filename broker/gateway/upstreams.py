@@ -18,7 +18,6 @@ from walrusmq.broker.server.connection import Connection
 from walrusmq.broker.server.encryption import Encryption
 from walrusmq.broker.server.ports import Port
 from walrusmq.broker.settings.listeners import protocol_of_key
-from walrusmq.protocol.errors import ErrorCode
 from walrusmq.runtime.address import HostPort, is_loopback
 from walrusmq.runtime.sockets import is_wildcard
 from walrusmq.segments.segment import OpenSegment
@@ -27,10 +26,6 @@ from walrusmq.segments.segment import OpenSegment
 CHECK_S = 0.25
 CHECKS_PER_PROBE = 8
 MAX_SILENT_CHECKS = 24
-#: Errors for a partition that a node no longer leads, or doesn't know yet. The request had no effect.
-MOVED = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID})
-#: The pauses between tries while nodes disagree about who leads a partition. After the last, the client gets the error.
-RETRY_PAUSES_S = (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.4, 0.6, 0.6)
 
 
 class Upstreams:
@@ -166,3 +161,7 @@ class Links:
         self.is_closed = True
         while self._by_node:
             self._by_node.popitem()[1].close("the client has left")
+
+    def end(self) -> None:
+        """See `WaitingFetch`: the node is stopping."""
+        self.close()

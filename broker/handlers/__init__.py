@@ -4,6 +4,7 @@ The other files support them. ``context`` has what a handler may use.
 
 - Produce: ``produce_fast_path`` skips decoding. (Duplicate batches are detected in ``segments/log/producers.py``.)
 - Fetch: ``fetch_sessions``; ``fetch_progress`` detects stuck consumers, and ``fetch_errors`` holds errors back.
+- ``stale_clients`` says who is served by a former leader. ``dropped_records`` reports what acks=0 hides.
 - What clients are told about the cluster: ``addresses`` and ``partition_placement``, cached in ``image_cache``.
   ``failover_waits`` holds it back until a lost leader is replaced, and ``listed_nodes`` keeps dead nodes in it for
   a while. ``copy_counts`` finds what lacks copies.

@@ -38,6 +38,8 @@ FIRST_VERSION_WITH_EXPECTATIONS = 5
 UNCHECKED_NODE = -1
 #: How long a gateway may take to say who its client is.
 IDENTIFY_TIMEOUT_MS = 2000
+#: The names that the node knows are shorter, and a connection shouldn't hold a megabyte for one.
+MAX_KEPT_SOFTWARE_LENGTH = 64
 
 #: What Kafka accepts as the name or version of a client's software (KIP-511).
 _SOFTWARE = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9.-]*[a-zA-Z0-9])?")
@@ -60,6 +62,7 @@ def api_versions(request: ApiVersionsRequest, context: Context) -> Any:
         if not _SOFTWARE.fullmatch(name) or not _SOFTWARE.fullmatch(version):
             return ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST)
         context.connection.is_librdkafka = "rdkafka" in name + version  # its wrappers name it in their version
+        context.connection.software = name[:MAX_KEPT_SOFTWARE_LENGTH]
     if context.api_version >= FIRST_VERSION_WITH_EXPECTATIONS:
         error = _unmet_expectation(request, context)
         if error is not ErrorCode.NONE:

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.cluster.cluster import Cluster
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.groups.share_store import ShareStore
+    from walrusmq.broker.handlers.stale_clients import Reads
     from walrusmq.broker.server.connection import Connection
     from walrusmq.broker.server.handling import EncodedResponse
     from walrusmq.broker.server.logins import Logins
@@ -107,6 +108,8 @@ class Services:
     transaction_traffic: Callable[[], Traffic]
     share_store: Callable[[], ShareStore]
     shares: OnDemand[Deliveries]
+    reads: Callable[[], Reads]
+    """Returns what forwards the reads of this node's clients, starting it on first use."""
 
     logins: Logins | None = None
     """None unless some port needs a login."""

@@ -23,6 +23,12 @@ from walrusmq.broker.handlers.fetch_sessions import (
     has_nothing_new,
 )
 from walrusmq.broker.handlers.needs import in_handler
+from walrusmq.broker.handlers.stale_clients import (
+    GATEWAY_CLIENT_ID,
+    epoch_to_check,
+    is_fetch_redirected,
+    read_refusal_here,
+)
 from walrusmq.broker.server.handling import FETCH_KEY, handles, handles_long
 from walrusmq.broker.server.response_writer import release as release_parts
 from walrusmq.protocol.errors import ErrorCode, KafkaError, NotLeaderOrFollower, OffsetOutOfRange
@@ -51,9 +57,6 @@ READ_COMMITTED = 1
 MAX_WAIT_MS = 300_000
 #: A fetch of more partitions than this is processed in slices.
 SHORT_PARTITIONS = 200
-#: A fetch with this client id waits only until the next request comes on its connection. A gateway waits on several
-#: nodes for one client, and needs all connections back as soon as one node has answered.
-GATEWAY_CLIENT_ID = "walrusmq-gateway"
 
 FetchPlan = tuple[list[WantedPartition], Session | None, bool]
 """The partitions to read, the session, and whether the answer must name all of them."""
@@ -83,6 +86,7 @@ class Fetch:
         "_deferred",
         "_errors",
         "_found",
+        "_has_moved",
         "_is_committed_only",
         "_is_enough",
         "_is_long",
@@ -91,6 +95,7 @@ class Fetch:
         "_left",
         "_max_bytes",
         "_min_bytes",
+        "_request",
         "_response",
         "_session",
         "_session_is_new",
@@ -108,6 +113,7 @@ class Fetch:
         session_is_new: bool,
     ) -> None:
         self._context = context
+        self._request = request
         self._wanted = requested
         self._session = session
         self._session_is_new = session_is_new
@@ -125,6 +131,8 @@ class Fetch:
         for _ in self._read():
             pass
         if self._is_enough or not self._may_wait(max_wait_ms):
+            if self._has_moved:
+                return self._forward(max_wait_ms)
             for _ in self._respond():
                 pass
             return self._response
@@ -146,8 +154,30 @@ class Fetch:
             finally:
                 self._stop_waiting()
             await run(self._read())
+            max_wait_ms = self._left_ms()
+        if self._has_moved:
+            return await self._forward(max_wait_ms)
         await run(self._respond())
         return self._response
+
+    def _forward(self, max_wait_ms: int) -> Coroutine[Any, Any, FetchResponse]:
+        """Have the leaders answer, since the client wouldn't look for them."""
+        release(self._found)
+        self._context.node.metrics.forwarded["Fetch",] += 1
+        self._request.max_wait_ms = max_wait_ms
+        plan = self._wanted, self._session, self._session_is_new
+        return self._context.node.reads().fetch(self._request, plan, self._context)
+
+    def _left_ms(self) -> int:
+        return max(0, round((self._timer.when() - asyncio.get_running_loop().time()) * 1000))
+
+    def _is_forwarded(self, requested: WantedPartition) -> bool:
+        """Whether a partition that this node doesn't lead is read from its leader, in place of an error."""
+        context, epoch = self._context, requested.current_leader_epoch
+        if self._is_replica or is_fetch_redirected(context, epoch) or context.node.takes_no_waits:
+            return False
+        refusal = read_refusal_here(context, requested.topic, requested.index, epoch)
+        return refusal is None and context.node.reads().has_room(context)
 
     def end(self) -> None:
         """Respond with the available data, unless that has already happened."""
@@ -248,6 +278,9 @@ class Fetch:
 
     def _finish(self) -> None:
         self._stop_waiting()
+        if self._has_moved:
+            self._deferred.resolve(self._forward(self._left_ms()))
+            return
         run_to_end(self._respond())
         self._deferred.resolve(self._response)
 
@@ -281,7 +314,7 @@ class Fetch:
         found: list[tuple[WantedPartition, PartitionData]] = []
         self._found = found
         self._left = self._max_bytes  # the remaining byte budget
-        self._is_enough = False
+        self._is_enough = self._has_moved = False
         if self._errors is not None:
             self._errors.read_again()
         may_skip = self._session is not None and not self._session_is_new and not self._is_replica
@@ -311,6 +344,9 @@ class Fetch:
             if data.diverging_epoch.epoch >= 0:
                 self._is_enough = True
             elif data.error_code or self._errors is not None:
+                if data.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER and self._is_forwarded(requested):
+                    self._is_enough = self._has_moved = True
+                    return
                 self._errors = self._errors or FetchErrors(self._context)
                 self._errors.note(requested, data)
             self._left -= len(data.records)
@@ -325,10 +361,16 @@ class Fetch:
         Kafka also stops waiting at a limit that whole batches don't quite fill, and at the end of a segment.
         """
         minimum_one = left == self._max_bytes  # nothing has been found yet
-        partition.check_leader_epoch(requested.current_leader_epoch)
+        epoch, last_epoch = requested.current_leader_epoch, requested.last_fetched_epoch
+        if 0 <= epoch != partition.leader_epoch:
+            if not is_fetch_redirected(self._context, epoch):
+                epoch = epoch_to_check(self._context, requested.topic, requested.index, epoch)
+            partition.check_leader_epoch(epoch)
+            # @platformatic/kafka names the epoch of its metadata here, and not that of its last record
+            last_epoch = epoch_to_check(self._context, requested.topic, requested.index, last_epoch)
         if partition.may_have_moved and requested.fetch_offset > partition.log_end_offset:
             raise NotLeaderOrFollower(f"the next leader of {partition} may have more records by now")
-        if requested.last_fetched_epoch >= 0 and self._diverges(partition, requested, data):
+        if last_epoch >= 0 and self._diverges(partition, requested, data):
             return False
         if requested.fetch_offset >= partition.high_watermark and partition.may_be_deposed:
             raise NotLeaderOrFollower(f"no controller answers, so another node may have more of {partition}")

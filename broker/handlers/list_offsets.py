@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.needs import DESCRIBE, each_topic
+from walrusmq.broker.handlers.stale_clients import epoch_to_check, forward_refused
 from walrusmq.broker.metadata.image import PartitionImage
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import InvalidRequest, KafkaError, NotLeaderOrFollower, UnsupportedVersion
@@ -57,6 +58,7 @@ async def list_offsets(request: ListOffsetsRequest, context: Context) -> ListOff
     """Answer each partition once; one that is asked for twice gets INVALID_REQUEST instead, as in Kafka."""
     topics: dict[str, ListOffsetsTopicResponse] = {}
     answered: dict[tuple[str, int], ListOffsetsPartitionResponse] = {}
+    refused = []
     async for topic in context.slicer.each(request.topics):
         async for requested in context.slicer.each(topic.partitions):
             key = (topic.name, requested.partition_index)
@@ -67,6 +69,9 @@ async def list_offsets(request: ListOffsetsRequest, context: Context) -> ListOff
                 topics[topic.name] = ListOffsetsTopicResponse(name=topic.name)
             answered[key] = await _answer(request, topic.name, requested, context)
             topics[topic.name].partitions.append(answered[key])
+            if answered[key].error_code:
+                refused.append(((key, requested), answered[key]))
+    await forward_refused(request, refused, context)
     return ListOffsetsResponse(topics=list(topics.values()))
 
 
@@ -96,7 +101,8 @@ async def _find(request: ListOffsetsRequest, topic: str, requested: ListOffsetsP
     timestamp = requested.timestamp
     if timestamp < 0 and context.api_version < FIRST_VERSIONS.get(timestamp, context.api_version + 1):
         raise UnsupportedVersion(f"timestamp {timestamp} isn't supported in version {context.api_version}")
-    partition = context.node.led.find(topic, requested.partition_index, requested.current_leader_epoch)
+    epoch = epoch_to_check(context, topic, requested.partition_index, requested.current_leader_epoch)
+    partition = context.node.led.find(topic, requested.partition_index, epoch)
     if partition.may_have_moved and timestamp not in (EARLIEST, EARLIEST_LOCAL):
         raise NotLeaderOrFollower(f"the next leader of {partition} may have more records by now")
     end = partition.last_stable_offset if request.isolation_level == READ_COMMITTED else partition.high_watermark

@@ -18,6 +18,7 @@ from types import CoroutineType
 from typing import Any, NamedTuple
 
 from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.dropped_records import report_dropped_topic
 from walrusmq.broker.handlers.refused_responses import first_list, has_field, refused, with_refused_parts
 from walrusmq.broker.server.handling import CLOSE_CONNECTION, NO_RESPONSE, Function, Remember, Route, when_ready
 from walrusmq.protocol.acls import CLUSTER_NAME, Operation, ResourceType
@@ -214,6 +215,8 @@ class _Guard:
 
     def _refusal(self, need: Whole, request: Any, error: KafkaError, context: Context) -> Steps[Any]:
         if self._route.is_produce and not request.acks:
+            for topic in request.topic_data:
+                yield from report_dropped_topic(topic, error, context)
             return CLOSE_CONNECTION
         if need.refuse is not None:
             return need.refuse(request, error, context)
@@ -235,6 +238,8 @@ class _Guard:
                 allowed.append(item)
             else:
                 self._note(error, context)
+                if self._route.is_produce and not request.acks:
+                    yield from report_dropped_topic(item, error, context)
                 refusals.append((yield from refused(results.type.element, item, error, version)))
             yield
         if refusals:

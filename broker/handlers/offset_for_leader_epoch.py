@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.fetch_sessions import PartitionKey
 from walrusmq.broker.handlers.needs import CLUSTER_ACTION, DESCRIBE, each_topic
+from walrusmq.broker.handlers.stale_clients import Entry, epoch_to_check, forward_refused
 from walrusmq.broker.partitions.epoch_ends import end_of_epoch
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import KafkaError
@@ -21,24 +23,24 @@ async def offset_for_leader_epoch(
     request: OffsetForLeaderEpochRequest, context: Context
 ) -> OffsetForLeaderEpochResponse:
     """Answer each partition in the request's order, including duplicates."""
-    slicer = context.slicer
-    return OffsetForLeaderEpochResponse(
-        topics=[
-            OffsetForLeaderTopicResult(
-                topic=topic.topic,
-                partitions=[
-                    await _answer(topic.topic, requested, context) async for requested in slicer.each(topic.partitions)
-                ],
-            )
-            async for topic in slicer.each(request.topics)
-        ]
-    )
+    response = OffsetForLeaderEpochResponse()
+    refused: dict[PartitionKey, tuple[Entry, EpochEndOffset]] = {}  # a duplicate isn't forwarded
+    async for topic in context.slicer.each(request.topics):
+        response.topics.append(result := OffsetForLeaderTopicResult(topic=topic.topic))
+        async for requested in context.slicer.each(topic.partitions):
+            result.partitions.append(answer := await _answer(topic.topic, requested, context))
+            if answer.error_code:
+                key = topic.topic, requested.partition
+                refused.setdefault(key, ((key, requested), answer))
+    await forward_refused(request, list(refused.values()), context)
+    return response
 
 
 async def _answer(topic: str, requested: OffsetForLeaderPartition, context: Context) -> EpochEndOffset:
     response = EpochEndOffset(partition=requested.partition)
     try:
-        partition = context.node.led.find(topic, requested.partition, requested.current_leader_epoch)
+        epoch = epoch_to_check(context, topic, requested.partition, requested.current_leader_epoch)
+        partition = context.node.led.find(topic, requested.partition, epoch)
         chain = context.node.image.topics_by_name[topic].partitions[requested.partition]
         found = await end_of_epoch(partition, chain, requested.leader_epoch)
     except KafkaError as error:

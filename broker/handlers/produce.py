@@ -9,9 +9,19 @@ from typing import Any
 
 from walrusmq.broker.handlers.addresses import NOBODY, addresses_of, leader_hint
 from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.dropped_records import records_in, report_dropped
 from walrusmq.broker.handlers.needs import WRITE, each_topic, on_transactional_id
 from walrusmq.broker.handlers.produce_fast_path import ProduceFastPath, longest_wait_s, origin_of
+from walrusmq.broker.handlers.stale_clients import (
+    FIRST_PRODUCE_WITH_LEADERS,
+    ForwardedRate,
+    is_batch_redirected,
+    is_idempotent,
+    stands_in,
+)
 from walrusmq.broker.metadata.image import TopicKey
+from walrusmq.broker.metadata.topics import is_internal
+from walrusmq.broker.partitions.hand_overs import BATCH_OVERHEAD_BYTES, UNKNOWN_OUTCOMES
 from walrusmq.broker.server.handling import (
     CLOSE_CONNECTION,
     NO_RESPONSE,
@@ -61,12 +71,12 @@ from walrusmq.segments.queued_batches import QueuedBatch
 FIRST_VERSION_WITH_IDS = 13
 #: zstd in requests before this version is refused (KIP-110).
 FIRST_VERSION_WITH_ZSTD = 7
-#: The first version that reports the leader's address (KIP-951).
-FIRST_VERSION_WITH_LEADERS = 10
 #: Earlier versions get INVALID_TXN_STATE in place of TRANSACTION_ABORTABLE (KIP-890).
 FIRST_VERSION_WITH_ABORTABLE = 11
 WITH_LEADER_HINT = frozenset({ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER})
 LEGAL_ACKS = (-1, 0, 1)
+#: With acks=0, the gateway keeps the connection after these errors: its client has no other leader to look for.
+WHILE_A_NODE_IS_DOWN = frozenset({ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER, *UNKNOWN_OUTCOMES})
 #: How many request prefixes a connection caches. This keeps them under 10 KB.
 MAX_KINDS = 4
 #: Requests with a longer transactional id are decoded each time, which keeps the prefixes small.
@@ -83,9 +93,9 @@ WITHOUT_LOG_START = (
 
 @handles(ProduceRequest, needs=(on_transactional_id(WRITE), each_topic(WRITE)))
 def produce(request: ProduceRequest, context: Context) -> Any:
-    """Append each batch whose partition this node leads. The others get an error."""
+    """Append each batch whose partition this node leads. The others are forwarded, or get an error."""
     led = context.node.led
-    if led.forwarded and led.could_overtake(context.connection.sender):
+    if led.hand_overs.forwarded and led.must_wait(context.connection.sender):
         copy_batches(request)
         return produce_in_turns(request, context)
     response = PendingProduce(request, context)
@@ -96,13 +106,10 @@ def produce(request: ProduceRequest, context: Context) -> Any:
 
 @handles_long(ProduceRequest)
 async def produce_in_turns(request: ProduceRequest, context: Context) -> Any:
-    """Do the same in slices, for hundreds of partitions. Each new partition needs a folder and two files.
-
-    The connection's forwarded batches go first, because their partition may come back to this node at any moment.
-    """
-    forwarded = context.node.led.forwarded.get(context.connection.sender)
-    if forwarded is not None:
-        await forwarded.settled.wait()
+    """Do the same in slices, for hundreds of partitions. Each new partition needs a folder and two files."""
+    led, sender = context.node.led, context.connection.sender
+    if led.must_wait(sender):
+        await led.hand_overs.forwarded[sender].settled.wait()
     response = PendingProduce(request, context)
     await context.slicer.run(append_each(request, response, context))
     return response.outcome(request.timeout_ms)
@@ -123,6 +130,7 @@ def append_each(request: ProduceRequest, answer: PendingProduce, context: Contex
         topics = yield from last_of_each(topics)
     has_ids, has_legal_acks = context.api_version >= FIRST_VERSION_WITH_IDS, request.acks in LEGAL_ACKS
     led = context.node.led
+    forwarded = led.hand_overs.forwarded
     for topic in topics:
         if not topic.partition_data:
             continue
@@ -139,18 +147,22 @@ def append_each(request: ProduceRequest, answer: PendingProduce, context: Contex
             partition = partitions.get(data.index) if partitions is not None else None
             if partition is None:
                 partition = led.get(topic.topic_id if has_ids else topic.name, data.index)
+            if not request.acks:
+                answer.unreported.append((topic.name or topic.topic_id, part, records_in(data.records)))
             if not has_legal_acks:
                 refuse_unread(part, ErrorCode.INVALID_REQUIRED_ACKS)
             elif partition is None:
-                answer.pass_on(topic.topic_id if has_ids else topic.name, data, part)
+                answer.forward_or_refuse(topic.topic_id if has_ids else topic.name, data, part)
+            elif forwarded and answer.has_forwarded(partition):  # it has come back between two slices
+                answer.forward(partition.topic_id, data, part)
             else:
                 batch = data.records
                 try:
                     if batch is None or context.api_version < FIRST_VERSION_WITH_ZSTD or not partition.takes_directly:
-                        batch = checked(batch, partition, context.api_version)
+                        batch = checked(batch, partition.topic, context.api_version)
                     answer.append(partition, batch, part)
                 except KafkaError as error:
-                    fail(part, error, partition)
+                    fail(part, error, partition.log_start_offset)
             yield
 
 
@@ -203,6 +215,7 @@ class PendingProduce:
         "_origin",
         "_waits",
         "response",
+        "unreported",
     )
 
     def __init__(self, request: ProduceRequest, context: Context) -> None:
@@ -214,7 +227,9 @@ class PendingProduce:
         self._waits: dict[int, tuple[PartitionProduceResponse, QueuedBatch | None]] = {}
         self._details = 0
         self._has_moved = False
-        """Whether another node has stored a batch."""
+        """Whether another node has stored a batch, and the client should go there."""
+        self.unreported: list[tuple[TopicKey, PartitionProduceResponse, int]] = []
+        """With acks=0: each batch's topic, outcome and number of records."""
         self._deferred: Deferred | None = None
         self._bucket = 0
 
@@ -228,33 +243,79 @@ class PendingProduce:
         else:
             self._appended(partition, appended, size, part)
 
-    def pass_on(self, topic: TopicKey, data: PartitionProduceData, part: PartitionProduceResponse) -> None:
-        """Forward the batch to the new leader if this node led the partition a moment ago. Otherwise refuse it."""
-        led = self._context.node.led
-        successor = led.successor(topic, data.index)
-        if successor is None:
-            error = led.why_not_led(topic, data.index)
-            if isinstance(error, NotLeaderOrFollower) and (known := self._context.node.image.topic(topic)) is not None:
-                led.earlier.note(known.id, data.index, data.records)
-            refuse_unread(part, error.code)
-            return
-        partition = successor.partition
+    def has_forwarded(self, partition: Partition) -> bool:
+        """Whether an earlier batch of this connection is still on its way to the partition."""
+        forwarded = self._context.node.led.hand_overs.forwarded.get(self._context.connection.sender)
+        return forwarded is not None and (partition.topic_id, partition.index) in forwarded.counts
+
+    def forward_or_refuse(self, topic: TopicKey, data: PartitionProduceData, part: PartitionProduceResponse) -> None:
+        """Handle a batch whose partition this node doesn't lead."""
+        context, led = self._context, self._context.node.led
+        error, known = led.why_not_led(topic, data.index), context.node.image.topic(topic)
+        if known is not None and isinstance(error, NotLeaderOrFollower):
+            is_for_gateway = context.only_broker() is not None
+            if is_for_gateway or (
+                stands_in(context, topic, data.index) and not is_batch_redirected(context, data.records)
+            ):
+                self.forward(known.id, data, part)
+                return
+            led.earlier.note(known.id, data.index, data.records)
+        refuse_unread(part, error.code)
+
+    def forward(self, topic_id: bytes, data: PartitionProduceData, part: PartitionProduceResponse) -> None:
+        """Send the batch to its leader. Until that has answered, it counts as the memory of its connection."""
+        node, connection = self._context.node, self._context.connection
         try:
-            batch = checked(data.records, partition, self._context.api_version)
-            done = partial(self._dequeued, partition, len(batch), part)
-            led.pass_on(successor, batch, self._context.connection.sender, done, self._origin)
+            batch = memoryview(
+                bytes(checked(data.records, node.image.topics[topic_id].name, self._context.api_version))
+            )
         except KafkaError as refused:
-            fail(part, refused, partition)
+            fail(part, refused, -1)
+            return
+        done = partial(self._forwarded, topic_id, len(batch), is_idempotent(batch), part)
+        queued = QueuedBatch(batch, done, connection.sender, self._origin)
+        connection.memory.kept_bytes += len(batch) + BATCH_OVERHEAD_BYTES
+        node.metrics.forwarded["Produce",] += 1
+        self._waits[id(part)] = part, queued
+        node.led.hand_overs.forward((topic_id, data.index), queued)
+
+    def _forwarded(
+        self,
+        topic_id: bytes,
+        size: int,
+        keeps_order: bool,
+        part: PartitionProduceResponse,
+        outcome: Appended | KafkaError,
+    ) -> None:
+        """Handle the outcome of a forwarded batch. ``keeps_order`` says whether it has sequence numbers."""
+        memory, topic = self._context.connection.memory, self._context.node.image.topics.get(topic_id)
+        was_short = memory.is_short
+        memory.kept_bytes -= size + BATCH_OVERHEAD_BYTES
+        if was_short:
+            memory.resume()
+        log_start_offset = -1 if topic is None else topic.partitions[part.index].log_start_offset
+        if self._waits.pop(id(part), None) is None:
+            part = PartitionProduceResponse()
+        if isinstance(outcome, KafkaError):
+            self._refused(part, outcome, log_start_offset)
         else:
-            self._waits[id(part)] = part, None
+            self._stored(outcome, size, part, log_start_offset)
+            self._has_moved |= self._is_busy_after(size) or keeps_order
+        self._finish_if_done()
+
+    def _is_busy_after(self, size: int) -> bool:
+        """Count a batch that another node has stored."""
+        rate = self._context.prepared.setdefault(ForwardedRate, ForwardedRate())
+        is_busy: bool = rate.add(size, self._context.node.clock.monotonic())
+        return is_busy
 
     def outcome(self, timeout_ms: int) -> Any:
         """What the handler returns: the response, a Deferred of it, or what acks=0 gets.
 
-        With acks=0 a batch in the queue counts as unanswered too. Otherwise nothing would hold back a producer that
-        never waits.
+        With acks=0 a queued or forwarded batch counts as unanswered too. Otherwise nothing would hold back a producer
+        that never waits.
         """
-        if not self._waits or (self._acks == 0 and has_error(self.response)):
+        if not self._waits:
             return self._finished()
         self._deferred = deferred = Deferred()
         if self._acks == 0:
@@ -274,11 +335,10 @@ class PendingProduce:
         if self._waits.pop(id(part), None) is None:
             part = PartitionProduceResponse()  # the request has timed out, and only the metrics need to know
         if isinstance(outcome, KafkaError):
-            fail(part, outcome, partition)
-            if isinstance(outcome, RecordsRefused):
-                self._describe(part, outcome)
+            self._refused(part, outcome, partition.log_start_offset)
         else:
             self._appended(partition, outcome, size, part)
+            self._has_moved |= partition.is_gone and self._is_busy_after(size)
             if self._acks == 0:
                 self._stop_waiting_for_syncs()
         self._finish_if_done()
@@ -292,23 +352,28 @@ class PendingProduce:
             queued.resolve(NO_RESPONSE)
 
     def _appended(self, partition: Partition, appended: Appended, size: int, part: PartitionProduceResponse) -> None:
-        part.base_offset, end_offset, part.log_append_time_ms, is_acknowledged = appended
-        part.log_start_offset = partition.log_start_offset
-        self._has_moved = self._has_moved or partition.is_gone
+        self._stored(appended, size, part, partition.log_start_offset)
+        if not appended.acknowledged:
+            self._waits[id(part)] = part, None
+            partition.when_acknowledged(appended.end_offset, partial(self._acknowledged, partition, part))
+
+    def _stored(self, appended: Appended, size: int, part: PartitionProduceResponse, log_start_offset: int) -> None:
+        part.base_offset, end_offset, part.log_append_time_ms, _ = appended
+        part.log_start_offset = log_start_offset
         metrics = self._context.node.metrics
         metrics.entries_appended += end_offset - part.base_offset
         metrics.bytes_appended += size
-        if not is_acknowledged:
-            self._waits[id(part)] = part, None
-            partition.when_acknowledged(end_offset, partial(self._acknowledged, partition, part))
 
     def _acknowledged(self, partition: Partition, part: PartitionProduceResponse, error: KafkaError | None) -> None:
         if self._waits.pop(id(part), None) is not None:
             if error is not None:
-                fail(part, error, partition)
+                fail(part, error, partition.log_start_offset)
             self._finish_if_done()
 
-    def _describe(self, part: PartitionProduceResponse, error: RecordsRefused) -> None:
+    def _refused(self, part: PartitionProduceResponse, error: KafkaError, log_start_offset: int) -> None:
+        fail(part, error, log_start_offset)
+        if not isinstance(error, RecordsRefused):
+            return
         part.record_errors = [
             BatchIndexAndErrorMessage(batch_index=index, batch_index_error_message=text)
             for index, text in islice(error.faults.items(), MAX_RECORD_ERRORS - self._details)
@@ -322,8 +387,11 @@ class PendingProduce:
             self._deferred.resolve(self._finished())
 
     def _finished(self) -> Any:
-        if self._has_moved and self._context.api_version >= FIRST_VERSION_WITH_LEADERS:
+        if self._has_moved and self._context.api_version >= FIRST_PRODUCE_WITH_LEADERS:
             add_leader_hints(self.response, self._context)
+        for topic, part, count in self.unreported:
+            if part.error_code:
+                report_dropped(count, topic, part.error_message or ErrorCode(part.error_code).name, self._context)
         return finished(self.response, self._acks, self._context)
 
     def _close_after_error(self, outcome: Any) -> None:
@@ -339,7 +407,7 @@ class PendingProduce:
             part.base_offset = part.log_append_time_ms = part.log_start_offset = -1
         self._waits.clear()
         assert self._deferred is not None
-        self._deferred.resolve(finished(self.response, self._acks, self._context))
+        self._deferred.resolve(self._finished())
 
 
 def last_of_each(topics: list[TopicProduceData]) -> Steps[list[TopicProduceData]]:
@@ -356,14 +424,14 @@ def last_of_each(topics: list[TopicProduceData]) -> Steps[list[TopicProduceData]
     ]
 
 
-def checked(batch: memoryview | None, partition: Partition, version: int) -> memoryview:
+def checked(batch: memoryview | None, topic: str, version: int) -> memoryview:
     """Refuse what Kafka refuses before it looks at the batch itself."""
     if batch is None:
         raise NotOneBatch("the record batch is null")
     if version < FIRST_VERSION_WITH_ZSTD and codec_in(batch) == Codec.ZSTD:
         raise UnsupportedCompressionType("zstd needs Produce 7 or later")
-    if partition.config.is_reserved:
-        raise InvalidTopic(f"{partition.topic} belongs to the broker: clients can't produce to it")
+    if is_internal(topic):
+        raise InvalidTopic(f"{topic} belongs to the broker: clients can't produce to it")
     return batch
 
 
@@ -376,18 +444,18 @@ def refuse_unread(part: PartitionProduceResponse, code: ErrorCode) -> None:
 def refusal(topic: TopicProduceData, partition: Partition, error: KafkaError, acks: int, context: Context) -> Any:
     """The outcome of a request with one batch, which ``error`` refuses."""
     part = PartitionProduceResponse(index=partition.index)
-    fail(part, error, partition)
+    fail(part, error, partition.log_start_offset)
     answered = TopicProduceResponse(name=topic.name, topic_id=topic.topic_id, partition_responses=[part])
     return finished(ProduceResponse(responses=[answered]), acks, context)
 
 
-def fail(part: PartitionProduceResponse, error: KafkaError, partition: Partition) -> None:
+def fail(part: PartitionProduceResponse, error: KafkaError, log_start_offset: int) -> None:
     """Set a partition's error. As in Kafka, errors from the log's own checks include the log start offset."""
     part.error_code = int(error.code)
     part.error_message = str(error)
     part.base_offset = part.log_append_time_ms = part.log_start_offset = -1
     if not isinstance(error, WITHOUT_LOG_START):
-        part.log_start_offset = partition.log_start_offset
+        part.log_start_offset = log_start_offset
 
 
 def finished(response: ProduceResponse, acks: int, context: Context) -> Any:
@@ -401,9 +469,10 @@ def finished(response: ProduceResponse, acks: int, context: Context) -> Any:
         for code, count in codes.items():
             if code:
                 context.node.metrics.count_error(PRODUCE_KEY, code, count)
-        if context.api_version >= FIRST_VERSION_WITH_LEADERS:
+        if context.api_version >= FIRST_PRODUCE_WITH_LEADERS:
             add_leader_hints(response, context)
-        return response if acks else CLOSE_CONNECTION
+        if not acks and not (codes.keys() <= WHILE_A_NODE_IS_DOWN and context.only_broker()):
+            return CLOSE_CONNECTION
     return response if acks else NO_RESPONSE
 
 
@@ -411,8 +480,10 @@ def add_leader_hints(response: ProduceResponse, context: Context) -> None:
     """Add the current leader for each partition that this node doesn't lead.
 
     Do so even if the new leader has stored the batch. librdkafka then switches to it at once, whereas it would back off
-    after an error.
+    after an error. The gateway's clients know only one broker.
     """
+    if context.only_broker() is not None:
+        return
     leaders = set()
     for topic in response.responses:
         for part in topic.partition_responses:

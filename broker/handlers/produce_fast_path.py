@@ -13,6 +13,7 @@ from functools import partial
 from typing import Any
 
 from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.dropped_records import records_in, report_dropped
 from walrusmq.broker.server.handling import HEADER_START_BYTES, NO_RESPONSE, Route
 from walrusmq.broker.server.response_writer import Slot
 from walrusmq.protocol.codec import codec
@@ -186,6 +187,8 @@ class ProduceFastPath:
             with_ticket = self._context.node.appends.with_known_ticket(partition, view[batch_at:batch_end], origin)
             return None if with_ticket is None else self.outcome(view, start, end, with_ticket)
         except KafkaError as error:
+            if not self._acks:
+                report_dropped(records_in(view[batch_at:batch_end]), partition.topic, str(error), self._context)
             return self._refused(error)
         metrics = self._metrics
         metrics.entries_appended += end_offset - base_offset

@@ -6,7 +6,7 @@ import asyncio
 from contextlib import suppress
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.fetch import GATEWAY_CLIENT_ID, MAX_WAIT_MS
+from walrusmq.broker.handlers.fetch import MAX_WAIT_MS
 from walrusmq.broker.handlers.share_requests import (
     NEEDS,
     RECORD_LIMIT,
@@ -16,6 +16,7 @@ from walrusmq.broker.handlers.share_requests import (
     endpoints,
     note_leader,
 )
+from walrusmq.broker.handlers.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.server.handling import handles
 from walrusmq.broker.server.response_writer import release
 from walrusmq.broker.shares.deliveries import Member

@@ -51,7 +51,7 @@ class PartitionManager:
         self.rollovers = Rollovers(me, image, proposer, metrics, store.appends, cluster.request)
         earlier = EarlierBatches(image, settings, clock, cluster.request)
         store.appends.look_for_earlier = earlier.look_for
-        self.hand_overs = HandOvers(cluster.request, earlier)
+        self.hand_overs = HandOvers(image, cluster.request, earlier)
         self.led = LedPartitions(me, image, settings, store, self.rollovers, slicer, self.hand_overs)
         self._remote_reads = store.shared.elsewhere = RemoteReads(cluster.request, image.is_live)
         self._sealed: SealedCopies | None = None

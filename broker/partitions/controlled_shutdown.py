@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 
-from walrusmq.broker.partitions.hand_overs import PASS_ON_S
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.runtime.time_slicer import TimeSlicer, batches
@@ -16,9 +15,11 @@ IN_USE_MS = 10_000
 ROLLOVERS_AT_ONCE = 50
 ROLLOVERS_S = 0.25
 """The time limit for moving partitions. The rest stay."""
-REDIRECT_S = PASS_ON_S + 0.05
-"""How long clients get to learn of the new leader. Some only learn it from the final error. Meanwhile the new
-leader of a partition of ``__consumer_offsets`` copies the segments that it lacks."""
+FORWARD_S = 0.25
+"""How long this node still forwards requests. Meanwhile the new leader of a partition of ``__consumer_offsets`` copies
+the segments that it lacks."""
+REDIRECT_S = 0.05
+"""How long it then refuses them. Some clients learn of the new leader only from that error."""
 
 
 async def move_active_partitions(
@@ -38,6 +39,8 @@ async def move_active_partitions(
         if left_s <= 0:
             break
         await asyncio.wait([rollovers.begin(each, "drain") for each in partitions], timeout=left_s)
+    await asyncio.sleep(FORWARD_S)
+    led.moves.is_redirecting = True
     await asyncio.sleep(REDIRECT_S)
 
 

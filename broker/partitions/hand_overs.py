@@ -1,18 +1,36 @@
-"""Forwards the batches that queued up during a rollover to the new leader, in order.
+"""Takes batches to their partition's leader, pipelined and in order. No batch goes there in any other way.
 
-It also forwards batches that arrive just afterwards, before clients learn of the new leader.
+They come from the append queue at a rollover, from clients that still use a former leader, and from the gateway. Each
+partition has a *lane*, and four rules keep it in order while leaders change:
+
+- All its batches in flight went to one leader, for one epoch. Others wait until that leader has answered.
+- A leader gets one request at first. It may not know yet that it leads, refuse that one, and then take the next.
+- A node never passes on another node's batch. It refuses it, and the lane sends it to the next leader.
+- A batch is sent again only if its node said that it wrote nothing, and has stored no later one of the same sender.
+
+So no record is stored twice. If a leader dies with batches in flight, their clients decide whether to retry.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections import Counter, deque
-from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from collections import Counter, defaultdict, deque
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, NamedTuple
 
-from walrusmq.consensus.transport.errors import NotSent, TransportError
-from walrusmq.protocol.errors import ErrorCode, KafkaError, NotLeaderOrFollower, RequestTimedOut, error_for
+from walrusmq.consensus.transport.errors import NotSent, RequestTooLarge, TransportError
+from walrusmq.protocol.errors import (
+    ErrorCode,
+    InvalidTimestamp,
+    KafkaError,
+    MessageTooLarge,
+    NotLeaderOrFollower,
+    RequestTimedOut,
+    UnknownTopicOrPartition,
+    error_for,
+)
 from walrusmq.protocol.messages.internal.hand_over_batches import (
     BatchOrigin,
     BatchOutcome,
@@ -20,52 +38,100 @@ from walrusmq.protocol.messages.internal.hand_over_batches import (
     HandOverBatchesRequest,
     HandOverBatchesResponse,
 )
+from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.admission import MARKER, Origin, Ticket
+from walrusmq.segments.log.producers import REFUSAL_MS, is_behind
 from walrusmq.segments.partition import Appended
-from walrusmq.segments.queued_batches import Done, HandedOver, size_of
+from walrusmq.segments.preparation import RecordsOutOfTime, RecordsWithoutKey
+from walrusmq.segments.queued_batches import HandedOver, QueuedBatch
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import SendRequest
+    from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
     from walrusmq.broker.partitions.earlier_batches import EarlierBatches
     from walrusmq.segments.partition import Partition
 
 logger = logging.getLogger("walrusmq.partitions")
 
-MAX_BATCHES = 1_000
-MAX_BYTES = 1 << 23
-"""The limit on bytes in one request, not counting its first batch."""
-MAX_UNANSWERED = 16
-"""The limit on requests in flight per partition."""
-TIMEOUT_MS = 5_000
-PASS_ON_S = 0.25
-"""How long a node accepts records for a partition that it doesn't lead any more.
+MAX_BATCHES = 500
+MAX_BYTES = 1 << 22
+"""The limits of one request, not counting its first batch. It is encoded and appended in one turn of the loop."""
+MAX_REQUESTS_PER_NODE = 192
+MAX_BYTES_PER_NODE = 1 << 24
+"""The limits on what is in flight to one node. It must keep reading that connection, since offers use it too."""
+MAX_HELD_BYTES = 1 << 25
+"""While all lanes together hold more, a sender that has batches in them must wait for their outcome."""
+BATCH_OVERHEAD_BYTES = 1_500
+"""What a batch takes in memory besides its records."""
+MAX_GAPS = 10_000
+"""The limit on producers whose failed batch is remembered. Beyond it, tracking starts over."""
+TIMEOUT_MS = 30_000
+"""For a leader that is slow. A silent one loses its connection much sooner."""
+RETRY_PAUSES_S = (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.4, 0.6, 0.6)
+"""The pauses between tries while nodes disagree about who leads. After the last, the client gets the error."""
+MAX_UNCONNECTED_TRIES = 8
+"""How many of them a live leader gets to which there is no connection. It may have just joined."""
+FAILOVER_POLL_S = 0.02
+"""How often a lane looks for its partition's new leader during a failover."""
+MOVED = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID})
+"""Errors for a partition that a node no longer leads, or doesn't know yet. The request had no effect."""
+UNKNOWN_OUTCOMES = frozenset({ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND})
+"""Errors for a batch that a failover may keep or drop."""
 
-Its responses name the new leader, and librdkafka switches to it at once. Clients that switch only after an error get
-one when this time is up.
-"""
-MAX_PASSED_ON_BYTES = 1 << 25
-"""The limit on unacknowledged forwarded bytes. Beyond it, clients are redirected to the new leader."""
-GAP_ERRORS = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
-"""What the new leader answers if it lacks a producer's earlier batches."""
+Key = tuple[bytes, int]
+"""Topic id and partition."""
+Outcome = Appended | KafkaError
 
 
-class Successor:
-    """A partition's new leader, as seen by the previous one."""
+class _Gap(NamedTuple):
+    """An idempotent batch that has failed here, and that its producer will send again."""
 
-    __slots__ = ("applied_index", "error", "has_answered", "is_due", "leader", "partition", "unanswered", "waiting")
+    sequence: int
+    until_s: float
 
-    def __init__(self, partition: Partition, leader: int, applied_index: int, waiting: list[HandedOver]) -> None:
-        self.partition = partition
-        self.leader = leader
-        self.applied_index = applied_index
-        self.waiting = deque(waiting)
-        self.unanswered = 0
-        self.has_answered = False
-        """Whether it has accepted a request. Until then it may not know that it leads, so further requests wait."""
-        self.is_due = False
-        self.error: KafkaError | None = None
-        """Why it refused a request. All later ones get the same error."""
+
+@dataclass(slots=True, eq=False)
+class _Flight:
+    """One request to a leader."""
+
+    batches: list[QueuedBatch]
+    size_bytes: int
+    outcomes: Sequence[Outcome] | None = None
+
+
+@dataclass(slots=True, eq=False)
+class _Lane:
+    """One partition's batches without an outcome. In order, they are refused, in flight, or waiting."""
+
+    key: Key
+    waiting: deque[QueuedBatch] = field(default_factory=deque)
+    flights: deque[_Flight] = field(default_factory=deque)
+    refused: dict[int, list[tuple[QueuedBatch, KafkaError]]] = field(default_factory=dict)
+    """By sender: what the leader hasn't written. It is sent again once nothing is in flight."""
+    leader: int = -1
+    leader_epoch: int = -1
+    applied_index: int = 0
+    """An entry of the metadata log from which on that node leads."""
+    is_confirmed: bool = False
+    """Whether it has taken a request in that epoch, and has failed none since."""
+    is_connected: bool = True
+    tries: int = 0
+    timer: asyncio.Handle | None = None
+    """Nothing is sent until it fires."""
+
+
+@dataclass(slots=True)
+class _Load:
+    """What is in flight to one node, and the lanes that wait for room."""
+
+    requests: int = 0
+    size_bytes: int = 0
+    lanes: dict[_Lane, None] = field(default_factory=dict)
+
+    @property
+    def is_full(self) -> bool:
+        return self.requests >= MAX_REQUESTS_PER_NODE or self.size_bytes >= MAX_BYTES_PER_NODE
 
 
 class Forwarded:
@@ -74,141 +140,268 @@ class Forwarded:
     __slots__ = ("counts", "settled")
 
     def __init__(self) -> None:
-        self.counts: Counter[Successor] = Counter()
+        self.counts: Counter[Key] = Counter()
         self.settled = asyncio.Event()
         """Set once each has its outcome."""
 
 
 class HandOvers:
-    """Used on the event loop. Each partition's batches are sent in order."""
+    """Used on the event loop. Each batch gets one outcome, and a stored one is acknowledged by then."""
 
-    def __init__(
-        self, send_request: SendRequest, earlier: EarlierBatches, max_unanswered: int = MAX_UNANSWERED
-    ) -> None:
-        """``max_unanswered`` is 1 if one request may overtake another."""
+    def __init__(self, image: ClusterImage, send_request: SendRequest, earlier: EarlierBatches) -> None:
         self.earlier = earlier
-        self._send_request = send_request
-        self._max_unanswered = max_unanswered
-        self._tasks = Tasks(logger)
-        self._successors: dict[tuple[bytes, int], Successor] = {}
-        self._passed_on_bytes = 0
+        self.is_failing_over: Callable[[PartitionImage], bool] = lambda partition: False
+        """Whether a partition is about to get a new leader. An error would make its clients back off for longer."""
         self.forwarded: dict[int, Forwarded] = {}
         """By sender."""
+        self.held_bytes = 0
+        self.requests: Counter[int] = Counter()
+        self.failures: Counter[int] = Counter()
+        """By node: the requests that were sent to it, and the times that it couldn't be reached."""
+        self.retries = 0
+        self._image = image
+        self._send_request = send_request
+        self._tasks = Tasks(logger)
+        self._lanes: dict[Key, _Lane] = {}
+        self._loads: dict[int, _Load] = defaultdict(_Load)
+        self._gaps: dict[Key, dict[tuple[int, int, int], _Gap]] = {}
+        """By partition, and then by sender, producer id and producer epoch."""
+        self._gaps_made = 0
+        self._is_finished = False
 
-    def begin(self, partition: Partition, leader: int, applied_index: int, waiting: list[HandedOver]) -> None:
-        """Forward the queued batches to ``leader``, and report each outcome."""
-        key, successor = (partition.topic_id, partition.index), Successor(partition, leader, applied_index, waiting)
-        self._successors[key] = successor
+    @property
+    def is_full(self) -> bool:
+        """Whether senders must be slowed down."""
+        return self.held_bytes > MAX_HELD_BYTES
+
+    def begin(self, partition: Partition, waiting: Iterable[HandedOver]) -> None:
+        """Forward the batches that were queued when this node stopped leading the partition."""
+        key = partition.topic_id, partition.index
+        self._gaps.pop(key, None)  # they may have been filled here
         self.earlier.note_refusals(partition)
         for each in waiting:
-            self.earlier.note(*key, each.batch)
-            self._count(successor, each.sender)
-        asyncio.get_running_loop().call_later(PASS_ON_S, self._forget, key, successor)
-        self._send_waiting(successor)
+            self.forward(key, QueuedBatch(each.batch, each.done, each.sender, each.origin))
 
-    def successor(self, topic_id: bytes, index: int) -> Successor | None:
-        """The new leader to forward to, if this node led the partition until a moment ago."""
-        return self._successors.get((topic_id, index))
+    def forward(self, key: Key, batch: QueuedBatch) -> None:
+        """Send a batch to the partition's leader, after the earlier ones. Its bytes must stay as they are."""
+        lane = self._lanes.get(key)
+        if lane is None:
+            lane = self._lanes[key] = _Lane(key)
+        if batch.sender not in self.forwarded:
+            self.forwarded[batch.sender] = Forwarded()
+        self.forwarded[batch.sender].counts[key] += 1
+        self.held_bytes += batch.size + BATCH_OVERHEAD_BYTES
+        self.earlier.note(*key, batch.batch)
+        lane.waiting.append(batch)
+        if lane.timer is None:  # more may follow in this turn
+            lane.timer = asyncio.get_running_loop().call_soon(self._resume, lane)
 
-    def pass_on(
-        self, successor: Successor, batch: memoryview, sender: int, done: Done, origin: Origin | None = None
-    ) -> None:
-        """Forward a batch to the new leader, after the earlier ones. Raises NotLeaderOrFollower."""
-        size = size_of(batch, origin)
-        self.earlier.note(successor.partition.topic_id, successor.partition.index, batch)
-        if successor.error is not None or self._passed_on_bytes + size > MAX_PASSED_ON_BYTES:
-            raise NotLeaderOrFollower(f"node {successor.leader} leads {successor.partition} now: nothing was written")
-        self._passed_on_bytes += size
-        self._count(successor, sender)
-
-        def answered(outcome: Appended | KafkaError) -> None:
-            self._passed_on_bytes -= size
-            done(outcome)
-
-        successor.waiting.append(HandedOver(memoryview(bytes(batch)), sender, answered, origin))
-        if not successor.is_due:
-            successor.is_due = True
-            asyncio.get_running_loop().call_soon(self._send_waiting, successor)
+    def moved(self, key: Key) -> None:
+        """The image has a new segment for this partition, so its lane needn't wait out a pause."""
+        lane = self._lanes.get(key)
+        if lane is not None and lane.timer is not None:
+            lane.timer.cancel()
+            lane.timer = asyncio.get_running_loop().call_soon(self._resume, lane)
 
     async def finish(self) -> None:
         """Cancel the work in progress."""
+        self._is_finished = True
         await self._tasks.end()
         await self.earlier.stop()
 
-    def _count(self, successor: Successor, sender: int) -> None:
-        if sender not in self.forwarded:
-            self.forwarded[sender] = Forwarded()
-        self.forwarded[sender].counts[successor] += 1
+    def _pause(self, lane: _Lane, pause_s: float) -> None:
+        if lane.timer is not None:
+            lane.timer.cancel()
+        lane.timer = asyncio.get_running_loop().call_later(pause_s, self._resume, lane)
 
-    def _settle(self, successor: Successor, sender: int) -> None:
-        counts = self.forwarded[sender].counts
-        counts[successor] -= 1
-        if not counts[successor]:
-            del counts[successor]
-        if not counts:
-            self.forwarded.pop(sender).settled.set()
+    def _resume(self, lane: _Lane) -> None:
+        lane.timer = None
+        self._advance(lane)
 
-    def _forget(self, key: tuple[bytes, int], successor: Successor) -> None:
-        if self._successors.get(key) is successor:
-            del self._successors[key]
+    def _advance(self, lane: _Lane) -> None:
+        """Send what may go now."""
+        while lane.waiting and not lane.refused and lane.timer is None and self._may_send(lane):
+            load = self._loads[lane.leader]
+            if load.is_full:
+                load.lanes[lane] = None
+                return
+            flight = self._next_flight(lane)
+            if flight.batches:
+                lane.flights.append(flight)
+                load.requests += 1
+                load.size_bytes += flight.size_bytes
+                self._tasks.run(self._fly(lane, flight), "forwarding batches")
+        if not (lane.waiting or lane.flights or lane.refused) and self._lanes.get(lane.key) is lane:
+            del self._lanes[lane.key]
 
-    def _send_waiting(self, successor: Successor) -> None:
-        successor.is_due = False
-        maximum = self._max_unanswered if successor.has_answered else 1
-        while successor.waiting and successor.unanswered < maximum:
-            successor.unanswered += 1
-            self._tasks.run(
-                self._send(successor, _next_request(successor.waiting)), f"handing over {successor.partition}"
-            )
+    def _may_send(self, lane: _Lane) -> bool:
+        """Point the lane at the present leader, if it can have a request now. Without one, refuse what waits."""
+        topic = self._image.topics.get(lane.key[0])
+        partition = None if topic is None or self._is_finished else topic.partitions[lane.key[1]]
+        is_led = partition is not None and self._image.has_leader(partition)
+        if partition is not None and is_led:
+            leadership = partition.open.leader, partition.open.leader_epoch
+            if leadership == (lane.leader, lane.leader_epoch):
+                return lane.is_confirmed or not lane.flights
+            if not lane.flights:
+                lane.leader, lane.leader_epoch = leadership
+                lane.applied_index, lane.is_confirmed, lane.tries = self._image.applied_index, False, 0
+        if lane.flights or is_led:
+            return not lane.flights
+        if topic is None:
+            self._refuse_waiting(lane, UnknownTopicOrPartition("the topic was deleted"))
+        elif partition is not None and self.is_failing_over(partition):
+            self._pause(lane, FAILOVER_POLL_S)
+        else:
+            self._refuse_waiting(lane, NotLeaderOrFollower("the partition's leader is down: nothing was written"))
+        return False
 
-    async def _send(self, successor: Successor, batches: list[HandedOver]) -> None:
-        outcomes = await self._outcomes(successor, batches)
-        successor.unanswered -= 1
-        self._send_waiting(successor)
-        for each in batches:
-            self._settle(successor, each.sender)
-        for each, outcome in zip(batches, outcomes, strict=True):
-            each.done(outcome)
+    def _next_flight(self, lane: _Lane) -> _Flight:
+        flight = _Flight([], 0)
+        while lane.waiting and len(flight.batches) < MAX_BATCHES:
+            if flight.batches and flight.size_bytes + lane.waiting[0].size > MAX_BYTES:
+                break
+            batch = lane.waiting.popleft()
+            if batch.is_withdrawn:
+                self._settle(lane, batch, RequestTimedOut("the batch waited too long for its leader"))
+            elif self._gaps and self._is_behind_gap(lane, batch):
+                self._settle(lane, batch, _behind_gap())
+            else:
+                flight.batches.append(batch)
+                flight.size_bytes += batch.size
+        return flight
 
-    async def _outcomes(self, successor: Successor, batches: list[HandedOver]) -> Sequence[Appended | KafkaError]:
-        partition, leader = successor.partition, successor.leader
-        if successor.error is not None:
-            return [successor.error] * len(batches)
+    async def _fly(self, lane: _Lane, flight: _Flight) -> None:
+        load = self._loads[lane.leader]
+        flight.outcomes = await self._outcomes(lane, flight.batches)
+        load.requests -= 1
+        load.size_bytes -= flight.size_bytes
+        while lane.flights and (outcomes := lane.flights[0].outcomes) is not None:  # responses come in any order
+            lane.is_confirmed = True
+            for batch, outcome in zip(lane.flights.popleft().batches, outcomes, strict=True):
+                self._judge(lane, batch, outcome)
+        if not lane.refused:
+            lane.tries = 0
+        elif not lane.flights:
+            self._retry_later(lane)
+        while load.lanes and not load.is_full:
+            del load.lanes[waiting := next(iter(load.lanes))]
+            self._advance(waiting)
+        self._advance(lane)
+
+    async def _outcomes(self, lane: _Lane, batches: list[QueuedBatch]) -> Sequence[Outcome]:
+        leader, lane.is_connected = lane.leader, True
         request = HandOverBatchesRequest(
-            topic_id=partition.topic_id,
-            partition=partition.index,
-            applied_index=successor.applied_index,
+            topic_id=lane.key[0],
+            partition=lane.key[1],
+            applied_index=lane.applied_index,
+            leader_epoch=lane.leader_epoch,
             batches=[_message(each) for each in batches],
         )
+        self.requests[leader] += 1
         try:
             response: HandOverBatchesResponse = await self._send_request(leader, request, TIMEOUT_MS)
+        except RequestTooLarge as reason:
+            error: KafkaError = MessageTooLarge(f"the batch can't be forwarded to node {leader}: {reason}")
         except NotSent as reason:
-            error: KafkaError = NotLeaderOrFollower(
-                f"node {leader} leads {partition} now: nothing was written ({reason})"
-            )
+            lane.is_connected = False
+            error = NotLeaderOrFollower(f"node {leader} leads the partition: nothing was written ({reason})")
         except TransportError as reason:
-            error = RequestTimedOut(f"node {leader} leads {partition} now, and didn't say what it wrote: {reason}")
+            self.failures[leader] += 1
+            error = RequestTimedOut(f"node {leader} leads the partition, and didn't say what it wrote: {reason}")
         else:
             if not response.error_code:
-                successor.has_answered = True
-                return [_outcome(each, successor.error) for each in response.outcomes]
+                return [_outcome(each) for each in response.outcomes]
             error = error_for(response.error_code, response.error_message or "")
-        successor.error = successor.error or error
         return [error] * len(batches)
 
+    def _judge(self, lane: _Lane, batch: QueuedBatch, outcome: Outcome) -> None:
+        if isinstance(outcome, KafkaError):
+            is_gap = outcome.code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER
+            if is_gap and (batch.sender in lane.refused or self._is_behind_gap(lane, batch)):
+                outcome = _behind_gap()
+            if outcome.code in MOVED:
+                lane.refused.setdefault(batch.sender, []).append((batch, outcome))
+                return
+        if lane.refused:
+            for earlier, error in lane.refused.pop(batch.sender, ()):
+                self._settle(lane, earlier, error)
+        self._settle(lane, batch, outcome)
 
-def _next_request(waiting: deque[HandedOver]) -> list[HandedOver]:
-    batches = [waiting.popleft()]
-    size = size_of(batches[0].batch, batches[0].origin)
-    while waiting and len(batches) < MAX_BATCHES:
-        size += size_of(waiting[0].batch, waiting[0].origin)
-        if size > MAX_BYTES:
-            break
-        batches.append(waiting.popleft())
-    return batches
+    def _retry_later(self, lane: _Lane) -> None:
+        refused = [each for batches in lane.refused.values() for each in batches]
+        lane.refused, lane.is_confirmed = {}, False
+        lane.waiting.extendleft(batch for batch, _ in reversed(refused))
+        topic = self._image.topics.get(lane.key[0])
+        partition = None if topic is None else topic.partitions[lane.key[1]]
+        if partition is None or partition.open.leader_epoch != lane.leader_epoch:
+            self.retries += len(refused)
+        elif self.is_failing_over(partition):
+            self._pause(lane, FAILOVER_POLL_S)
+        elif lane.tries < (len(RETRY_PAUSES_S) if lane.is_connected else MAX_UNCONNECTED_TRIES):
+            self._pause(lane, RETRY_PAUSES_S[lane.tries])
+            self.retries += len(refused)
+            lane.tries += 1
+        else:  # each of the others would take as long, and hold up its connection's other answers
+            self.failures[lane.leader] += not lane.is_connected
+            self._refuse_waiting(lane, NotLeaderOrFollower(str(refused[0][1])))
+            lane.tries = 0
+
+    def _refuse_waiting(self, lane: _Lane, error: KafkaError) -> None:
+        waiting, lane.waiting = lane.waiting, deque()
+        for batch in waiting:
+            self._settle(lane, batch, error)
+
+    def _settle(self, lane: _Lane, batch: QueuedBatch, outcome: Outcome) -> None:
+        if isinstance(outcome, KafkaError) and (outcome.code in MOVED or outcome.code in UNKNOWN_OUTCOMES):
+            lane.is_confirmed = False
+            self._leave_gap(lane, batch)
+        self.held_bytes -= batch.size + BATCH_OVERHEAD_BYTES
+        counts = self.forwarded[batch.sender].counts
+        counts[lane.key] -= 1
+        if not counts[lane.key]:
+            del counts[lane.key]
+        if not counts:
+            self.forwarded.pop(batch.sender).settled.set()
+        batch.done(outcome)
+
+    def _leave_gap(self, lane: _Lane, batch: QueuedBatch) -> None:
+        if (place := _place_in_sequence(batch)) is None:
+            return
+        self._gaps_made += 1
+        if self._gaps_made > MAX_GAPS:
+            self._gaps, self._gaps_made = {}, 0
+        gap = _Gap(place[1], asyncio.get_running_loop().time() + REFUSAL_MS / 1000)
+        self._gaps.setdefault(lane.key, {}).setdefault(place[0], gap)
+
+    def _is_behind_gap(self, lane: _Lane, batch: QueuedBatch) -> bool:
+        """Whether the batch would overtake one that has failed. If not, the gap is forgotten.
+
+        A connection to the leader would break, and drop such batches. Here they would reach it once it is back.
+        """
+        gaps = self._gaps.get(lane.key)
+        if gaps is None or (place := _place_in_sequence(batch)) is None or (gap := gaps.get(place[0])) is None:
+            return False
+        if is_behind(place[1], gap.sequence) and asyncio.get_running_loop().time() < gap.until_s:
+            return True
+        del gaps[place[0]]
+        if not gaps:
+            del self._gaps[lane.key]
+        return False
 
 
-def _message(waiting: HandedOver) -> HandedOverBatch:
+def _behind_gap() -> KafkaError:
+    return NotLeaderOrFollower("an earlier batch of this producer failed: nothing was written")
+
+
+def _place_in_sequence(batch: QueuedBatch) -> tuple[tuple[int, int, int], int] | None:
+    """An idempotent batch's sender, producer id and epoch, and its first sequence number."""
+    if len(batch.batch) < HEADER_BYTES or not (header := parse_header(batch.batch)).has_sequence:
+        return None
+    return (batch.sender, header.producer_id, header.producer_epoch), header.base_sequence
+
+
+def _message(waiting: QueuedBatch) -> HandedOverBatch:
     origin = waiting.origin
     message = HandedOverBatch(sender=waiting.sender, records=bytes(waiting.batch), is_marker=origin is MARKER)
     if origin is not None and origin is not MARKER:
@@ -221,7 +414,7 @@ def _message(waiting: HandedOver) -> HandedOverBatch:
 
 
 def origin_of(message: HandedOverBatch) -> Origin | None:
-    """The origin that a batch had on the previous leader."""
+    """The origin that a batch had on the node that has forwarded it."""
     sent = message.origin
     if sent is None:
         return MARKER if message.is_marker else None
@@ -229,10 +422,10 @@ def origin_of(message: HandedOverBatch) -> Origin | None:
     return Origin(sent.transactional_id, sent.adds_partition, ticket)
 
 
-def _outcome(reported: BatchOutcome, before: KafkaError | None) -> Appended | KafkaError:
-    """A batch's outcome. ``before`` is another request's error, which explains a gap in the sequence numbers."""
-    if before is not None and reported.error_code in GAP_ERRORS:
-        return before
-    if reported.error_code:
+def _outcome(reported: BatchOutcome) -> Outcome:
+    if not reported.error_code:
+        return Appended(reported.base_offset, reported.end_offset, reported.log_append_time_ms, acknowledged=True)
+    if not reported.record_faults:
         return error_for(reported.error_code, reported.error_message or "")
-    return Appended(reported.base_offset, reported.end_offset, reported.log_append_time_ms, acknowledged=True)
+    kind = RecordsOutOfTime if reported.error_code == InvalidTimestamp.code else RecordsWithoutKey
+    return kind(reported.error_message or "", {each.place: each.text or "" for each in reported.record_faults})

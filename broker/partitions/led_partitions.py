@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from operator import attrgetter
 from typing import Any, Protocol, TypeVar
 
@@ -29,7 +29,8 @@ from walrusmq.broker.metadata.image_parts import PartitionImage, RolledOver, Top
 from walrusmq.broker.metadata.members import min_insync
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
-from walrusmq.broker.partitions.hand_overs import Forwarded, HandOvers, Successor
+from walrusmq.broker.partitions.hand_overs import HandOvers
+from walrusmq.broker.partitions.moves import Moves
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.broker.partitions.topic_traffic import TopicTraffic
 from walrusmq.broker.settings import Settings
@@ -43,11 +44,9 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import TimeSlicer
-from walrusmq.segments.admission import Origin
 from walrusmq.segments.append_queue import AppendQueue
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.partition import Partition
-from walrusmq.segments.queued_batches import Done
 from walrusmq.segments.segment import OpenSegment, SealedSegment, place_of
 from walrusmq.segments.store import SegmentStore
 
@@ -83,7 +82,6 @@ class LedPartitions:
 
     __slots__ = (
         "_configs",
-        "_hand_overs",
         "_image",
         "_me",
         "_rollovers",
@@ -93,7 +91,9 @@ class LedPartitions:
         "_tasks",
         "by_id",
         "by_name",
+        "hand_overs",
         "is_starting",
+        "moves",
         "sharing",
         "traffic",
     )  # fmt: skip
@@ -113,7 +113,8 @@ class LedPartitions:
         self._settings = settings
         self._store = store
         self._rollovers = rollovers
-        self._hand_overs = hand_overs
+        self.hand_overs = hand_overs
+        self.moves = Moves()
         self._slicer = slicer
         self._tasks = Tasks(logger)
         self._configs: dict[tuple[bool, frozenset[tuple[str, str]]], LogConfig] = {}
@@ -153,35 +154,20 @@ class LedPartitions:
         """Whether this node leads the open segment, and that isn't fenced."""
         return partition.open.leader == self._me.node_id and not self._image.is_fenced(partition)
 
-    def successor(self, topic: TopicKey, index: int) -> Successor | None:
-        """The new leader to forward to, if this node led the partition until a moment ago (see `pass_on`)."""
-        known = self._image.topic(topic)
-        return None if known is None else self._hand_overs.successor(known.id, index)
-
     @property
     def earlier(self) -> EarlierBatches:
         """The batches that this node has passed on or turned away."""
-        return self._hand_overs.earlier
+        return self.hand_overs.earlier
 
-    def pass_on(self, successor: Successor, batch: memoryview, sender: int, done: Done, origin: Origin | None) -> None:
-        """Forward a batch to the new leader. ``done`` gets the outcome. Raises NotLeaderOrFollower."""
-        self._hand_overs.pass_on(successor, batch, sender, done, origin)
+    def must_wait(self, sender: int) -> bool:
+        """Whether the sender's next batches must wait for the outcome of its forwarded ones.
 
-    @property
-    def forwarded(self) -> Mapping[int, Forwarded]:
-        """The forwarded batches that have no outcome yet, by sender."""
-        return self._hand_overs.forwarded
-
-    def could_overtake(self, sender: int) -> bool:
-        """Whether the sender's next batch could take a shorter way than one that is still being forwarded.
-
-        That happens when a partition comes back to this node, even if it has moved on again.
+        They could overtake those once a partition has come back to this node. And waiting bounds the lanes' memory.
         """
-        for successor in self.forwarded[sender].counts if sender in self.forwarded else ():
-            key = successor.partition.topic_id, successor.partition.index
-            if self.get(*key) is not None or self.successor(*key) is not successor:
-                return True
-        return False
+        forwarded = self.hand_overs.forwarded.get(sender)
+        if forwarded is None:
+            return False
+        return self.hand_overs.is_full or any(self.get(*key) is not None for key in forwarded.counts)
 
     def find(self, topic: str, index: int, current_leader_epoch: int) -> Partition:
         """The partition, if this node leads it and the client's leader epoch is current or unset.
@@ -232,6 +218,7 @@ class LedPartitions:
 
     def catch_up(self) -> None:
         """Catch up after a snapshot replaced the image, as if the skipped commands had been applied."""
+        self.moves.image_replaced(set(self._image.topics))
         for topic_id in self.by_id.keys() - self._image.topics.keys():
             self._close_topic(topic_id)
         self._set_configs(self._image.topics.values())
@@ -248,7 +235,7 @@ class LedPartitions:
             self._step_down(partition)
             return
         if image.open.leader != self._me.node_id and not last.is_shared:
-            self._hand_over(partition, image.open.leader, 0)
+            self._hand_over(partition)
             return
         is_next = image.open.id == last.id + 1 and not last.is_shared and self.leads(image)
         if image.open.id != last.id and not is_next:
@@ -266,7 +253,7 @@ class LedPartitions:
         """Update this node's files for an applied command."""
         match command:
             case RolloverSegment():
-                self._rolled_over(index, command, result)
+                self._rolled_over(command, result)
             case CreateTopic():
                 logger.info("created topic %s (partitions: %d)", result.name, len(result.partitions))
             case DeleteTopic():
@@ -283,6 +270,7 @@ class LedPartitions:
                 self._replace_sealed(partition, result.old, result.new)
                 self._follow_heir(partition, command.segment_id)
             case RegisterNode() | EndSession() | UnregisterNode() if command.node_id == self._me.node_id:
+                self.moves.fenced()
                 for partition in self:
                     if partition.followers is not None:
                         self._step_down(partition)
@@ -319,6 +307,7 @@ class LedPartitions:
         elsewhere = [index for index in range(len(topic.partitions)) if index not in opened]
         self._close_topic(topic.id)
         self.traffic.forget(topic.name)
+        self.moves.forget(topic.id)
         # this node may hold segments of them
         self._for_each(elsewhere, lambda index: self._store.remove(topic.id, index), "removing a topic's segments")
 
@@ -352,7 +341,9 @@ class LedPartitions:
     ) -> Partition | None:
         return self.by_id.get(command.topic_id, {}).get(command.partition)
 
-    def _rolled_over(self, index: int, command: RolloverSegment, rolled: RolledOver) -> None:
+    def _rolled_over(self, command: RolloverSegment, rolled: RolledOver) -> None:
+        self.moves.rolled_over(command.topic_id, command.partition, command.reason, rolled)
+        self.hand_overs.moved((command.topic_id, command.partition))
         partition = self._named_by(command)
         leader = rolled.open.leader
         if partition is None:
@@ -364,10 +355,11 @@ class LedPartitions:
             is_in_chain = self._image.partition(command.topic_id, command.partition).sealed[-1:] == [rolled.sealed]
             self._opened_next(partition, rolled.open, rolled.sealed if is_in_chain else None)
         else:
-            self._hand_over(partition, leader, index)
+            self._hand_over(partition)
 
-    def _hand_over(self, partition: Partition, leader: int, index: int) -> None:
-        """Forward the queued batches to the node that leads the partition from log entry ``index`` on."""
+    def _hand_over(self, partition: Partition) -> None:
+        """Forward the queued batches to the node that leads the partition now."""
+        self.moves.handed_over(partition.topic_id, partition.index)
         self._leave(partition)
         waiting = self._store.appends.hand_over(partition)
         # the next coordinator reads the log once, so nothing may be appended afterwards
@@ -375,7 +367,7 @@ class LedPartitions:
             for each in waiting:
                 each.done(partition.gone())
         else:
-            self._hand_overs.begin(partition, leader, index, waiting)
+            self.hand_overs.begin(partition, waiting)
 
     def _leave(self, partition: Partition) -> None:
         """Another node leads the partition from now on."""

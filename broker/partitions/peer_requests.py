@@ -9,8 +9,8 @@ from functools import partial
 
 from walrusmq.broker.cluster.peer_handlers import PeerHandler
 from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.partitions.hand_overs import Successor, origin_of
-from walrusmq.broker.partitions.led_partitions import LedPartitions
+from walrusmq.broker.partitions.hand_overs import origin_of
+from walrusmq.broker.partitions.led_partitions import NO_EPOCH, LedPartitions
 from walrusmq.broker.settings import Settings
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import InvalidRequest, KafkaError, KafkaStorageError, NotLeaderOrFollower
@@ -20,6 +20,7 @@ from walrusmq.protocol.messages.internal.hand_over_batches import (
     HandedOverBatch,
     HandOverBatchesRequest,
     HandOverBatchesResponse,
+    RecordFault,
 )
 from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentRequest, OfferSegmentResponse
 from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest, ReadSegmentResponse, SegmentAbort
@@ -28,6 +29,7 @@ from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.segments.append_queue import AppendQueue
 from walrusmq.segments.local_segments import LocalSegment
 from walrusmq.segments.partition import Appended, Partition
+from walrusmq.segments.preparation import RecordsRefused
 from walrusmq.segments.queued_batches import QueuedBatch
 from walrusmq.segments.segment import place_of
 from walrusmq.segments.store import SegmentStore
@@ -94,32 +96,30 @@ class PeerRequests:
             raise NotLeaderOrFollower(str(space))
 
     async def take_over(self, request: HandOverBatchesRequest, peer: Peer) -> HandOverBatchesResponse:
-        """Append the previous leader's queued batches, in order. Each is answered once it is acknowledged."""
-        await self._has_applied(request.applied_index)
+        """Append the batches that another node forwards, in order. Each is answered once it is acknowledged."""
         partition = self._led.get(request.topic_id, request.partition)
+        if partition is None or partition.leader_epoch != request.leader_epoch:
+            await self._has_applied(request.applied_index)
+            partition = self._led.get(request.topic_id, request.partition)
         if request.early_batch is not None:
             has_none = self._led.earlier.has_none_before(request.topic_id, request.partition, request.early_batch)
             return HandOverBatchesResponse(has_none_earlier=has_none and partition is None)
-        successor = self._led.successor(request.topic_id, request.partition) if partition is None else None
-        if partition is None and successor is None:
+        if partition is None or request.leader_epoch not in (NO_EPOCH, partition.leader_epoch):
             error = self._led.why_not_led(request.topic_id, request.partition)
             return HandOverBatchesResponse(error_code=int(error.code), error_message=str(error))
         loop = asyncio.get_running_loop()
-        outcomes: list[asyncio.Future[BatchOutcome]] = [loop.create_future() for _ in request.batches]
-        for each, outcome in zip(request.batches, outcomes, strict=True):
-            if successor is not None:
-                self._pass_on(successor, each, outcome)
-            elif partition is not None:
-                append_handed_over(self._store.appends, partition, each, outcome)
-        return HandOverBatchesResponse(outcomes=await asyncio.gather(*outcomes))
-
-    def _pass_on(self, successor: Successor, sent: HandedOverBatch, outcome: asyncio.Future[BatchOutcome]) -> None:
-        """Forward the batches again, because the partition has already moved on."""
-        done = partial(_appended, successor.partition, sent.is_marker, outcome)
-        try:
-            self._led.pass_on(successor, memoryview(sent.records), sent.sender, done, origin_of(sent))
-        except KafkaError as error:
-            done(error)
+        outcomes: list[asyncio.Future[BatchOutcome]] = []
+        refused: dict[int, asyncio.Future[BatchOutcome]] = {}
+        for each in request.batches:
+            if each.sender in refused:  # it would overtake the one that is sent again
+                outcomes.append(refused[each.sender])
+                continue
+            outcomes.append(outcome := loop.create_future())
+            if (queued := append_handed_over(self._store.appends, partition, each, outcome)) is not None:
+                queued.is_from_peer = True
+            elif outcome.done() and outcome.result().error_code == NotLeaderOrFollower.code:
+                refused[each.sender] = outcome
+        return HandOverBatchesResponse(outcomes=[await each for each in outcomes])
 
     async def read(self, request: ReadSegmentRequest, peer: Peer) -> ReadSegmentResponse:
         """Read a sealed segment that this node holds."""
@@ -156,16 +156,21 @@ class PeerRequests:
 
 def append_handed_over(
     appends: AppendQueue, partition: Partition, sent: HandedOverBatch, outcome: asyncio.Future[BatchOutcome]
-) -> None:
-    """Append a batch that no client waits for. ``outcome`` is set once it is acknowledged, or has failed."""
+) -> QueuedBatch | None:
+    """Append a batch that no client waits for, and return it if it is queued.
+
+    ``outcome`` is set once it is acknowledged, or has failed.
+    """
     batch, done = memoryview(bytearray(sent.records)), partial(_appended, partition, sent.is_marker, outcome)
     try:
         appended = appends.append(partition, batch, done, sent.sender, origin_of(sent))
     except KafkaError as error:
         done(error)
-    else:
-        if not isinstance(appended, QueuedBatch):
-            done(appended)
+        return None
+    if isinstance(appended, QueuedBatch):
+        return appended
+    done(appended)
+    return None
 
 
 def _refused_offer(error: KafkaError) -> OfferSegmentResponse:
@@ -177,7 +182,10 @@ def _appended(
 ) -> None:
     """Report a batch's outcome, once it is certain."""
     if isinstance(appended, KafkaError):
-        _settle(outcome, BatchOutcome(error_code=int(appended.code), error_message=str(appended)))
+        refusal = BatchOutcome(error_code=int(appended.code), error_message=str(appended))
+        if isinstance(appended, RecordsRefused):
+            refusal.record_faults = [RecordFault(place=place, text=text) for place, text in appended.faults.items()]
+        _settle(outcome, refusal)
         return
     stored = BatchOutcome(
         base_offset=appended.base_offset,

@@ -38,6 +38,7 @@ class ClientSocket(asyncio.BufferedProtocol):
         "port",
         "principal",
         "sender",
+        "software",
     )
 
     def __init__(self, port: Port, clock: Clock, closing_lines: LogBudget) -> None:
@@ -50,6 +51,8 @@ class ClientSocket(asyncio.BufferedProtocol):
         self.client_host = ""
         self.is_from_gateway = False
         self.is_librdkafka = False
+        #: The name that the client has given in ApiVersions, cut short.
+        self.software = ""
         self._is_on_this_machine: bool | None = None
         #: Identifies this client where clients share a limited amount of memory.
         self.sender = UNKNOWN_SENDER

@@ -63,6 +63,8 @@ class Listener:
         self.ports: list[Port] = []
         #: Must be set if a port needs a login.
         self.logins: Logins | None = None
+        #: Called for each connection that has closed.
+        self.on_closed: Callable[[Connection], None] | None = None
         self.limits = limits
         self.max_frame_bytes = max_frame_bytes
         self.clock = clock
@@ -194,6 +196,8 @@ class Listener:
             del self._by_address[connection.peer_host]
         if not self.connections:
             self._is_empty.set()
+        if self.on_closed is not None:
+            self.on_closed(connection)
         self.memory.resume()
 
     def schedule(self, resume: Callable[[], None]) -> None:

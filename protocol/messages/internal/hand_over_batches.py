@@ -1,4 +1,4 @@
-"""HandOverBatches: batches that waited for a rollover go to the partition's next leader, in order."""
+"""HandOverBatches: a node that doesn't lead a partition takes batches to its leader, in order."""
 
 from __future__ import annotations
 
@@ -49,6 +49,16 @@ class HandOverBatchesRequest:
     applied_index: int = field(Int64, "0+")
     batches: list[HandedOverBatch] = field(Array(HandedOverBatch), "0+")
     early_batch: EarlyBatch | None = field(EarlyBatch, "0+", tag=0, nullable="0+", default=None)
+    leader_epoch: int = field(Int32, "0+", tag=1, default=-1)
+    """The receiver takes the batches only while it leads in this epoch. Older nodes neither send nor check it."""
+
+
+@struct
+class RecordFault:
+    """What is wrong with the record at this place of its batch."""
+
+    place: int = field(Int32, "0+")
+    text: str | None = field(ErrorText, "0+", nullable="0+", default=None)
 
 
 @struct
@@ -60,6 +70,7 @@ class BatchOutcome:
     base_offset: int = field(Int64, "0+", default=-1)
     end_offset: int = field(Int64, "0+", default=-1)
     log_append_time_ms: int = field(Int64, "0+", default=-1)
+    record_faults: list[RecordFault] = field(Array(RecordFault), "0+", tag=0)
 
 
 @message(api_key=10013, kind="response", versions="0", flexible="0+")

@@ -71,8 +71,8 @@ async def wire(nodes: Nodes) -> AsyncIterator[Wire]:
 @pytest.fixture(autouse=True)
 def _patient_retries(monkeypatch: pytest.MonkeyPatch) -> None:
     """On a slow disk, a node may need seconds to learn that it leads."""
-    for module in ("lanes", "by_partition"):
-        monkeypatch.setattr(f"walrusmq.broker.gateway.{module}.RETRY_PAUSES_S", (0.01,) * 1000)
+    for module in ("partitions.hand_overs", "gateway.by_partition"):
+        monkeypatch.setattr(f"walrusmq.broker.{module}.RETRY_PAUSES_S", (0.01,) * 1000)
 
 
 @pytest.fixture(autouse=True)

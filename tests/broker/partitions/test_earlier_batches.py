@@ -11,7 +11,7 @@ from support.embedded_clusters import roll, three_nodes
 from support.reading import only_partition
 from support.waiting import until
 
-from walrusmq.broker.partitions import earlier_batches, hand_overs
+from walrusmq.broker.partitions import earlier_batches
 from walrusmq.consensus.transport.errors import PeerUnreachable
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.records.batch import Producer
@@ -25,7 +25,6 @@ RETRY = ErrorCode.NOT_LEADER_OR_FOLLOWER
 def _no_hurry(monkeypatch):
     monkeypatch.setattr(append_queue, "MAX_EARLY_S", 3600)
     monkeypatch.setattr(earlier_batches, "TIMEOUT_MS", 60_000)
-    monkeypatch.setattr(hand_overs, "PASS_ON_S", 3600)
 
 
 @asynccontextmanager
@@ -111,7 +110,7 @@ async def test_a_batch_stays_behind_one_that_was_refused_or_may_have_been(tmp_pa
             )
         else:
             monkeypatch.setattr(earlier_batches, "MAX_NOTED", 0 if why == "too many notes" else 10)
-            nodes[2].partitions.hand_overs._successors.clear()
+            nodes[2].led.moves.fenced()
             assert (await send(nodes[2], 0))[0] == RETRY
             monkeypatch.setattr(earlier_batches, "MAX_NOTED", 10)
         await roll(nodes, "t", 2)

@@ -1,161 +1,168 @@
-"""The previous leader of a partition forwards late records to the new one, and tells clients about it."""
+"""The rules that keep a lane in order. The test plays the leaders, and so decides each race."""
 
 from __future__ import annotations
 
 import asyncio
-from pathlib import Path
+from collections import deque
+from types import SimpleNamespace
 from typing import Any
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import Mock
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, produce
-from support.embedded_clusters import leading, roll, three_nodes
-from support.reading import only_partition
+from support.embedded import batch_of
 from support.segment_stores import TOPIC_ID
 from support.waiting import until
 
-from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import hand_overs
-from walrusmq.broker.server.dispatcher import LARGEST_POOLED_BYTES
-from walrusmq.consensus.transport.errors import NotSent, OutcomeUnknown
-from walrusmq.protocol.error_codes import ErrorCode
-from walrusmq.protocol.errors import NotLeaderOrFollower
+from walrusmq.consensus.transport.errors import ConnectionLost, PeerUnreachable
+from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.internal.hand_over_batches import BatchOutcome, HandOverBatchesResponse
-from walrusmq.segments.queued_batches import HandedOver
+from walrusmq.protocol.records.batch import Producer, decode_batches
+from walrusmq.segments.queued_batches import QueuedBatch
 
-VERSION_WITH_LEADERS = 10
-
-
-async def rolled_over(nodes: tuple[Node, ...], topic: str) -> tuple[Node, Node]:
-    """Roll the partition over. Return its previous leader and its new one."""
-    await until(lambda: any(node.led.get(topic, 0) for node in nodes))
-    last = next(node for node in nodes if node.led.get(topic, 0))
-    partition = last.led.get(topic, 0)
-    assert partition is not None
-    await last.rollovers.begin(partition, "manual")
-    leader = last.image.topics_by_name[topic].partitions[0].open.leader
-    following = next(node for node in nodes if node.node_id == leader)
-    await until(lambda: following.led.get(topic, 0) is not None)
-    return last, following
+STORED, NOT_LEADER, TIMED_OUT = ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.REQUEST_TIMED_OUT
 
 
-async def sent(wire: Wire, *values: bytes) -> list[Any]:
-    """Pipeline one request for each value, and return the responses."""
-    requests = [produce("t", batch_of(value)) for value in values]
-    for request in requests:
-        wire.send(request, VERSION_WITH_LEADERS)
-    return [only_partition(await wire.receive(request, VERSION_WITH_LEADERS)) for request in requests]
+class Stage:
+    """One producer's lane. Node 1 leads at first."""
+
+    def __init__(self) -> None:
+        self.got: dict[int, list[int]] = {1: [], 2: []}
+        self.unanswered: deque[asyncio.Future[Any]] = deque()
+        self.codes: list[int | None] = []
+        self.segment = SimpleNamespace(leader=1, leader_epoch=0)
+        self.has_leader, self.is_failing_over = True, False
+        topic = SimpleNamespace(partitions=[SimpleNamespace(open=self.segment)] * 3)
+        image: Any = SimpleNamespace(topics={TOPIC_ID: topic}, applied_index=1, has_leader=lambda _: self.has_leader)
+        self.lanes = hand_overs.HandOvers(image, self._ask, Mock())
+        self.lanes.is_failing_over = lambda _: self.is_failing_over
+
+    def _ask(self, node_id: int, request: Any, timeout_ms: float) -> asyncio.Future[Any]:
+        for each in request.batches:
+            self.got[node_id] += [int(batch.records[0].value or b"") for batch in decode_batches(each.records)]
+        self.unanswered.append(asyncio.get_running_loop().create_future())
+        return self.unanswered[-1]
+
+    async def settle(self) -> None:
+        for _ in range(5):
+            await asyncio.sleep(0)
+
+    async def send(self, *sequences: int, partition: int = 0) -> None:
+        """Each batch comes in a turn of its own."""
+        for each in sequences:
+            self.codes.append(None)
+
+            def done(outcome: Any, place: int = len(self.codes) - 1) -> None:
+                assert self.codes[place] is None
+                self.codes[place] = outcome.code if isinstance(outcome, KafkaError) else STORED
+
+            batch = memoryview(batch_of(b"%d" % each, producer=Producer(7, 0, each)))
+            self.lanes.forward((TOPIC_ID, partition), QueuedBatch(batch, done, 1, None))
+            await self.settle()
+
+    async def answer(self, *codes: ErrorCode, place: int = 0) -> None:
+        """Answer one request, with a code for each of its batches."""
+        self.unanswered[place].set_result(HandOverBatchesResponse(outcomes=[BatchOutcome(error_code=c) for c in codes]))
+        del self.unanswered[place]
+        await self.settle()
+
+    async def fail(self, error: Exception) -> None:
+        self.unanswered.popleft().set_exception(error)
+        await self.settle()
+
+    def move(self) -> None:
+        self.segment.leader, self.segment.leader_epoch = 2, 1
 
 
-async def test_the_previous_leader_forwards_records_and_names_the_new_leader(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+async def with_two_in_flight() -> Stage:
+    """Node 1 has stored batch 0, and hasn't answered the requests with 1 and 2."""
+    stage = Stage()
+    await stage.send(0, 1)
+    assert stage.got[1] == [0], "a leader gets one request at first"
+    await stage.answer(STORED)
+    await stage.send(2)
+    assert (stage.got[1], len(stage.unanswered)) == ([0, 1, 2], 2)
+    return stage
+
+
+async def test_refused_batches_go_to_the_next_leader_in_order_whichever_answer_comes_first() -> None:
+    stage = await with_two_in_flight()
+    stage.move()
+    await stage.send(3)
+    await stage.answer(NOT_LEADER, place=1)
+    assert stage.got[2] == []
+    await stage.answer(NOT_LEADER)
+    await stage.send(4)
+    assert stage.got[2] == [1, 2, 3]
+    await stage.answer(NOT_LEADER, NOT_LEADER, NOT_LEADER)  # it doesn't know yet that it leads
+    await until(lambda: stage.unanswered)
+    assert stage.got[2][3:] == [1, 2, 3, 4]
+    await stage.answer(*[STORED] * 4)
+    assert stage.codes == [STORED] * 5
+    assert (stage.lanes.held_bytes, stage.lanes.forwarded, stage.lanes._lanes) == (0, {}, {})
+
+
+async def test_a_refused_batch_is_not_sent_again_behind_a_later_one() -> None:
+    stage = await with_two_in_flight()
+    await stage.answer(NOT_LEADER)
+    await stage.answer(STORED)
+    assert stage.codes == [STORED, NOT_LEADER, STORED]
+
+
+async def test_after_a_lost_answer_only_the_client_retries_and_no_later_batch_overtakes() -> None:
+    stage = await with_two_in_flight()
+    await stage.fail(ConnectionLost("killed"))
+    await stage.answer(ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER)
+    stage.move()
+    await stage.send(3)
+    await until(lambda: None not in stage.codes)
+    assert (stage.codes, stage.got[2]) == ([STORED, TIMED_OUT, NOT_LEADER, NOT_LEADER], [])
+    await stage.send(1, 2, 3)
+    await stage.answer(STORED)
+    assert stage.got[2] == [1, 2, 3]
+
+
+@pytest.mark.parametrize("unknown", [TIMED_OUT, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND])
+async def test_an_unknown_outcome_is_passed_on_and_no_later_batch_overtakes(unknown: ErrorCode) -> None:
+    stage = await with_two_in_flight()
+    stage.move()
+    await stage.answer(unknown)
+    await stage.answer(NOT_LEADER)
+    assert (stage.codes, stage.got[2]) == ([STORED, unknown, NOT_LEADER], [])
+
+
+async def test_batches_wait_for_a_failover_but_not_for_a_leader_that_is_down() -> None:
+    stage = Stage()
+    stage.has_leader, stage.is_failing_over = False, True
+    await stage.send(0, 1)
+    assert (stage.codes, stage.got[1]) == ([None, None], [])
+    stage.move()
+    stage.has_leader = True
+    await until(lambda: stage.got[2] == [0, 1])
+    await stage.answer(STORED, STORED)
+    stage.has_leader = stage.is_failing_over = False
+    await stage.send(2)
+    assert stage.codes == [STORED, STORED, NOT_LEADER]
+
+
+async def test_the_client_gets_the_error_if_no_node_takes_a_batch(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(hand_overs, "MAX_UNCONNECTED_TRIES", 1)
+    stage = Stage()
+    await stage.send(0, 1)
+    await stage.fail(PeerUnreachable("cut off"))
+    await until(lambda: stage.unanswered)
+    await stage.fail(PeerUnreachable("cut off"))
+    assert stage.codes == [NOT_LEADER] * 2
+
+
+async def test_lanes_take_turns_while_a_leader_has_all_the_requests_that_it_may(
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(hand_overs, "PASS_ON_S", 60.0)
-
-    async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
-        await create_topic(wire, "t")
-        last, following = await rolled_over(nodes, "t")
-        async with await Wire.to(last) as late, await Wire.to(following) as direct:
-            values = [b"%d" % number for number in range(20)]
-            answers = await sent(late, *values)
-            assert [answer.base_offset for answer in answers] == list(range(20))
-            assert {answer.current_leader.leader_id for answer in answers} == {following.node_id}
-            (answer,) = await sent(direct, b"20")
-            assert (answer.base_offset, answer.current_leader.leader_id) == (20, -1)
-
-
-async def test_records_are_forwarded_twice_if_the_partition_moves_again(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(hand_overs, "PASS_ON_S", 60.0)
-
-    async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
-        await create_topic(wire, "t")
-        first, _ = await rolled_over(nodes, "t")
-        _, third = await rolled_over(nodes, "t")
-        async with await Wire.to(first) as late:
-            (answer,) = await sent(late, b"x")
-            assert (answer.error_code, answer.current_leader.leader_id) == (ErrorCode.NONE, third.node_id)
-
-
-@pytest.mark.parametrize("moves_on", [False, True])
-@pytest.mark.parametrize("padding_bytes", [0, LARGEST_POOLED_BYTES])
-async def test_no_batch_overtakes_a_forwarded_one_when_the_partition_comes_back(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, moves_on: bool, padding_bytes: int
-) -> None:
-    monkeypatch.setattr(hand_overs, "PASS_ON_S", 60.0)
-    is_delayed, may_arrive = asyncio.Event(), asyncio.Event()
-
-    async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
-        await create_topic(wire, "t", max_message_bytes=str(2 * LARGEST_POOLED_BYTES))
-        await until(lambda: all("t" in node.image.topics_by_name for node in nodes))
-        first = leading(nodes, "t")
-        second, third = (node for node in nodes if node is not first)
-        send_request = first.led._hand_overs._send_request
-
-        async def delay_the_first(*arguments: Any) -> Any:
-            if not is_delayed.is_set():
-                is_delayed.set()
-                await may_arrive.wait()
-            return await send_request(*arguments)
-
-        monkeypatch.setattr(first.led._hand_overs, "_send_request", delay_the_first)
-        await roll(nodes, "t", second.node_id)
-        requests = [produce("t", batch_of(value)) for value in (b"0", b"1" + bytes(padding_bytes), b"2", b"3")]
-        async with await Wire.to(first) as late:
-            late.send(requests[0], VERSION_WITH_LEADERS)
-            await until(is_delayed.is_set)
-            await roll(nodes, "t", first.node_id)
-            if moves_on:
-                await roll(nodes, "t", third.node_id)
-            for request in requests[1:]:
-                late.send(request, VERSION_WITH_LEADERS)
-            assert await late.is_silent(0.2)
-            may_arrive.set()
-            answers = [only_partition(await late.receive(request, VERSION_WITH_LEADERS)) for request in requests]
-        assert [answer.base_offset for answer in answers] == [0, 1, 2, 3]
-        assert not first.led.forwarded
-
-
-async def test_after_a_moment_clients_get_an_error_that_names_the_next_leader(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(hand_overs, "PASS_ON_S", 0.0)
-
-    async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
-        await create_topic(wire, "t")
-        last, following = await rolled_over(nodes, "t")
-        async with await Wire.to(last) as late:
-            (answer,) = await sent(late, b"x")
-            assert answer.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
-            assert answer.current_leader.leader_id == following.node_id
-
-
-async def test_a_forwarded_batch_that_may_be_stored_is_not_called_unwritten(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(hand_overs, "MAX_PASSED_ON_BYTES", 3)
-    answers: list[asyncio.Future[HandOverBatchesResponse]] = []
-
-    def ask(*_: object) -> asyncio.Future[HandOverBatchesResponse]:
-        answers.append(asyncio.get_running_loop().create_future())
-        return answers[-1]
-
-    forwarding, outcomes = hand_overs.HandOvers(ask, Mock(stop=AsyncMock())), {}
-    forwarding.begin(Mock(topic_id=TOPIC_ID, index=0), 2, 0, [HandedOver(memoryview(b"a"), 1, lambda _: None)])
-    successor = forwarding.successor(TOPIC_ID, 0)
-    await until(lambda: answers)
-    answers[0].set_result(HandOverBatchesResponse(outcomes=[BatchOutcome()]))
-    for count, name in enumerate("bcd", 2):
-        forwarding.pass_on(successor, memoryview(b"x"), 1, lambda outcome, name=name: outcomes.update({name: outcome}))
-        await until(lambda count=count: len(answers) == count)
-    with pytest.raises(NotLeaderOrFollower):
-        forwarding.pass_on(successor, memoryview(b"x"), 1, Mock())
-    answers[2].set_exception(NotSent("too much is waiting"))
-    await until(lambda: "c" in outcomes)
-    uncertain = BatchOutcome(error_code=int(ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND))
-    answers[1].set_result(HandOverBatchesResponse(outcomes=[uncertain]))
-    await until(lambda: "b" in outcomes)
-    assert outcomes["b"].code == ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND
-    answers[3].set_exception(OutcomeUnknown("the connection was lost"))
-    await until(lambda: "d" in outcomes)
-    assert outcomes["d"].code == ErrorCode.REQUEST_TIMED_OUT
-    assert forwarding._passed_on_bytes == 0
+    monkeypatch.setattr(hand_overs, "MAX_REQUESTS_PER_NODE", 1)
+    stage = Stage()
+    for number, partition in enumerate((0, 1, 0, 2)):
+        await stage.send(number, partition=partition)
+    for _ in range(4):
+        assert len(stage.unanswered) == 1
+        await stage.answer(STORED)
+    assert (stage.got[1], stage.codes) == ([0, 1, 3, 2], [STORED] * 4)

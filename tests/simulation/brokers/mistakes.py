@@ -294,7 +294,7 @@ ONE_COPY = (
         (
             Edit(
                 "broker.partitions.led_partitions:LedPartitions._rolled_over",
-                "self._hand_over(partition, leader, index)",
+                "self._hand_over(partition)",
                 "partition.state = partition.state.OPEN; self.appends.resume(partition)",
             ),
         ),
@@ -303,7 +303,7 @@ ONE_COPY = (
         "hand-over out of order",
         scenarios.segments_travel,
         checks.READ_ONCE,
-        (Edit("broker.partitions.hand_overs:Successor.__init__", "deque(waiting)", "deque(reversed(waiting))"),),
+        (Edit("broker.partitions.hand_overs:HandOvers.begin", "in waiting:", "in reversed(waiting):"),),
     ),
     Mistake(
         "epoch not incremented",

@@ -1,0 +1,82 @@
+"""Asks other nodes on behalf of clients: for those of the gateway, and for those that still use a former leader."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from walrusmq.broker.gateway.context import ForwardingContext
+from walrusmq.broker.gateway.response_memory import Account, ResponseMemory
+from walrusmq.broker.gateway.upstreams import Links, Upstreams
+from walrusmq.broker.handlers.context import Services
+from walrusmq.broker.server.connection import Connection
+from walrusmq.broker.server.encryption import Encryption
+from walrusmq.broker.server.ports import Port
+from walrusmq.broker.server.request_memory import ConnectionLimits
+from walrusmq.runtime.tasks import end_task
+
+
+class Forwarder:
+    """The links and the response memory of one listener's clients. Both are given back when a client leaves."""
+
+    def __init__(
+        self, node: Services, node_ports: list[Port], encryption: Encryption, limits: ConnectionLimits
+    ) -> None:
+        """``node_ports`` are those of the node's listeners."""
+        self.upstreams = Upstreams(node, node_ports, encryption)
+        self.response_memory = ResponseMemory(limits.buffered_bytes)
+        self.clients: dict[Connection, tuple[Links, Account]] = {}
+        self._node = node
+        self._limits = limits
+        self._watching: asyncio.Task[None] | None = None
+
+    def start(self) -> None:
+        """Begin to watch the nodes."""
+        self._watching = asyncio.create_task(self.upstreams.watch(), name="forwarder")
+
+    async def stop(self) -> None:
+        """Close every link."""
+        for links, _ in self.clients.values():
+            links.close()
+        self.response_memory.stop()
+        await end_task(self._watching)
+
+    def change_limits(self, limits: ConnectionLimits) -> None:
+        """Apply the node's limits."""
+        self._limits, self.response_memory.max_bytes = limits, limits.buffered_bytes
+
+    @property
+    def max_clients(self) -> int | None:
+        """How many clients may have links. Together they use at most half of the files that are for connections."""
+        files = self._limits.connections_for_files
+        files_per_client = len(self._node.image.nodes) + 2  # both ends of one link are in this process
+        return None if files is None else max(1, files // 2 // files_per_client)
+
+    def share_bytes(self) -> int:
+        """How much memory one client may take now."""
+        return self._limits.buffered_bytes // (len(self.clients) + 1)
+
+    def admit(self, connection: Connection) -> tuple[Links, Account]:
+        """The client's links and memory. No link is opened before it is needed."""
+        if connection not in self.clients:
+            self.clients[connection] = Links(self.upstreams, connection), Account(self.response_memory, connection)
+        return self.clients[connection]
+
+    def forget(self, connection: Connection) -> None:
+        """The client has left."""
+        if connection in self.clients:
+            links, account = self.clients.pop(connection)
+            links.close()
+            account.release()
+
+
+async def collect(forward: Callable[[Any], Awaitable[Any]], context: ForwardingContext) -> Any:
+    """Forward a request, and count the nodes' responses as its client's memory."""
+    account = context.account
+    account.release()  # the previous response has been sent
+    account.is_collecting = True
+    try:
+        return await forward(context)
+    finally:
+        account.is_collecting = False

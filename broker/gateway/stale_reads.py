@@ -1,0 +1,71 @@
+"""Reads of clients that still use a former leader. They go to the leaders just as those of the gateway's clients do."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+from walrusmq.broker.gateway.by_partition import LIST_OFFSETS, OFFSET_FOR_LEADER_EPOCH, Scatter, unfenced
+from walrusmq.broker.gateway.context import ForwardingContext
+from walrusmq.broker.gateway.fetch import ForwardedFetch
+from walrusmq.broker.gateway.forwarder import Forwarder, collect
+from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.fetch import FetchPlan
+from walrusmq.broker.handlers.fetch_sessions import PartitionKey
+from walrusmq.broker.handlers.stale_clients import Entry, epoch_to_check, read_refusal_here
+from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.messages.fetch import FetchRequest, FetchResponse
+from walrusmq.protocol.messages.list_offsets import ListOffsetsRequest
+
+
+class StaleReads(Forwarder):
+    """The `Reads` of the node's own listener. Rights and quotas are checked here, as for any other request."""
+
+    def has_room(self, context: Context) -> bool:
+        """See `Reads.has_room`."""
+        most = self.max_clients
+        return most is None or len(self.clients) < most or context.connection in self.clients
+
+    async def fetch(self, request: FetchRequest, plan: FetchPlan, context: Context) -> FetchResponse:
+        """See `Reads.fetch`."""
+        wanted = {(each.topic, each.index): each async for each in context.slicer.each(plan[0])}
+
+        def refusal(key: PartitionKey) -> ErrorCode | None:
+            """Asked before each try, since a failover may cut the log while the fetch waits."""
+            return read_refusal_here(context, *key, wanted[key].current_leader_epoch)
+
+        def last_fetched_epoch(key: PartitionKey) -> int:
+            return epoch_to_check(context, *key, wanted[key].last_fetched_epoch)
+
+        response: FetchResponse = await self._run(
+            lambda forwarding: ForwardedFetch(request, plan, forwarding, refusal, last_fetched_epoch).answer(), context
+        )
+        return response
+
+    async def ask_leaders(self, request: Any, entries: list[Entry], context: Context) -> dict[PartitionKey, Any]:
+        """See `Reads.ask_leaders`."""
+
+        async def ask(forwarding: ForwardingContext) -> dict[PartitionKey, Any]:
+            shape = LIST_OFFSETS if isinstance(request, ListOffsetsRequest) else OFFSET_FOR_LEADER_EPOCH
+            scatter = Scatter(shape, forwarding)
+            await scatter.ask(request, unfenced(entries))
+            return scatter.results
+
+        results: dict[PartitionKey, Any] = await self._run(ask, context)
+        return results
+
+    async def _run(self, forward: Callable[[ForwardingContext], Awaitable[Any]], context: Context) -> Any:
+        """A node that stops ends the request, as it ends any fetch that waits."""
+        connection = context.connection
+        links, account = self.admit(connection)
+        if connection.is_closing or context.node.takes_no_waits:
+            self.forget(connection)
+        forwarding = ForwardingContext(
+            context.node, connection, context.api_version, context.client_id,
+            links=links, account=account, share_bytes=self.share_bytes,
+        )  # fmt: skip
+        context.node.waiting_fetches.add(links)
+        try:
+            return await collect(forward, forwarding)
+        finally:
+            context.node.waiting_fetches.discard(links)
