@@ -21,6 +21,7 @@ from support.waiting import until
 from walrusmq.broker.gateway import upstreams
 from walrusmq.broker.gateway.listener import FORWARDED, Gateway
 from walrusmq.broker.node import Node
+from walrusmq.broker.server.handling import FETCH_KEY
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.alter_replica_log_dirs import (
@@ -278,7 +279,7 @@ async def test_odd_requests_are_answered_even_while_a_node_is_down(tmp_path: Pat
         await until(lambda: gateway(nodes[0]).memory.used_bytes == 0)
 
 
-async def test_a_connection_survives_a_node_restart_and_never_writes_to_an_impostor(tmp_path: Path) -> None:
+async def test_a_connection_survives_a_node_restart_and_never_asks_an_impostor(tmp_path: Path) -> None:
     # below level 3, a crashed node counts as live until its lease ends, so the gateway dials its address
     async with three_nodes(tmp_path, feature_level_max=2, **SETTINGS) as nodes, await Wire.through(nodes[0]) as wire:
         topic = await spread_topic(wire, nodes)
@@ -289,9 +290,9 @@ async def test_a_connection_survives_a_node_restart_and_never_writes_to_an_impos
         assert values_in(await wire.receive(waiting, 12)) == {0: [], 1: [], 2: ErrorCode.NOT_LEADER_OR_FOLLOWER}
         async with running_node(tmp_path / "stranger", node_id=3) as stranger:
             nodes[0].image.nodes[3].listeners["CLIENT"] = stranger.listen_address
-            refused = only_partition(await wire.ask(writing, 9))
-        assert refused.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
-        assert refused.error_message == "the gateway can't reach node 3: something else answers at its address"
+            assert values_in(await wire.ask(fetch(topic, 0, partition=2), 12)) == {2: ErrorCode.NOT_LEADER_OR_FOLLOWER}
+            assert only_partition(await wire.ask(writing, 9)).error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+            assert not stranger.metrics.requests[FETCH_KEY]
         while nodes[2].is_stuck:  # its folder is locked until the disk has caught up
             await nodes[2].stop()
         async with running_node(tmp_path / "3", **SETTINGS) as back:
@@ -300,28 +301,34 @@ async def test_a_connection_survives_a_node_restart_and_never_writes_to_an_impos
             assert values_in(await wire.ask(fetch(topic, 0, partition=2), 12)) == {2: [b"x"]}
 
 
-async def test_a_silent_node_applies_backpressure_until_the_gateway_gives_up_on_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(upstreams, "CHECK_S", 0.005)
-    monkeypatch.setattr(upstreams, "MAX_SILENT_CHECKS", 1_000_000)
-    limit_bytes = 2_000_000
+async def test_a_slow_leader_applies_backpressure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    limit_bytes, may_arrive = 2_000_000, asyncio.Event()
     async with (
         three_nodes(tmp_path, max_buffered_bytes=limit_bytes, **SETTINGS) as nodes,
         await Wire.through(nodes[0]) as wire,
     ):
-        request = produce(await spread_topic(wire, nodes), batch_of(bytes(100_000)), partition=2)
-        (connection,) = gateway(nodes[0]).connections
-        with socket.create_server(("127.0.0.1", 0)) as silent:
-            nodes[0].image.nodes[3].listeners["CLIENT"] = silent.getsockname()
-            for _ in range(100):
-                wire.send(request, 9)
-            await until(lambda: connection.outgoing.unanswered_bytes >= limit_bytes // 2 and not connection._is_reading)
-            assert gateway(nodes[0]).memory.used_bytes < 2 * limit_bytes
-            monkeypatch.setattr(upstreams, "MAX_SILENT_CHECKS", 1)
-            codes = {only_partition(await wire.receive(request, 9)).error_code for _ in range(100)}
-        assert codes == {ErrorCode.NOT_LEADER_OR_FOLLOWER}
-        nodes[0].image.nodes[3].listeners["CLIENT"] = nodes[2].listen_address
-        await until(lambda: gateway(nodes[0]).upstreams.by_id[3].silent_checks == 0)
-        monkeypatch.undo()
-        assert only_partition(await wire.ask(request, 9)).base_offset == 0
+        request = produce(await spread_topic(wire, nodes), batch_of(bytes(100_000)), partition=2, timeout_ms=FOREVER_MS)
+        (connection,), send_request = gateway(nodes[0]).connections, nodes[0].led.hand_overs._send_request
+
+        async def slowly(*arguments: Any) -> Any:
+            await may_arrive.wait()
+            return await send_request(*arguments)
+
+        monkeypatch.setattr(nodes[0].led.hand_overs, "_send_request", slowly)
+        for _ in range(100):
+            wire.send(request, 9)
+        await until(lambda: connection.outgoing.unanswered_bytes >= limit_bytes // 2 and not connection._is_reading)
+        assert limit_bytes // 2 <= gateway(nodes[0]).memory.used_bytes < 2 * limit_bytes
+        may_arrive.set()
+        assert [only_partition(await wire.receive(request, 9)).base_offset for _ in range(100)] == list(range(100))
+
+
+async def test_the_gateway_gives_up_on_a_silent_node(nodes: Nodes, wire: Wire, monkeypatch: pytest.MonkeyPatch) -> None:
+    request = fetch(await spread_topic(wire, nodes), 0, partition=2)
+    with socket.create_server(("127.0.0.1", 0)) as silent, monkeypatch.context() as patch:
+        patch.setattr(upstreams, "MAX_SILENT_CHECKS", 1)
+        for key in nodes[1].image.nodes[3].listeners:
+            patch.setitem(nodes[1].image.nodes[3].listeners, key, silent.getsockname())
+        assert values_in(await wire.ask(request, 12)) == {2: ErrorCode.NOT_LEADER_OR_FOLLOWER}
+    await until(lambda: gateway(nodes[1]).upstreams.by_id[3].silent_checks == 0)
+    assert values_in(await wire.ask(request, 12)) == {2: []}

@@ -73,8 +73,8 @@ async def test_an_end_whose_client_has_hung_up_is_dropped(tmp_path: Path, monkey
         producer = await WireProducer(Route(nodes.values(), through=node)).init()
         await producer.put("t", b"aborted")
         await until(lambda: not gateway.connections)
-        # the links stay open while a client that has left still has batches on their way
-        monkeypatch.setattr(gateway, "_forget", lambda _: None)
+        # with its links open, only the check of the connection can drop the request
+        monkeypatch.setattr(gateway._forwarder, "forget", lambda _: None)
         with monkeypatch.context() as patched:
             patched.setattr(FailoverWaits, "wait_for", hold)
             async with await Wire.through(node) as wire:

@@ -75,6 +75,7 @@ async def test_a_new_leader_ends_the_wait_of_a_fetch_that_is_held_back(tmp_path,
     monkeypatch.setattr(fetch_errors, "MAX_HOLD_MS", FOREVER_MS)
     async with with_a_dead_holder(tmp_path) as nodes, await Wire.to(leading(nodes, "t")) as wire:
         request = fetch("t", 0, max_wait_ms=FOREVER_MS)
+        nodes[0].led.moves.is_redirecting = True
         wire.send(request, 12)
         await until(lambda: nodes[0].services.waiting_fetches)
         await roll(nodes, "t", 2)
@@ -119,6 +120,7 @@ async def test_a_different_error_is_not_held_back(tmp_path, monkeypatch):
     async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
         await create_topic(wire, "t")
         request = fetch("t", 0, max_wait_ms=FOREVER_MS)
+        nodes[0].led.moves.is_redirecting = True
         for leader in (2, 3, 2):
             await roll(nodes, "t", leader)
             assert (await timed(wire, request))[0] == ErrorCode.NOT_LEADER_OR_FOLLOWER

@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 from pkgutil import resolve_name
 from typing import NamedTuple
 
-from simulation.brokers import checks, crowd, scenarios, sick_disks, transactions
+from simulation.brokers import careless, checks, crowd, scenarios, sick_disks, transactions
 from simulation.brokers.scenarios import Scene, Script
 from simulation.brokers.world import WRITABLE
 from simulation.violations import Violation
@@ -371,4 +371,19 @@ SICK_DISKS = (
     ),
 )
 
-MISTAKES = OPEN_SEGMENTS + SEALED_SEGMENTS + ONE_COPY + TRANSACTIONS + SICK_DISKS
+
+ROTATIONS = tuple(
+    Mistake(name, scenarios.careless_clients_meet_rotations, careless.NO_ERROR, (edit,))
+    for name, edit in (
+        (
+            "a former leader refuses",
+            Edit("broker.partitions.moves:Moves.has_led", "index in self._led.get(topic_id, ())", "False"),
+        ),
+        (
+            "a rotation fences an old epoch",
+            Edit("broker.partitions.moves:Moves.is_intact_since", "leader_epoch >= since", "False"),
+        ),
+    )
+)
+
+MISTAKES = OPEN_SEGMENTS + SEALED_SEGMENTS + ONE_COPY + TRANSACTIONS + SICK_DISKS + ROTATIONS

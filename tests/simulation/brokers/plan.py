@@ -16,6 +16,7 @@ TOPICS = {
 """The number of partitions and the configs, by name."""
 CROWDED_SHARE = 0.02
 """A crowded seed costs as much as ten others."""
+HEALTHY_SHARE = 0.1
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +52,8 @@ class Plan:
     sync_lanes: int = 1
     crowd: int = 0
     """The partitions of a crowded seed, which has a turmoil of its own (see `crowd`)."""
+    is_healthy: bool = False
+    """Whether nothing fails, and some clients are `careless`."""
 
     def partitions(self, topic: str) -> int:
         return 1 if self.assigned else TOPICS[topic][0]
@@ -81,6 +84,7 @@ def draw_plan(chance: Random) -> Plan:
         turmoil_us=chance.randint(3, 7) * US_PER_S,
         has_transactions=chance.random() < 0.5,
         local_retention_bytes=chance.choice([None, None, None, None, 0, 1_000]),
+        is_healthy=chance.random() < HEALTHY_SHARE,
     )
 
 

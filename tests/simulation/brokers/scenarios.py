@@ -11,6 +11,7 @@ from copy import copy
 from dataclasses import replace
 from typing import Any
 
+from simulation.brokers.careless import healthy_turmoil
 from simulation.brokers.clients import IdempotentProducer, Producer
 from simulation.brokers.crowd import crowded_turmoil
 from simulation.brokers.disk import TOPICS
@@ -417,3 +418,11 @@ def all_disks_hang_together(scene: Scene) -> None:
 @scenario(nodes=3, assigned=(), crowd=150, sync_us=30_000, sync_lanes=64, patience_us=60 * US_PER_S)
 def a_node_fails_in_a_crowd(scene: Scene) -> None:
     crowded_turmoil(scene)
+
+
+# Rotations
+
+
+@scenario(assigned=(), segment_entries=3, think_s=1.0, turmoil_us=2 * US_PER_S)
+def careless_clients_meet_rotations(scene: Scene) -> None:
+    healthy_turmoil(scene)

@@ -18,6 +18,7 @@ from typing import Any
 from greenlet import getcurrent
 from simulation.brokers import shares, system
 from simulation.brokers.administrator import Operator
+from simulation.brokers.careless import healthy_turmoil
 from simulation.brokers.checks import Checks, log_path
 from simulation.brokers.clients import Committer, Consumer, IdempotentProducer, Producer
 from simulation.brokers.crowd import crowded_turmoil
@@ -239,6 +240,9 @@ class BrokerWorld:
 
     def turmoil(self) -> None:
         """A scenario replaces this."""
+        if self.plan.is_healthy:
+            healthy_turmoil(self)
+            return
         if self.plan.crowd:
             crowded_turmoil(self)
             return
