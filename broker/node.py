@@ -293,12 +293,13 @@ class Node:
     async def stop(self) -> None:
         """Stop accepting requests, finish those in progress, sync, and close everything, within `MAX_STOP_S`.
 
+        Storing the last records in an object store may take a few seconds more.
         If the disk doesn't answer in time, this returns with ``is_stuck`` set, and the data folder stays locked until
         the disk does; to wait longer, call it again. Nothing acknowledged is lost: the next start checks the logs.
         """
         if self._stopping is None:
             self._stopping = asyncio.get_running_loop().create_task(self._stop(), name="stop")
-        await asyncio.wait([self._stopping], timeout=MAX_STOP_S)
+        await asyncio.wait([self._stopping], timeout=MAX_STOP_S + self.settings.store_stop_s)
         self.is_stuck = not self._stopping.done()
         if not self.is_stuck:
             return self._stopping.result()
@@ -332,6 +333,8 @@ class Node:
         await self._dispatcher.finish(self._answer_grace_s())
         if self._withdrawing is not None:
             await self._withdrawing
+        if may_lead and self.object_store is not None and self.failure is None:
+            await self.object_store.store_all()
         await self._opened.aclose()
         if self._deadline_timer is not None:
             self._deadline_timer.cancel()

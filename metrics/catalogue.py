@@ -317,7 +317,15 @@ STORE_CACHE = Metric("walrus_store_cache_bytes", Kind.GAUGE, "The size of this n
 STORED_SEGMENTS = Metric("walrus_stored_segments", Kind.GAUGE, "The cluster's segments that are in the object store.")
 STORED_BYTES = Metric("walrus_stored_bytes", Kind.GAUGE, "The size of those segments.")
 STORE_BACKLOG = Metric(
-    "walrus_store_backlog_bytes", Kind.GAUGE, "The size of the cluster's sealed segments that wait for their upload."
+    "walrus_store_backlog_bytes", Kind.GAUGE, "The size of the cluster's sealed segments that its folder still lacks."
+)
+STORE_UNSTORED_AGE = Metric(
+    "walrus_store_unstored_age_seconds",
+    Kind.GAUGE,
+    "The age of the oldest record that a restore would lose: in any sealed segment, or in an open one on this node.",
+)
+STORE_UNSTORED_LATE = Metric(
+    "walrus_store_unstored_late", Kind.GAUGE, "Whether that age is 10 minutes over remote.storage.seal.ms (1 or 0)."
 )
 STORE_SNAPSHOT_AGE = Metric(
     "walrus_store_snapshot_age_seconds",

@@ -127,6 +127,8 @@ class Services:
     """What fails with the object store."""
     own_problems: Callable[[], list[str]] = list
     """Why this node can't serve its clients, without names of topics."""
+    unstored_age_ms: Callable[[], int] = lambda: -1
+    """The age of the oldest record that isn't in the object store: 0 if there is none, and -1 without a store."""
     takes_no_waits: bool = False
     """The node is stopping, so fetches are answered without waiting."""
     metadata_entries: ImageCache[MetadataResponseTopic] = field(init=False)

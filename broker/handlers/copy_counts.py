@@ -13,6 +13,7 @@ from typing import NamedTuple
 from walrusmq.broker.handlers.partition_placement import NO_LEADER, Placements
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.members import min_insync, possible_copies
+from walrusmq.broker.metadata.store_claim import is_in_folder
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.replication.closing import is_enough, members_of
 from walrusmq.runtime.time_slicer import Steps, batches
@@ -148,6 +149,7 @@ def count_copies(image: ClusterImage, config_of: ConfigOf) -> Steps[CopyCounts]:
     """One pass over all partitions and segments."""
     counts, copies = CopyCounts(), Copies(image)
     placed: Counter[tuple[int, ...]] = Counter()
+    is_moving = bool(image.store_line.origins or image.store_line.former_folder)  # other folders may have its segments
     for topic in list(image.topics.values()):
         config = config_of(topic)
         by_copies: dict[int, Sums] = {}
@@ -168,6 +170,14 @@ def count_copies(image: ClusterImage, config_of: ConfigOf) -> Steps[CopyCounts]:
             _count_sealed(counts, image, topic, sums, possible_copies(image, wanted))
             if config.is_stored:
                 counts.upload_bytes += sum(size for holders, (_, size) in sums.items() if STORE not in holders)
+        for partition in topic.partitions if config.is_stored and is_moving else ():
+            for part in batches(partition.sealed[:], SEGMENTS_PER_STEP):
+                counts.upload_bytes += sum(
+                    each.size_bytes
+                    for each in part
+                    if each.stored_key and not is_in_folder(each.stored_key, image.store.folder)
+                )
+                yield
     racks = {node.id: node.rack for node in image.nodes.values()}
     has_racks = len(set(racks.values()) - {None}) > 1
     for members, segments in placed.items():

@@ -49,6 +49,7 @@ async def _with_details(
     if request.include_copies:
         await _add_copies(response, context)
     response.store_problems = context.node.store_problems()
+    response.unstored_age_ms = context.node.unstored_age_ms()
     response.clock_ms = context.node.clock.now_ms()
     return response
 

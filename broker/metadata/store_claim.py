@@ -88,5 +88,12 @@ def begun_at(key: str) -> int:
     return int(parts[2]) if is_valid else -1
 
 
+def segment_in(key: str) -> tuple[bytes, int, int]:
+    """The topic id, the partition and the segment id in a segment's key. Raises ValueError for any other key."""
+    *_, partition, name = key.split("/")
+    topic_id, index = partition.split("-")
+    return bytes.fromhex(topic_id), int(index), int(name.partition("-")[0])
+
+
 def is_in_folder(key: str, folder: str) -> bool:
     return bool(folder) and key.startswith(f"{folder}/")

@@ -26,6 +26,8 @@ from walrusmq.metrics.catalogue import (
     STORE_FAILING,
     STORE_SNAPSHOT_AGE,
     STORE_SNAPSHOT_LATE,
+    STORE_UNSTORED_AGE,
+    STORE_UNSTORED_LATE,
 )
 from walrusmq.runtime.address import HostPort
 from walrusmq.runtime.sockets import naming_setting
@@ -97,6 +99,10 @@ class Monitoring:
         metrics.provide(STORE_CACHE, lambda: 0 if object_store is None else object_store.cache.size_bytes)
         metrics.provide(STORE_SNAPSHOT_AGE, lambda: 0 if object_store is None else object_store.snapshots.age_s)
         metrics.provide(STORE_SNAPSHOT_LATE, lambda: int(object_store is not None and object_store.snapshots.is_late))
+        if object_store is not None:
+            services.unstored_age_ms = lambda: int(object_store.backlog.age_s * 1000)
+        metrics.provide(STORE_UNSTORED_AGE, lambda: max(0, services.unstored_age_ms()) / 1000)
+        metrics.provide(STORE_UNSTORED_LATE, lambda: int(object_store is not None and object_store.backlog.is_late))
         metrics.provide(READY, lambda: int(not self.readiness.reasons()))
         services.cluster.register_handlers(lambda: self.own_activity.peer_handlers())
         self._shares = ShareMetrics(services, coordinator)

@@ -9,18 +9,25 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from walrusmq.broker.metadata.commands import RolloverSegment, SetHolders
+from walrusmq.broker.metadata.acls import ChangeAcls
+from walrusmq.broker.metadata.commands import RolloverSegment, SetConfigs, SetHolders
+from walrusmq.broker.metadata.store_claim import ClaimStore
+from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials
+from walrusmq.broker.object_store.backlog import Backlog
 from walrusmq.broker.object_store.bucket import Bucket, StoreError, open_bucket
 from walrusmq.broker.object_store.cache import BlockCache
 from walrusmq.broker.object_store.claim import Claim
 from walrusmq.broker.object_store.downloads import Downloads
 from walrusmq.broker.object_store.health import Health
 from walrusmq.broker.object_store.local_retention import LocalRetention
+from walrusmq.broker.object_store.old_folders import OldFolders
 from walrusmq.broker.object_store.reads import StoredReads
+from walrusmq.broker.object_store.repairs import RETRY_S, Repairs
 from walrusmq.broker.object_store.snapshots import Snapshots
 from walrusmq.broker.object_store.sweeper import Sweeper
 from walrusmq.broker.object_store.uploads import Uploads
 from walrusmq.broker.settings.sources import SettingError
+from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.tasks import Tasks
 
 if TYPE_CHECKING:
@@ -36,6 +43,9 @@ FAILING_CHECK_S = 1.0
 RETENTION_CHECK_S = 30.0
 """How often local retention is checked, unless ``log.retention.check.interval.ms`` is shorter."""
 SHORTEST_CHECK_S = 0.05
+ANSWER_S = 1.5
+LAST_SNAPSHOT_S = 2.0
+"""Of the time for a stop: how long the store may take to answer at all, and what is kept for the snapshot."""
 CACHE_FOLDER = "cache"
 WHAT = "be used"
 
@@ -55,15 +65,19 @@ class ObjectStore:
             _refuse_store_in(data_dir, settings.remote_storage_url)
         self.bucket = bucket
         self.health = health = Health(parts.clock, parts.metrics)
-        self.claim = claim = Claim(parts, bucket)
+        self.claim = claim = Claim(parts, bucket, health)
         self._downloads = downloads = Downloads(bucket, partial(open_bucket, settings=settings), parts.metrics)
         folder = os.path.join(data_dir, CACHE_FOLDER)
         self.cache = BlockCache(store.shared, folder, lambda: settings.remote_storage_cache_bytes)
         self._reads = StoredReads(store.shared, downloads, self.cache, health)
         self._uploads = Uploads(parts, store.files, partitions, bucket, claim, downloads, health)
         self._retention = LocalRetention(parts, partitions, claim, downloads, health)
-        self.sweeper = Sweeper(parts, partitions.sealed.changes, bucket, claim, health)
-        self.snapshots = Snapshots(parts, partitions, bucket, claim, health)
+        self._repairs = Repairs(parts, store.files, partitions.sealed.changes, claim, downloads, health)
+        self._old_folders = OldFolders(parts, downloads)
+        self.backlog = Backlog(parts, partitions, health)
+        self.sweeper = Sweeper(parts, self._repairs, bucket, claim, health)
+        self.snapshots = Snapshots(parts, partitions, bucket, claim, health, self._old_folders)
+        downloads.on_fault, claim.on_emptied = self._repairs.suspect, self._fill_again
         self.sweeper.protectors.append(self.snapshots.protected)
         self._tasks = Tasks(logger)
         partitions.use_object_store(self._reads, downloads)
@@ -77,17 +91,40 @@ class ObjectStore:
         self._tasks.every(self._retention_check_s, self._retention.look_at_all, "applying local retention")
         self._tasks.every(self.sweeper.interval_s, self.sweeper.sweep, "sweeping the object store")
         self._tasks.every(self.snapshots.check_s, self.snapshots.take_if_due, "storing a snapshot of the metadata")
+        self._tasks.every(lambda: RETRY_S, self._repairs.retry, "repairing objects")
+        self._tasks.every(self._repairs.scrub_pause_s, self._repairs.scrub, "scrubbing the object store")
+        self._tasks.every(lambda: self._parts.settings.monitor_check_ms / 1000, self.backlog.measure, "the backlog")
         self.catch_up()
 
     def catch_up(self) -> None:
         """Look at everything, after a snapshot has replaced the image."""
         self._uploads.catch_up()
+        self.backlog.catch_up()
+
+    async def store_all(self) -> None:
+        """Before a clean stop: seal and store what this node has, and then a snapshot, in a few seconds."""
+        if not self._parts.settings.store_stop_s:
+            return
+        until_s = asyncio.get_running_loop().time() + self._parts.settings.store_stop_s
+        try:
+            async with asyncio.timeout_at(until_s):
+                async with asyncio.timeout(ANSWER_S):
+                    await self.claim.check()
+                try:
+                    async with asyncio.timeout_at(until_s - LAST_SNAPSHOT_S):
+                        await self.backlog.store_all()
+                except TimeoutError:
+                    logger.warning("this node stops before all its records are in the object store")
+                await self.snapshots.take_last()
+        except (TimeoutError, KafkaError) as error:
+            logger.warning("this node stops without storing its latest records: %s", str(error) or "it takes too long")
 
     async def stop(self) -> None:
         """Abandon all work."""
         self._parts.image.unsubscribe(self._follow)
         await self._tasks.end()
-        for part in (self._uploads, self._retention, self._reads, self._downloads, self.claim, self.cache):
+        workers = self._uploads, self._retention, self._repairs, self._old_folders, self.backlog, self._reads
+        for part in (*workers, self._downloads, self.claim, self.cache):
             await part.stop()
         await self.bucket.close()
 
@@ -97,13 +134,26 @@ class ObjectStore:
 
     def _follow(self, index: int, command: Any, result: Any) -> None:
         self._uploads.follow(command)
+        self.backlog.follow(command)
+        if isinstance(command, SetHolders) and command.stored_key:
+            self.claim.note_made(command.stored_key)
+        elif isinstance(command, SetConfigs):
+            self.backlog.catch_up()
+        elif isinstance(command, SetCredentials | DeleteCredential | ChangeAcls) or (
+            isinstance(command, ClaimStore) and command.folder
+        ):
+            self.snapshots.take_soon()
         if isinstance(command, RolloverSegment) or (isinstance(command, SetHolders) and command.stored_key):
             self._retention.look_at((command.topic_id, command.partition))
+
+    def _fill_again(self) -> None:
+        self._tasks.run(self.sweeper.sweep_here(), "looking for missing objects")
+        self.snapshots.take_soon()
 
     async def _keep_checking(self) -> None:
         while True:
             try:
-                await self.claim.check()
+                await self.claim.watch()
             except StoreError as error:
                 self.health.failed(WHAT, error)
                 await asyncio.sleep(FAILING_CHECK_S)

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.settings import Settings
 
 TIMEOUT_S = 20.0
-"""For one call, with its retries. A long range gets more time."""
+"""For one call, with its retries. Each byte that it moves adds to that."""
 SLOWEST_BYTES_PER_S = 1 << 18
 PART_BYTES = 8 << 20
 """S3 takes up to 10,000 parts of at least 5 MiB, and Azure 50,000. So this is enough for 80 GB."""
@@ -45,6 +45,10 @@ SECRET_VARIABLE = r"(AWS|AZURE|GOOGLE)_.*(KEY|KEY_ID|TOKEN|SECRET)"
 HEADER_VARIABLES = ("AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_DEFAULT_REGION")
 """obstore panics if one has a line ending, as values from files often do."""
 NO_BUCKET = "NoSuchBucket|ContainerNotFound"
+ARCHIVED = "InvalidObjectState|BlobArchived"
+THROTTLED = r"\b(429 Too Many|503 Service)|SlowDown|ServerBusy"
+NO_CONDITIONS = r"NotImplemented|\b501 Not|not (yet )?(supported|implemented)|Operation not permitted"
+"""How a store refuses a conditional write, and a folder a hard link."""
 CAUSE = r'message: "([^"]*)"|error: "(failed to lookup[^"]*)"|(Invalid(?:Certificate|Message)\(\s*\w+)'
 """Where obstore's details say why a connection has failed."""
 EXIT_POLL_S = 0.02
@@ -63,6 +67,18 @@ class StoreError(KafkaStorageError):
 
 class ObjectMissing(StoreError):
     """There is no such object."""
+
+
+class ObjectArchived(ObjectMissing):
+    """A rule has moved the object to where it can't be read."""
+
+
+class Refused(StoreError):
+    """The store forbids this request. Others may work."""
+
+
+class Throttled(StoreError):
+    """The store asks for fewer requests."""
 
 
 class Listed(NamedTuple):
@@ -89,7 +105,7 @@ class Bucket(Protocol):
         """Like `put`, with little memory. An error of ``parts`` is passed on."""
 
     async def create(self, key: str, data: bytes) -> bool:
-        """Store a small object unless it exists. Returns whether it is new."""
+        """Store a small object unless it exists, and return whether it is new. Some stores always overwrite."""
 
     async def delete(self, keys: Sequence[str]) -> None:
         """Objects that don't exist are no error."""
@@ -152,10 +168,11 @@ class _Obstore:
         self._secrets = sorted((each for each in given if len(each) >= MIN_SECRET_CHARACTERS), key=len, reverse=True)
 
     async def get(self, key: str, start: int = 0, end: int | None = None) -> Buffer:
-        async with self._call(key, TIMEOUT_S + ((end or start) - start) / SLOWEST_BYTES_PER_S) as store:
+        async with self._call(key, _time_for((end or start) - start)) as store:
             if end is not None:
                 return memoryview(await store.get_range_async(key, start=start, end=end))
             found = await store.get_async(key, options={"range": {"offset": start}} if start else None)
+        async with self._call(key, _time_for(found.meta["size"] - start)):
             return memoryview(await found.bytes_async())
 
     async def size_of(self, key: str) -> int:
@@ -163,13 +180,13 @@ class _Obstore:
             return int((await store.head_async(key))["size"])
 
     async def put(self, key: str, data: Buffer) -> None:
-        async with self._write(key, TIMEOUT_S + len(data) / SLOWEST_BYTES_PER_S) as store:
+        async with self._write(key, _time_for(len(data))) as store:
             await store.put_async(key, data, use_multipart=False)
             await self._sync(key)
 
     async def put_parts(self, key: str, parts: AsyncIterator[Buffer]) -> None:
         failure: Exception | None = None
-        loop, patience_s = asyncio.get_running_loop(), TIMEOUT_S + PARTS_AT_ONCE * PART_BYTES / SLOWEST_BYTES_PER_S
+        loop, patience_s = asyncio.get_running_loop(), _time_for(PARTS_AT_ONCE * PART_BYTES)
 
         async def watched() -> AsyncIterator[Buffer]:
             nonlocal failure
@@ -192,13 +209,14 @@ class _Obstore:
         from obstore.exceptions import AlreadyExistsError
 
         async with self._write(key, TIMEOUT_S) as store:
-            with suppress(FileNotFoundError):  # some look-alikes of S3 ignore the condition
-                await store.get_async(key)
-                return False
             try:
                 await store.put_async(key, data, mode="create")
             except AlreadyExistsError:
                 return False
+            except Exception as error:
+                if not re.search(NO_CONDITIONS, str(error)):
+                    raise
+                await store.put_async(key, data)
             await self._sync(key)
             return True
 
@@ -247,7 +265,7 @@ class _Obstore:
                 raise StoreError(f"the bucket of {self._url} doesn't exist") from None
             raise ObjectMissing(f"{self._url}/{key} doesn't exist") from None
         except Exception as error:  # obstore raises its own errors, and several of Python's
-            raise StoreError(without_secrets(str(error), self._secrets)) from None
+            raise _kind_of(error)(without_secrets(str(error), self._secrets)) from None
 
     def _open(self) -> Any:
         from obstore.store import LocalStore, from_url
@@ -271,7 +289,7 @@ class _Obstore:
             config["base_url" if scheme == "gs" else "endpoint"] = endpoint.rstrip("/")
         if settings.remote_storage_region is not None and scheme == "s3":
             config["region"] = settings.remote_storage_region
-        client: Any = {"connect_timeout": timedelta(seconds=5), "timeout": timedelta(minutes=10)}
+        client: Any = {"connect_timeout": timedelta(seconds=5), "timeout": timedelta(days=1)}
         if endpoint is not None and endpoint.startswith("http://"):
             client["allow_http"] = True
         return from_url(self._url, config=config, client_options=client, retry_config=RETRIES)
@@ -280,6 +298,20 @@ class _Obstore:
         """obstore's folder store syncs nothing."""
         if self._folder is not None:
             await self._thread.run(partial(_sync_up_to, os.path.dirname(self._folder), f"{self._folder}/{key}"))
+
+
+def _time_for(size_bytes: int) -> float:
+    return TIMEOUT_S + size_bytes / SLOWEST_BYTES_PER_S
+
+
+def _kind_of(error: Exception) -> type[StoreError]:
+    from obstore.exceptions import PermissionDeniedError
+
+    if re.search(ARCHIVED, str(error)):
+        return ObjectArchived
+    if isinstance(error, PermissionDeniedError | PermissionError) or "PermissionDenied" in str(error):
+        return Refused
+    return Throttled if re.search(THROTTLED, str(error)) else StoreError
 
 
 def _sync_up_to(top: str, path: str) -> None:

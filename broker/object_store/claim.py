@@ -1,19 +1,19 @@
-"""Finds the folder below the URL in which this cluster may write.
+"""Finds the folder below the URL in which this cluster may write, and is the only one to delete there.
 
 The object ``owner`` names the cluster that may use the URL. That cluster writes and deletes only in a folder with a
-random name, so even a copy of it harms nothing. A marker in the folder shows that the URL leads to the right place.
+random name. A marker in the folder shows that the URL leads to the right place, and ``turns`` that no clone uses it.
 """
 
 from __future__ import annotations
 
 import logging
-import uuid
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.commands import STORE_LEVEL
-from walrusmq.broker.metadata.store_claim import ClaimStore, is_in_folder
-from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, StoreError
+from walrusmq.broker.metadata.commands import STORE_LEVEL, TURNS_LEVEL
+from walrusmq.broker.metadata.store_claim import SEGMENTS, ClaimStore, MissFolder, is_in_folder
+from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, Refused, StoreError
+from walrusmq.broker.object_store.turns import OtherWriter, Turns, random_name
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.tasks import SharedWork
 from walrusmq.segments.local_segments import LocalSegment
@@ -21,6 +21,7 @@ from walrusmq.segments.local_segments import LocalSegment
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.node_parts import NodeParts
+    from walrusmq.broker.object_store.health import Health
     from walrusmq.runtime.time_slicer import Steps
 
 logger = logging.getLogger("walrusmq.store")
@@ -28,11 +29,8 @@ logger = logging.getLogger("walrusmq.store")
 OWNER = "owner"
 MARKER = "cluster"
 MAX_OWNER_BYTES = 200
-
-
-def random_name() -> str:
-    """A part of a key that is never used twice."""
-    return uuid.uuid4().hex[:12]
+MAX_FAILED_DELETES = 20
+"""After that many in a row, the store is taken to be down. Refusals don't count."""
 
 
 def sealed_segments(image: ClusterImage) -> Iterator[LocalSegment | None]:
@@ -55,47 +53,114 @@ def named_objects(image: ClusterImage, folder: str) -> Steps[dict[str, LocalSegm
 
 
 class Claim:
-    """Used on the event loop."""
+    """Nothing is deleted, here or on a node, without a turn that was taken after the decision. Used on the loop."""
 
-    def __init__(self, parts: NodeParts, bucket: Bucket) -> None:
+    def __init__(self, parts: NodeParts, bucket: Bucket, health: Health) -> None:
         self._parts = parts
         self._image = parts.image
         self._bucket = bucket
+        self._health = health
+        self._turns = Turns(parts, bucket)
         self._work = SharedWork()
         self._checked = ""
-        self._may_replace = True
-        """Only once, or nodes whose URLs lead to different places would take turns for ever."""
+        self._confirmed = "", -1
+        """The folder of this node's last turn, and the index of the metadata log that the turn came after."""
+        self._made: set[str] = set()
+        """The keys that were stored since this node started, unless turns are exclusive."""
+        self.on_emptied: Callable[[], None] = lambda: None
+        """Called when the folder has lost its marker, and so perhaps more."""
 
     async def stop(self) -> None:
         await self._work.end()
 
     async def folder(self) -> str:
         """The cluster's folder, which is made if there is none. Raises StoreError unless this node may write there."""
-        if self._checked and self._checked == self._image.store.folder:
-            return self._checked
-        return await self.check()
+        if not (self._checked and self._checked == self._image.store.folder):
+            await self.check()
+        return await self.confirm(0)
 
     async def check(self) -> str:
-        """Like `folder`, but always asks the store."""
+        """Ask the store whether the folder is there. Raises StoreError."""
         return await self._work.outcome("claiming the object store", self._check)
 
+    async def watch(self) -> None:
+        """Like `check`, and leave the folder if a clone has taken it."""
+        await self.check()
+        folder = await self.folder()
+        try:
+            await self._turns.look(folder)
+        except OtherWriter:
+            await self.confirm(self._image.applied_index)
+        except KafkaError as error:
+            raise _as_store_error(error) from None
+
+    async def confirm(self, index: int) -> str:
+        """Shut out all clones that lack this entry of the metadata log. Returns the folder. Raises StoreError."""
+        while self._confirmed[0] != self._image.store.folder or self._confirmed[1] < index:
+            await self._work.outcome("taking a turn in the object store", self._take_turn)
+        return self._confirmed[0]
+
+    def note_made(self, key: str) -> None:
+        """This cluster is storing an object, or has just done so."""
+        if not self._turns.is_exclusive:
+            self._made.add(key)
+
+    def may_delete(self, key: str) -> bool:
+        return is_in_folder(key, self._image.store.folder) and (bool(self._turns.is_exclusive) or key in self._made)
+
+    async def delete(self, keys: Iterable[str], decided_at: int, on_deleted: Callable[[], None] = lambda: None) -> None:
+        """Delete what the image at this index didn't need. Raises StoreError, after it has tried all of them."""
+        failure, in_a_row = None, 0
+        async for key in self._parts.slicer.each(keys):
+            await self.confirm(decided_at)
+            if not self.may_delete(key):
+                continue
+            try:
+                await self._bucket.delete([key])
+            except StoreError as error:
+                failure, in_a_row = failure or error, in_a_row + (not isinstance(error, Refused))
+                if in_a_row == MAX_FAILED_DELETES:
+                    break
+            else:
+                in_a_row = 0
+                self._made.discard(key)
+                on_deleted()
+        if failure is not None:
+            raise failure
+
+    async def _take_turn(self) -> None:
+        folder, index = await self.check(), self._image.applied_index
+        try:
+            try:
+                await self._turns.take(folder)
+            except OtherWriter:
+                self._confirmed = "", -1
+                await self._leave(folder)
+            else:
+                self._confirmed = folder, index
+        except KafkaError as error:
+            raise _as_store_error(error) from None
+        if self._turns.is_exclusive:
+            self._made.clear()
+
+    async def _leave(self, folder: str) -> None:
+        why = (
+            f"another cluster has written in {folder}. One of the two runs on a clone of the other's disks, or these "
+            "disks were rolled back. This one deletes nothing more there, and copies its segments to a new folder"
+        )
+        self._health.failed("be shared", StoreError(why))
+        await self._make_folder(folder)
+
     async def _check(self) -> str:
-        image, url = self._image, self._parts.settings.remote_storage_url
+        image = self._image
         if image.feature_level < STORE_LEVEL:
             raise StoreError(f"it needs feature level {STORE_LEVEL}, and the cluster is at {image.feature_level}")
         try:
             while not ((folder := image.store.folder) and await self._has_marker(folder)):
-                named = await self._parts.slicer.run(named_objects(image, folder))
-                if named or (folder and not self._may_replace):
-                    raise StoreError(
-                        f"{url} lacks {folder}/{MARKER}, so it isn't where this cluster has stored its segments. All "
-                        "nodes need the same bucket, or the same shared folder"
-                    )
-                await self._make_folder(folder)
-                self._may_replace &= not folder
+                await (self._mark_again(folder) if folder else self._make_folder(""))
         except KafkaError as error:
             self._checked = ""
-            raise error if isinstance(error, StoreError) else StoreError(f"it isn't claimed yet: {error}") from None
+            raise _as_store_error(error) from None
         self._checked = folder
         return folder
 
@@ -106,19 +171,74 @@ class Claim:
             return False
         return True
 
+    async def _mark_again(self, folder: str) -> None:
+        """Without its marker, the folder may have lost only that, or everything. Or the URL leads somewhere else."""
+        image, url = self._image, self._parts.settings.remote_storage_url
+        named, has_objects = await self._parts.slicer.run(named_objects(image, folder)), False
+        async for some in self._bucket.list(f"{folder}/{SEGMENTS}"):
+            has_objects |= any(each.key in named for each in some)
+        if not has_objects:
+            is_all_held = all([each.segment.members async for each in self._parts.slicer.each(named.values())])
+            if not (is_all_held and await self._do_all_miss_it()):
+                raise StoreError(
+                    f"{url} lacks {folder}/{MARKER}, so it isn't where this cluster has stored its segments. All nodes "
+                    "need the same bucket, or the same shared folder. If it is the right place, and its objects are "
+                    "lost for good, create that object, with any content"
+                )
+            await self._check_owner()
+        await self._bucket.put(f"{folder}/{MARKER}", f"{self._parts.me.cluster_id}\n".encode())
+        logger.error("%s had lost %s/%s. What else it lacks is stored again from the nodes", url, folder, MARKER)
+        self._confirmed = "", -1
+        self.on_emptied()
+        if await self._owner() is None:
+            await self._bucket.create(OWNER, f"{image.store.owner}\n".encode())
+
+    async def _do_all_miss_it(self) -> bool:
+        """If only some live nodes find nothing, their URL is wrong."""
+        image, me = self._image, self._parts.me.node_id
+        others = {node.id for node in image.live_nodes} - {me}
+        if others and image.feature_level >= TURNS_LEVEL and me not in image.store_line.missed_by:
+            await self._parts.proposer.propose(MissFolder(node_id=me))
+        return others <= set(image.store_line.missed_by)
+
+    async def _owner(self) -> str | None:
+        try:
+            return bytes(await self._bucket.get(OWNER, 0, MAX_OWNER_BYTES)).decode(errors="replace").strip()
+        except ObjectMissing:
+            return None
+
+    async def _check_owner(self) -> None:
+        wanted = self._image.store.owner
+        if (owner := await self._owner()) is None:
+            await self._bucket.create(OWNER, f"{wanted}\n".encode())
+            owner = await self._owner() or wanted  # an archived one can't be read
+        if owner != wanted:
+            url = self._parts.settings.remote_storage_url
+            raise StoreError(
+                f"{url} belongs to another cluster ({owner!r}). If this node replaces one whose disk is lost, start it "
+                f"with an empty data folder and --restore {url}. Otherwise give each cluster a prefix of its own"
+            )
+
     async def _make_folder(self, replaced: str) -> None:
         """The owner is recorded before it is stored, and the folder after: so any step may be the last."""
         parts, image, bucket = self._parts, self._image, self._bucket
         url, name = parts.settings.remote_storage_url, f"{parts.me.cluster_id}-{random_name()}"
         if not image.store.owner:
             await parts.proposer.propose(ClaimStore(owner=name))
-        await bucket.create(OWNER, f"{image.store.owner}\n".encode())
-        owner = bytes(await bucket.get(OWNER, 0, MAX_OWNER_BYTES)).decode(errors="replace").strip()
-        if owner != image.store.owner:
-            raise StoreError(f"{url} belongs to another cluster ({owner!r}): give each cluster a prefix of its own")
+        await self._check_owner()
         await bucket.put(f"{name}/{MARKER}", f"{parts.me.cluster_id}\n".encode())
         await parts.proposer.propose(ClaimStore(folder=name, replaced_folder=replaced))
-        if image.store.folder == name:
-            logger.info("this cluster stores its segments in %s/%s", url, name)
-        else:  # another node was first
+        if image.store.folder != name:  # another node was first
             await bucket.delete([f"{name}/{MARKER}"])
+        elif former := image.store_line.former_folder:
+            logger.warning(
+                "this cluster stores its segments in %s/%s from now on, and uploads them all again. It is a copy, or "
+                "has one, and leaves %s to the other",
+                url, name, former,
+            )  # fmt: skip
+        else:
+            logger.info("this cluster stores its segments in %s/%s", url, name)
+
+
+def _as_store_error(error: KafkaError) -> StoreError:
+    return error if isinstance(error, StoreError) else StoreError(f"it isn't claimed yet: {error}")

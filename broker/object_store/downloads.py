@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections import OrderedDict, deque
-from collections.abc import AsyncGenerator, Callable
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, Callable, Iterator
+from contextlib import aclosing, contextmanager
 from functools import partial
 
 from walrusmq.broker.metadata.store_claim import KEY_PARTS
-from walrusmq.broker.object_store.bucket import Bucket, StoreError
+from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, StoreError
 from walrusmq.broker.object_store.objects import Block, DamagedObject, Table
 from walrusmq.metrics import Metrics
 from walrusmq.protocol.records.crc import crc32c
@@ -39,6 +39,8 @@ class Downloads:
         self._table_bytes = 0
         self._table_slots = asyncio.Semaphore(TABLES_AT_ONCE)
         self._work = SharedWork()
+        self.on_fault: Callable[[str], None] = lambda key: None
+        """Called with the key of each object that turns out to be missing or damaged."""
 
     async def stop(self) -> None:
         await self._work.end()
@@ -56,9 +58,10 @@ class Downloads:
         return self.known_table(segment) or await self._work.outcome(segment.stored_key, partial(self._keep, segment))
 
     async def block(self, segment: SealedSegment, block: Block) -> Buffer:
-        data = await self._get(segment, block.position, block.position + block.size_bytes)
-        if len(data) != block.size_bytes or crc32c(data) != block.checksum:
-            raise DamagedObject(f"the object {segment.stored_key} is damaged after byte {block.position}")
+        with self._watching(segment):
+            data = await self._get(segment, block.position, block.position + block.size_bytes)
+            if len(data) != block.size_bytes or crc32c(data) != block.checksum:
+                raise DamagedObject(f"the object {segment.stored_key} is damaged after byte {block.position}")
         return data
 
     async def parts(self, segment: SealedSegment) -> AsyncGenerator[Buffer]:
@@ -86,7 +89,25 @@ class Downloads:
 
     async def read_log(self, segment: SealedSegment, position: int) -> bytes:
         """See `StoredLogs.read_log`."""
-        return bytes(await self._get(segment, position, min(segment.size_bytes, position + COPIED_BYTES)))
+        try:
+            with self._watching(segment):
+                return bytes(await self._get(segment, position, min(segment.size_bytes, position + COPIED_BYTES)))
+        except DamagedObject:
+            return b""
+
+    async def check_steady(self, segment: SealedSegment) -> None:
+        """Raise StoreError unless two reads give the same log. Otherwise the damage happens on the way."""
+        for position in range(0, segment.size_bytes, COPIED_BYTES):
+            if await self.read_log(segment, position) != await self.read_log(segment, position):
+                raise StoreError(f"two reads of the object {segment.stored_key} give different bytes")
+
+    async def is_intact(self, segment: SealedSegment) -> bool:
+        """See `StoredLogs.is_intact`."""
+        try:
+            await self.verify(segment)
+        except (ObjectMissing, DamagedObject):
+            return False
+        return True
 
     async def written_ms(self, segment: SealedSegment) -> int:
         """See `StoredLogs.written_ms`."""
@@ -101,25 +122,32 @@ class Downloads:
         return table
 
     async def _get_table(self, segment: SealedSegment) -> Table:
-        try:
+        with self._watching(segment):
             return Table.decode(await self._get(segment, segment.size_bytes, None), segment)
-        except StoreError as error:
-            if type(error) is StoreError and "range" in str(error).lower():  # stores differ in how they refuse it
-                bucket, key = self._locate(segment.stored_key)
-                if await bucket.size_of(key) <= segment.size_bytes:
-                    raise DamagedObject(f"the object {segment.stored_key} is damaged: it is too short") from None
+
+    @contextmanager
+    def _watching(self, segment: SealedSegment) -> Iterator[None]:
+        try:
+            yield
+        except (ObjectMissing, DamagedObject):
+            self.on_fault(segment.stored_key)
             raise
 
     async def _get(self, segment: SealedSegment, start: int, end: int | None) -> Buffer:
-        bucket, key = self._locate(segment.stored_key)
-        data = await bucket.get(key, start, end)
+        url, *parts = segment.stored_key.rsplit("/", KEY_PARTS) if "://" in segment.stored_key else ("",)
+        bucket, key = self.bucket_at(url), "/".join(parts) or segment.stored_key
+        try:
+            data = await bucket.get(key, start, end)
+        except StoreError as error:
+            # stores differ in how they refuse a range
+            if type(error) is StoreError and "range" in str(error).lower() and await bucket.size_of(key) <= start:
+                raise DamagedObject(f"the object {segment.stored_key} is damaged: it is too short") from None
+            raise
         self._metrics.store_downloaded_bytes += len(data)
         return data
 
-    def _locate(self, key: str) -> tuple[Bucket, str]:
-        if "://" not in key:
-            return self._bucket, key
-        url, *parts = key.rsplit("/", KEY_PARTS)
-        if url not in self._others:
+    def bucket_at(self, url: str) -> Bucket:
+        """Without a URL, the cluster's own."""
+        if url and url not in self._others:
             self._others[url] = self._open_other(url)
-        return self._others[url], "/".join(parts)
+        return self._others[url] if url else self._bucket

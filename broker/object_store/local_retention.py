@@ -1,6 +1,7 @@
 """Local retention: a partition's leader takes the nodes off the stored segments that are past ``local.retention.*``.
 
-It reads each object once more first, since the upload may be long ago. The nodes' inventories then remove the files.
+It first takes a turn, so that no clone that has never heard of an object can sweep it. And it reads the object, since
+the upload may be long ago. The nodes' inventories read it once more, just before they remove the files.
 """
 
 from __future__ import annotations
@@ -10,8 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.store_claim import is_in_folder
-from walrusmq.broker.object_store.bucket import ObjectMissing, StoreError
-from walrusmq.broker.object_store.objects import DamagedObject
+from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.broker.replication.transfers import SegmentName, find_sealed
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.work_queue import WorkQueue
@@ -49,6 +49,8 @@ class LocalRetention:
         self._claim = claim
         self._downloads = downloads
         self._health = health
+        self._known_at: dict[Due, int] = {}
+        """The index of the metadata log at which each drop was queued. Many share one turn."""
         self._looks = WorkQueue(self._look, 1, logger, "applying local retention")
         self._drops = WorkQueue(self._drop, AT_ONCE, logger, "dropping the local copies of a segment")
 
@@ -78,7 +80,9 @@ class LocalRetention:
             except KafkaError as error:
                 logger.debug("%s: the age of segment %d isn't known: %s", partition, segment.id, error)
             else:
-                self._drops.add((SegmentName(*key, segment.id), segment.stored_key))
+                due = SegmentName(*key, segment.id), segment.stored_key
+                self._known_at.setdefault(due, self._image.applied_index)
+                self._drops.add(due)
 
     def _candidates(self, partition: Partition, before_ms: int) -> Steps[list[tuple[SealedSegment, bool]]]:
         """The segments that are due, oldest first. False marks one that is due if its file is old enough.
@@ -105,22 +109,17 @@ class LocalRetention:
         return (self._led.node_id,) if self._led.node_id in segment.members else segment.members
 
     async def _drop(self, due: Due) -> None:
-        name, key = due
+        (name, key), known_at = due, self._known_at.pop(due, self._image.applied_index)
         current, partition = find_sealed(self._image, name), self._led.get(name.topic_id, name.partition)
         if current is None or partition is None or current.segment.stored_key != key:
             return
         segment, log = current.segment, partition.log
         try:
-            if self._staying(partition, segment) == segment.members or not is_in_folder(
-                key, await self._claim.folder()
-            ):
+            if self._staying(partition, segment) == segment.members:
                 return
-            try:
-                await self._downloads.verify(segment)
-            except (ObjectMissing, DamagedObject) as error:
-                await self._claim.check()  # the whole store may be gone
-                logger.error("%s: segment %d is stored again: %s", partition, segment.id, error)
-                await self._changes.record(current, segment.members, stored_key="")
+            if not is_in_folder(key, await self._claim.confirm(known_at)):
+                return
+            if not await self._downloads.is_intact(segment):
                 return
             if log.unwritten_producers is not None:  # it can't be rebuilt without the logs
                 shared = partition.shared

@@ -107,6 +107,17 @@ class Table:
         return table
 
 
+def is_table(head: Buffer) -> bool:
+    """Whether a table begins with these bytes. No batch has so high an offset."""
+    return bytes(head[: len(_KIND)]) == _KIND
+
+
+def table_head(data: Buffer) -> tuple[int, int] | None:
+    """The first offset and the size of the segment that a table belongs to. None if it is damaged."""
+    payload = unwrap(_KIND, _VERSION, data)
+    return None if payload is None else _HEAD.unpack_from(payload)[:2]
+
+
 class LogBlocks:
     """Cuts a local log into blocks, verifies each batch, and builds the table. Called on a thread."""
 

@@ -3,6 +3,7 @@
     FOLDER/snapshots/INDEX-TIME     INDEX is the last entry of the metadata log in it, and TIME is in ms
         magic, CRC-32C of the rest, format version, size of the keys; the keys, a line each; the cluster image
 
+The first of those lines may be "#" and a `Description`. An earlier release takes it for a key in no folder.
 Later formats must begin in the same way, so that every version can tell which objects a snapshot needs.
 """
 
@@ -15,6 +16,7 @@ from typing import NamedTuple
 
 from walrusmq.broker.metadata.snapshot import UnreadableSnapshot
 from walrusmq.broker.object_store.bucket import Bucket
+from walrusmq.broker.object_store.lineage import Description
 from walrusmq.broker.object_store.objects import DamagedObject
 from walrusmq.protocol.records.crc import crc32c
 from walrusmq.runtime.files import Buffer
@@ -54,6 +56,7 @@ class SnapshotContent(NamedTuple):
     version: int
     key_lines: memoryview
     rest: memoryview
+    description: Description | None
 
     def image(self) -> bytes:
         """Raises UnreadableSnapshot."""
@@ -72,8 +75,8 @@ class SnapshotContent(NamedTuple):
         return found
 
 
-def encode_snapshot(keys: Iterable[str], image: bytes) -> Steps[bytes]:
-    lines = bytearray()
+def encode_snapshot(keys: Iterable[str], image: bytes, description: Description | None = None) -> Steps[bytes]:
+    lines = bytearray(b"" if description is None else f"#{description.encode()}\n".encode())
     for key in keys:
         lines += f"{key}\n".encode()
         yield
@@ -89,7 +92,13 @@ def decode_snapshot(data: Buffer, key: str) -> SnapshotContent:
     if len(body) < _HEAD.size or _PREFIX.unpack_from(view) != (_MAGIC, crc32c(body)):
         raise DamagedObject(f"the snapshot {key} is damaged: its checksum doesn't match")
     version, keys_bytes = _HEAD.unpack_from(body)
-    return SnapshotContent(version, body[_HEAD.size : _HEAD.size + keys_bytes], body[_HEAD.size + keys_bytes :])
+    lines, description = body[_HEAD.size : _HEAD.size + keys_bytes], None
+    if first := re.match(rb"#([^\n]*)\n", lines):
+        try:
+            lines, description = lines[first.end() :], Description.decode(bytes(first[1]))
+        except (ValueError, KeyError, TypeError):
+            raise DamagedObject(f"the snapshot {key} is damaged: its description can't be read") from None
+    return SnapshotContent(version, lines, body[_HEAD.size + keys_bytes :], description)
 
 
 async def read_snapshot(bucket: Bucket, name: SnapshotName) -> SnapshotContent:

@@ -2,6 +2,7 @@
 
 It first has the committed offsets sealed and stored. Partitions are then copied one by one, so each is whole in itself.
 A compacted one is copied when all its sealed segments are stored: newer ones may have replaced records of the older.
+If that takes too long, it keeps the segments that the last snapshot had. No partition holds up the others.
 """
 
 from __future__ import annotations
@@ -11,13 +12,17 @@ import copy
 import logging
 import sys
 from collections.abc import Collection, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import RolloverReason
+from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.snapshot import UnreadableSnapshot
 from walrusmq.broker.metadata.store_claim import is_in_folder
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
-from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, StoreError
+from walrusmq.broker.object_store.bucket import Bucket, ObjectArchived, ObjectMissing, StoreError
+from walrusmq.broker.object_store.lineage import Description, decode_origins
 from walrusmq.broker.object_store.objects import DamagedObject
 from walrusmq.broker.object_store.snapshot_objects import (
     SnapshotName,
@@ -27,16 +32,18 @@ from walrusmq.broker.object_store.snapshot_objects import (
     snapshots_by_folder,
     snapshots_in,
 )
+from walrusmq.broker.settings.topic_configs import topic_defaults
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.time_slicer import Steps, batches
 
 if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
+    from walrusmq.broker.metadata.image import PartitionImage
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.claim import Claim
     from walrusmq.broker.object_store.health import Health
+    from walrusmq.broker.object_store.old_folders import OldFolders
     from walrusmq.broker.partitions.assembly import PartitionManager
-    from walrusmq.segments.segment import PartitionKey
+    from walrusmq.segments.segment import PartitionKey, SealedSegment
 
 logger = logging.getLogger("walrusmq.store")
 
@@ -44,13 +51,16 @@ LONGEST_CHECK_S = 1.0
 """How often a node looks whether it is the controller, and a snapshot is due."""
 RETRY_MS = 10_000
 UPLOADS_WAIT_S = 60.0
-"""How long a snapshot waits for the segments of compacted partitions."""
+"""How long a snapshot waits for the segments of compacted partitions, unless its interval is shorter."""
+EARLY_MS = 2_000
+"""The least time between two snapshots, when one is wanted early."""
 POLL_S = 0.05
 SEALS_AT_ONCE = 50
 KEYS_PER_STEP = 2_000
 LATE_INTERVALS = 3
 MIN_LATE_MS = 120_000
 """The newest snapshot is too old after that many intervals, and no sooner than this."""
+EXPIRY = "delete old snapshots"
 WHAT = "keep a recent snapshot of the metadata"
 
 
@@ -58,8 +68,9 @@ class Snapshots:
     """Used on the event loop."""
 
     def __init__(
-        self, parts: NodeParts, partitions: PartitionManager, bucket: Bucket, claim: Claim, health: Health
-    ) -> None:
+        self, parts: NodeParts, partitions: PartitionManager, bucket: Bucket, claim: Claim, health: Health,
+        old_folders: OldFolders,
+    ) -> None:  # fmt: skip
         self._parts = parts
         self._image = parts.image
         self._log_config = partitions.led.log_config
@@ -76,7 +87,15 @@ class Snapshots:
         """The partitions of the snapshot that is being taken."""
         self._named: dict[SnapshotName, list[str]] = {}
         """The keys in this cluster's folder that each known snapshot names."""
-        self._needs_other_folders: bool | None = None
+        self._old_folders = old_folders
+        self._wanted_index = 0
+        """The newest snapshot should have this entry of the metadata log, without waiting for the interval."""
+        self._taking = asyncio.Lock()
+
+    def take_soon(self) -> None:
+        """A restore mustn't undo what was just applied, or the cluster's folder has no snapshot."""
+        self._wanted_index = self._image.applied_index
+        self._due_ms = min(self._due_ms, self._parts.clock.now_ms() + EARLY_MS)
 
     def check_s(self) -> float:
         return min(max(self._interval_ms / 4000, POLL_S), LONGEST_CHECK_S) if self._interval_ms else LONGEST_CHECK_S
@@ -109,14 +128,8 @@ class Snapshots:
         if 0 < self._due_ms - now_ms <= self._interval_ms:  # further off, the interval or the clock has changed
             return
         try:
-            folder = await self._claim.check()
-            kept = await snapshots_in(self._bucket, folder)
-            if kept:
-                self._newest_ms = kept[-1].taken_ms
-            if not (kept and 0 <= now_ms - self._newest_ms < self._interval_ms):
-                kept.append(await self._take(folder))
-                self._newest_ms = kept[-1].taken_ms
-            await self._bucket.delete([name.key for name in kept[: -self._parts.settings.remote_snapshot_count]])
+            async with self._taking:
+                newest = await self._keep_recent(now_ms)
         except KafkaError as error:
             self._due_ms = self._parts.clock.now_ms() + min(RETRY_MS, self._interval_ms)
             if self.is_late:
@@ -125,35 +138,64 @@ class Snapshots:
             else:
                 logger.info("the snapshot of the metadata is put off: %s", error)
         else:
-            self._due_ms = self._newest_ms + self._interval_ms
+            self._due_ms = newest.taken_ms + self._interval_ms
+            if newest.log_index < self._wanted_index:
+                self.take_soon()
             self._health.worked(WHAT)
 
-    async def _take(self, folder: str) -> SnapshotName:
-        """Raises KafkaError."""
-        slicer, now_ms = self._parts.slicer, self._parts.clock.now_ms()
+    async def take_last(self) -> None:
+        """Before a stop, on any node: it may be the last one that can. Raises KafkaError."""
+        if self._interval_ms:
+            async with self._taking:
+                kept = await snapshots_in(self._bucket, await self._claim.folder())
+                await self._take(kept, self._parts.clock.now_ms(), wait_s=0)
+
+    async def _keep_recent(self, now_ms: int) -> SnapshotName:
+        """Returns the newest snapshot. Raises KafkaError."""
+        await self._claim.check()
+        kept = await snapshots_in(self._bucket, await self._claim.folder())
+        if kept:
+            self._newest_ms = kept[-1].taken_ms
+            if 0 <= now_ms - kept[-1].taken_ms < self._interval_ms and kept[-1].log_index >= self._wanted_index:
+                return kept[-1]
         if self._sealed_ms is None or not 0 <= now_ms - self._sealed_ms < self._interval_ms:
             await self._seal_offsets()  # not for each retry, or small segments would pile up
             self._sealed_ms = now_ms
-        taken_ms = self._sealed_ms
+        name = await self._take(kept, self._sealed_ms, min(UPLOADS_WAIT_S, max(self._interval_ms, EARLY_MS) / 1000))
+        self._sealed_ms, self._newest_ms = None, name.taken_ms
+        expired = expired_among([*kept, name], self._parts.settings.remote_snapshot_count, self._interval_ms)
         try:
-            await self._copy_compacted()
+            await self._claim.delete([each.key for each in expired], name.log_index)
+        except StoreError as error:
+            self._health.failed(EXPIRY, error, self._interval_ms / 1000)
+        else:
+            self._health.worked(EXPIRY)
+        return name
+
+    async def _take(self, kept: list[SnapshotName], taken_ms: int, wait_s: float) -> SnapshotName:
+        """Store a snapshot, and read it back: the older ones go in its place. Raises KafkaError."""
+        slicer = self._parts.slicer
+        try:
+            await self._copy_compacted(kept, wait_s)
             image = await slicer.run(self._copy_image())
             keys = [key async for key in slicer.each(_keys_of(each for _, _, each in image.partitions())) if key]
-            data = await slicer.run(encode_snapshot(keys, await slicer.run(image.snapshot_in_steps())))
-            if not self._is_controller or self._image.store.folder != folder:
-                raise StoreError("the controller or the cluster's folder has changed meanwhile")
+            folder, line = await self._claim.confirm(image.applied_index), self._image.store_line
+            if folder != image.store.folder or (kept and kept[-1].folder != folder):
+                raise StoreError("the cluster's folder has changed meanwhile")
+            description = Description(
+                line.writer, kept[-1].key if kept else "", line.former_folder, decode_origins(line.origins),
+                topic_defaults(self._parts.settings),
+            )  # fmt: skip
             name = SnapshotName(folder, image.applied_index, taken_ms)
-            await self._bucket.put(name.key, data)
+            self._claim.note_made(name.key)
+            await self._bucket.put(
+                name.key,
+                await slicer.run(encode_snapshot(keys, await slicer.run(image.snapshot_in_steps()), description)),
+            )
+            await read_snapshot(self._bucket, name)
         finally:
             self._chains = {}
-        self._sealed_ms = None
-        needs_others = not all([is_in_folder(key, folder) async for key in slicer.each(keys)])
-        if self._needs_other_folders is None:
-            is_restored = self._parts.me.restored_from is not None
-            self._needs_other_folders = is_restored or len(await self._bucket.folders()) > 1
-        if self._needs_other_folders and not needs_others:
-            logger.info("all stored segments are in %s now: this cluster no longer needs another folder", folder)
-        self._needs_other_folders = needs_others
+        await self._old_folders.follow(folder, keys, is_first=not kept)
         return name
 
     async def _seal_offsets(self) -> None:
@@ -164,20 +206,35 @@ class Snapshots:
             seals = [self._rollovers.roll_over(topic.id, index, reason=RolloverReason.AGE) for index in some]
             for index, error in zip(some, await asyncio.gather(*seals, return_exceptions=True), strict=True):
                 if isinstance(error, KafkaError):
-                    raise StoreError(f"{OFFSETS_TOPIC}-{index} can't be sealed: {error}")
-                if error is not None:
+                    logger.warning("the snapshot lacks the latest commits in %s-%d: %s", OFFSETS_TOPIC, index, error)
+                elif error is not None:
                     raise error
 
-    async def _copy_compacted(self) -> None:
-        until_s = self._parts.clock.monotonic() + UPLOADS_WAIT_S
-        while awaited := await self._parts.slicer.run(self._copy_stored()):
-            if self._parts.clock.monotonic() >= until_s:
-                raise StoreError(f"{awaited} is compacted, and some of its sealed segments aren't stored yet")
+    async def _copy_compacted(self, kept: list[SnapshotName], wait_s: float) -> None:
+        slicer, until_s = self._parts.slicer, self._parts.clock.monotonic() + wait_s
+        while (awaited := await slicer.run(self._copy_stored())) and self._parts.clock.monotonic() < until_s:  # noqa: ASYNC110
             await asyncio.sleep(POLL_S)
+        if not awaited:
+            return
+        last = await self._last_image(kept)
+        async for topic_id, index in slicer.each(awaited):
+            topic, before = self._image.topics.get(topic_id), last.topics.get(topic_id)
+            if topic is not None and before is not None and index < len(before.partitions):
+                chain = self._chain(topic_id, index, topic.partitions[index])
+                chain.sealed = with_earlier(chain, before.partitions[index].sealed)
 
-    def _copy_stored(self) -> Steps[str]:
-        """Copy the compacted partitions that are ready. Returns the name of one that isn't."""
-        awaited = ""
+    async def _last_image(self, kept: list[SnapshotName]) -> ClusterImage:
+        """An empty one if no snapshot can be read."""
+        image = ClusterImage()
+        for name in reversed(kept):
+            with suppress(ObjectMissing, DamagedObject, UnreadableSnapshot):  # the sweeper reports it
+                await self._parts.slicer.run(image.load_in_steps((await read_snapshot(self._bucket, name)).image()))
+                break
+        return image
+
+    def _copy_stored(self) -> Steps[list[PartitionKey]]:
+        """Copy the compacted partitions that are ready. Returns the others."""
+        awaited = []
         for topic in list(self._image.topics.values()):
             config = self._log_config(topic)
             for index, partition in enumerate(topic.partitions if config.is_stored and config.compaction else ()):
@@ -186,7 +243,7 @@ class Snapshots:
                 if all(each.stored_key or not each.size_bytes for each in reversed(partition.sealed)):
                     self._chain(topic.id, index, partition)
                 else:
-                    awaited = f"{topic.name}-{index}"
+                    awaited.append((topic.id, index))
                 yield
             yield
         return awaited
@@ -230,12 +287,35 @@ class Snapshots:
         slicer = self._parts.slicer
         try:
             keys = await slicer.run((await read_snapshot(self._bucket, name)).keys())
+        except ObjectArchived:
+            raise
         except ObjectMissing:  # it has just expired
             return []
         except DamagedObject as error:
             logger.error("%s. Nothing can be restored from it", error)
             return []
         return [sys.intern(key) async for key in slicer.each(keys) if is_in_folder(key, folder)]
+
+
+def expired_among(names: list[SnapshotName], count: int, interval_ms: int) -> list[SnapshotName]:
+    """One that was taken early goes when the next comes, so that a burst of them doesn't push out the history."""
+    spaced: list[SnapshotName] = []
+    for name in names[:-1]:
+        if not (spaced and 0 <= name.taken_ms - spaced[-1].taken_ms < interval_ms):
+            spaced.append(name)
+    staying = {*[*spaced, names[-1]][-count:], max(names)}
+    return [name for name in names if name not in staying]
+
+
+def with_earlier(partition: PartitionImage, earlier: list[SealedSegment]) -> list[SealedSegment]:
+    """A compacted chain that isn't all stored, with the stored segments that an earlier snapshot had of it."""
+    by_id = {each.id: each for each in partition.sealed}
+    for old in earlier:
+        now = by_id.get(old.id)
+        is_current = now is not None and now.stored_key and now.generation == old.generation
+        if old.stored_key and not is_current and old.end_offset > partition.log_start_offset:
+            by_id[old.id] = old
+    return [by_id[each] for each in sorted(by_id)]
 
 
 def _keys_of(partitions: Iterable[PartitionImage]) -> Iterator[str]:

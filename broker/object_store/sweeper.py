@@ -6,6 +6,7 @@ of any upload that is still under way, and only then looks at the image for the 
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Collection
 from typing import TYPE_CHECKING
@@ -15,27 +16,29 @@ from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, StoreErro
 from walrusmq.broker.object_store.claim import Claim, named_objects
 from walrusmq.broker.replication.transfers import find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.time_slicer import batches
 
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.health import Health
-    from walrusmq.broker.partitions.holder_changes import HolderChanges
+    from walrusmq.broker.object_store.repairs import Repairs
     from walrusmq.segments.local_segments import LocalSegment
 
 logger = logging.getLogger("walrusmq.store")
 
 SHORTEST_INTERVAL_S = 0.2
 LONGEST_INTERVAL_S = 900.0
+REPAIRS_AT_ONCE = 16
 WHAT = "be swept"
 
 
 class Sweeper:
     """Used on the event loop."""
 
-    def __init__(self, parts: NodeParts, changes: HolderChanges, bucket: Bucket, claim: Claim, health: Health) -> None:
+    def __init__(self, parts: NodeParts, repairs: Repairs, bucket: Bucket, claim: Claim, health: Health) -> None:
         self._parts = parts
         self._image = parts.image
-        self._changes = changes
+        self._repairs = repairs
         self._bucket = bucket
         self._claim = claim
         self._health = health
@@ -52,10 +55,14 @@ class Sweeper:
 
     async def sweep(self) -> None:
         """One round. It does nothing on a node that isn't the controller."""
-        if self._parts.proposer.log.leader != self._parts.me.node_id:
-            return
+        if self._parts.proposer.log.leader == self._parts.me.node_id:
+            await self.sweep_here()
+
+    async def sweep_here(self) -> None:
+        """One round. Any other node than the controller only looks for missing objects."""
         try:
-            await self._sweep(await self._claim.check())
+            await self._claim.check()
+            await self._sweep(await self._claim.folder())
         except StoreError as error:
             self._health.failed(WHAT, error, self.interval_s())
         except KafkaError as error:
@@ -75,15 +82,28 @@ class Sweeper:
                     unnamed[key] = self._unnamed_since_s.get(key, now_s)
         self._unnamed_since_s = unnamed
         until_s = self._parts.clock.monotonic() - self._delay_s
-        due = [key async for key, since_s in slicer.each(unnamed.items()) if since_s <= until_s]
+        is_controller = self._parts.proposer.log.leader == self._parts.me.node_id
+        due = [key async for key, since_s in slicer.each(unnamed.items()) if since_s <= until_s and is_controller]
+        lost = await self._repair(unlisted.values())
+        await self._delete(folder, [key async for key in slicer.each(due) if self._claim.may_delete(key)])
+        if lost:
+            first = lost[0]
+            raise ObjectMissing(
+                f"objects are missing ({len(lost)}), such as {first.segment.stored_key} with offsets "
+                f"{first.segment.first_offset} to {first.segment.end_offset - 1} of {first.topic}-{first.index}"
+            )
+
+    async def _delete(self, folder: str, due: list[str]) -> None:
+        slicer, image = self._parts.slicer, self._image
         if due := await self._unprotected(due):
             floor = max([begun_at(key) async for key in slicer.each(due)]) + 1
             await self._parts.proposer.propose(ClaimStore(floor=floor))
             named = await slicer.run(named_objects(image, folder))
-            for key in await self._unprotected([key async for key in slicer.each(due) if key not in named]):
-                await self._bucket.delete([key])
-                self._parts.metrics.store_deleted_objects += 1
-        await self._report_missing(unlisted.values())
+            due = await self._unprotected([key async for key in slicer.each(due) if key not in named])
+            await self._claim.delete(due, image.applied_index, self._count_deleted)
+
+    def _count_deleted(self) -> None:
+        self._parts.metrics.store_deleted_objects += 1
 
     async def _unprotected(self, keys: list[str]) -> list[str]:
         for protector in self.protectors if keys else ():
@@ -91,28 +111,15 @@ class Sweeper:
             keys = [key async for key in self._parts.slicer.each(keys) if key not in protected]
         return keys
 
-    async def _report_missing(self, unlisted: Collection[LocalSegment]) -> None:
-        """A segment that a node still holds is stored again. Raises ObjectMissing for any other."""
-        lost: list[LocalSegment] = []
-        async for each in self._parts.slicer.each(unlisted):
-            if find_sealed(self._image, name_of(each)) != each:
-                continue
-            try:
-                key = each.segment.stored_key
-                if await self._bucket.size_of(key) <= each.segment.size_bytes:  # a listing may be incomplete
-                    raise ObjectMissing(f"the object {key} is cut short")
-            except ObjectMissing as error:
-                if each.segment.members:
-                    await self._claim.check()  # the whole store may have gone meanwhile
-                    logger.error(
-                        "%s-%d: segment %d is stored again: %s", each.topic, each.index, each.segment.id, error
-                    )
-                    await self._changes.record(each, each.segment.members, stored_key="")
-                else:
-                    lost.append(each)
-        if lost:
-            first = lost[0]
-            raise ObjectMissing(
-                f"objects are missing ({len(lost)}), such as {first.segment.stored_key} with offsets "
-                f"{first.segment.first_offset} to {first.segment.end_offset - 1} of {first.topic}-{first.index}"
-            )
+    async def _repair(self, unlisted: Collection[LocalSegment]) -> list[LocalSegment]:
+        """Returns the segments that stay without an object, and that no node holds."""
+        lost = []
+        for some in batches(list(unlisted), REPAIRS_AT_ONCE):
+            await asyncio.gather(*(self._repairs.repair(each.segment.stored_key) for each in some))
+            for each in some:
+                if find_sealed(self._image, name_of(each)) == each and not each.segment.members:
+                    try:
+                        await self._bucket.size_of(each.segment.stored_key)  # a listing may be incomplete
+                    except ObjectMissing:
+                        lost.append(each)
+        return lost

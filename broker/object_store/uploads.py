@@ -26,9 +26,10 @@ from walrusmq.broker.metadata.holders import live_holders
 from walrusmq.broker.metadata.image import StaleMove
 from walrusmq.broker.metadata.store_claim import ClaimStore, is_in_folder, segment_key
 from walrusmq.broker.object_store.bucket import PART_BYTES, Bucket, StoreError
-from walrusmq.broker.object_store.claim import Claim, random_name, sealed_segments
+from walrusmq.broker.object_store.claim import Claim, sealed_segments
 from walrusmq.broker.object_store.objects import LogBlocks
 from walrusmq.broker.object_store.stand_ins import StandIns, Turn
+from walrusmq.broker.object_store.turns import random_name
 from walrusmq.broker.replication.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.scan import DamagedLog
@@ -97,7 +98,9 @@ class Uploads:
         match command:
             case RolloverSegment() | SetHolders() | CompactSegment() | MoveSegment():
                 self._consider(SegmentName(command.topic_id, command.partition, command.segment_id), NEW)
-            case SetConfigs() | ClaimStore() | RegisterNode() | EndSession():
+            case SetConfigs() | RegisterNode() | EndSession():
+                self.catch_up()
+            case ClaimStore() if command.folder:
                 self.catch_up()
 
     async def stand_in(self) -> None:
@@ -188,6 +191,7 @@ class Uploads:
         """Returns the key of a verified object. Raises StoreError, OSError, DamagedLog."""
         segment, folder = current.segment, await self._claim.folder()
         key = segment_key(folder, *current.key, self._image.applied_index, random_name())
+        self._claim.note_made(key)
         is_here = self._parts.me.node_id in segment.members
         async with aclosing(self._parts_of(current) if is_here else self._downloads.parts(segment)) as parts:
             if segment.size_bytes > PART_BYTES:

@@ -32,7 +32,7 @@ from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.members import is_draining
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.overview.cluster_activity import ClusterActivity
-from walrusmq.broker.overview.lag import BEHIND_S, Lag, LagWatch
+from walrusmq.broker.overview.lag import BEHIND_S, Lag, LagWatch, roughly
 from walrusmq.broker.overview.problems import Health, lag_warnings, transaction_warnings, warnings
 from walrusmq.broker.overview.segment_map import MAX_PARTITIONS_OF_TOPIC, Json, SegmentMap, compact_json
 from walrusmq.broker.security.authorizer import UNRESTRICTED, Access
@@ -248,11 +248,13 @@ class LivePicture:
         lags = [lag for lag in self._lags if lag.seconds >= BEHIND_S and self._sees(lag.topic, lag.group)]
         problems, transactions = self._health.problems, activity.transactions(self._access)
         worries = warnings(image, activity, self._counts, lags) if self._sees() else lag_warnings(lags)
+        unstored_ms = max((each.unstored_age_ms for each in activity.nodes.values()), default=-1)
         return {
             "time": time(),
             "problems": self._failure + (problems if self._sees() or not problems else [HIDDEN_PROBLEMS]),
             "isFailingOver": self._health.is_failing_over,
             "warnings": worries + transaction_warnings(transactions),
+            "unstored": roughly(unstored_ms / 1000) if unstored_ms > 0 and self._sees() else "",
             "away": [node.id for node in self._health.reachable().nodes.values() if not node.is_live],
             "repairs": [
                 [topic.name, each.partition, each.segment_id, node_id, each.source, each.done_bytes, each.size_bytes]

@@ -125,6 +125,7 @@ class OwnActivity:
             is_catching_up=self._is_catching_up(),
             repaired_bytes=metrics.repaired_bytes,
             sick_nodes=[SickNode(node_id=each, problem=why) for each, why in self._node.cluster.sick_disks().items()],
+            unstored_age_ms=self._node.unstored_age_ms(),
         )
         if (sealed := self._sealed()) is not None:
             self._add_repairs(described, sealed)

@@ -322,6 +322,8 @@ class Inventory:
                 since_s = notes.unneeded_since_s[generation] = notes.unneeded_since_s[generation] or now_s
                 if (wait_s := since_s + config.file_delete_delay_ms / 1000 - now_s) > 0:
                     return wait_s
+            if is_known and current is not None and await self._is_last_copy(current):
+                return None
         if find_sealed(self._image, name) == current and generation not in self._transfers.kept_generations(name):
             await self._transfers.run(name, work)
             del notes.unneeded_since_s[generation]
@@ -330,7 +332,9 @@ class Inventory:
     async def _is_needed(self, current: LocalSegment, generation: int, size: int) -> bool:
         """Whether a repair may need a log that the image doesn't name here. Raises KafkaError, OSError."""
         image, segment = self._image, current.segment
-        if self._store.holds(segment) or not segment.size_bytes or segment.stored_key:
+        if self._store.holds(segment) or not segment.size_bytes:
+            return False
+        if segment.stored_key:  # `_is_last_copy` decides, just before the removal
             return False
         is_current = generation == segment.generation
         if not await self._mending.is_held_elsewhere(current):
@@ -338,6 +342,13 @@ class Inventory:
                 await self._mending.adopt(current)
             return True
         return is_current and shortage(image, image.partition(current.topic_id, current.index), segment) is not None
+
+    async def _is_last_copy(self, current: LocalSegment) -> bool:
+        """Whether neither a node nor the object store can stand in for a stored segment's file. Raises KafkaError."""
+        segment, stored = current.segment, self._transfers.stored
+        if not segment.stored_key or self._store.holds(segment) or await self._mending.is_held_elsewhere(current):
+            return False
+        return stored is None or not await stored.is_intact(segment)
 
 
 def _was_sealed_empty(partition: PartitionImage, segment_id: int, first_offset: int) -> bool:

@@ -56,10 +56,13 @@ ANSWER_S = 2.0
 
 
 class StoredLogs(Protocol):
-    """The logs in the object store. Both calls may raise KafkaError."""
+    """The logs in the object store. All calls may raise KafkaError."""
 
     async def read_log(self, segment: SealedSegment, position: int) -> bytes:
-        """The next part of the log."""
+        """The next part of the log. Empty if the object ends too soon."""
+
+    async def is_intact(self, segment: SealedSegment) -> bool:
+        """Read the whole object now. If it is missing or damaged, it is repaired, from a file here if need be."""
 
     async def written_ms(self, segment: SealedSegment) -> int:
         """When the log's file was written."""

@@ -10,16 +10,21 @@ import os
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field, replace
 from functools import partial
+from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import ALL_NODES
-from walrusmq.broker.metadata.topics import INTERNAL_TOPICS, OFFSETS_TOPIC
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.object_store.bucket import Bucket, open_bucket
 from walrusmq.broker.object_store.downloads import Downloads
-from walrusmq.broker.object_store.snapshot_objects import SnapshotName, in_words
+from walrusmq.broker.object_store.lineage import Origin
+from walrusmq.broker.object_store.snapshot_objects import SNAPSHOTS, snapshots_by_folder
 from walrusmq.broker.restore import new_image
-from walrusmq.broker.restore.first_batches import StoredGroups, first_batches
-from walrusmq.broker.restore.source import NotRestorable, find_missing, load_newest, utc
+from walrusmq.broker.restore.first_batches import first_batches
+from walrusmq.broker.restore.old_defaults import keep_defaults, keep_history
+from walrusmq.broker.restore.patience import PatientBucket
+from walrusmq.broker.restore.source import NotRestorable, Sources, utc
+from walrusmq.broker.restore.survey import Survey
 from walrusmq.broker.settings.store_settings import RestoreUrl
 from walrusmq.consensus.group_storage import FIRST_TERM, GroupStorage
 from walrusmq.consensus.raft.types import Snapshot
@@ -40,21 +45,19 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.restore")
 
-MAX_NAMED = 10
-"""How many topics or missing segments a report names."""
+MAX_LISTED = 100
+"""How many missing segments the log lists. ``walrusmq store check`` lists all."""
 
 
 @dataclass(slots=True)
 class _Plan:
     """What the data folder will hold."""
 
-    name: SnapshotName
     image: ClusterImage
     changes: dict[int, list[StateRecord]] = field(default_factory=dict)
     """The new records of ``__consumer_offsets``, by partition."""
     pending: dict[int, list[int]] = field(default_factory=dict)
     """The producers that have unfinished offsets there."""
-    groups: int = 0
     lowered_offsets: int = 0
     warnings: list[str] = field(default_factory=list)
 
@@ -67,85 +70,84 @@ async def restore(
     assert settings.restore is not None
     assert settings.remote_storage_url is not None
     url = RestoreUrl.of(settings.restore)
-    other_url = None if url.root == settings.remote_storage_url.rstrip("/") else url.root
+    other_url = "" if url.root == settings.remote_storage_url.rstrip("/") else url.root
     logger.info("restoring from %s", settings.restore)
+
+    def open_patiently(root: str) -> Bucket:
+        return PatientBucket(open_bucket(root, settings))
+
     async with AsyncExitStack() as opened:
         try:
-            downloads = Downloads(own_bucket, partial(open_bucket, settings=settings), parts.metrics)
-            opened.push_async_callback(downloads.stop)
-            bucket = own_bucket
-            if other_url is not None:
-                bucket = open_bucket(other_url, settings)
+            bucket = open_patiently(other_url) if other_url else PatientBucket(own_bucket)
+            if other_url:
                 opened.push_async_callback(bucket.close)
+            downloads = Downloads(bucket, open_patiently, parts.metrics)
+            opened.push_async_callback(downloads.stop)
             if url.root.startswith("file://") and not files.exists(url.root.removeprefix("file://")):
                 raise NotRestorable("there is no such folder")  # the first call would make it
-            plan = _Plan(*await load_newest(bucket, url, parts.slicer))
-            _adopt(plan, parts, founder, other_url)
-            await _check_objects(plan, url, downloads)
-            await _reset_groups(plan, downloads, parts)
+            survey = await _survey(parts, url, downloads, PatientBucket(own_bucket) if other_url else None)
+            plan = _adopt(survey, parts, founder, url, other_url)
         except (NotRestorable, KafkaError) as error:
             raise NotRestorable(f"can't restore from {settings.restore}: {error}") from None
-        identity = replace(founder, restored_from=f"{url.root}/{plan.name.key}")
+        identity = replace(founder, restored_from=f"{url.root}/{survey.source.name.key}")
         thread = Background("walrus-restore")
         opened.push_async_callback(thread.stop)
         await thread.run(partial(folder.begin_restore, identity))
         await _write(plan, files, str(folder.path), thread, parts.clock.now_ms())
         await thread.run(folder.finish_restore)
-    _report(plan, identity, parts.clock.now_ms())
+    _report(plan, survey, identity, parts.clock.now_ms())
     return identity
 
 
-def _adopt(plan: _Plan, parts: NodeParts, founder: NodeIdentity, other_url: str | None) -> None:
-    image, settings = plan.image, parts.settings
-    if founder.cluster_id == plan.name.cluster_id:
+async def _survey(parts: NodeParts, url: RestoreUrl, downloads: Downloads, elsewhere: Bucket | None) -> Survey:
+    """``elsewhere`` is where the new cluster stores, if that isn't the URL. Raises NotRestorable, StoreError."""
+    settings, sources = parts.settings, Sources(downloads.bucket_at(""), parts.slicer)
+    await sources.read()
+    names = sources.choose(url, settings.ignored_folders)
+    # the same command may have run before, from a service file: then the store has a newer cluster than it names
+    root, later = url.root, sources.made_by(url)
+    if elsewhere is not None and (found := await snapshots_by_folder(elsewhere)):
+        root = str(settings.remote_storage_url).rstrip("/")
+        later = [each[-1] for folder, each in found.items() if each[-1] not in sources.by_folder.get(folder, ())]
+    if later := [each for each in later if each.folder not in settings.ignored_folders]:
+        newest = max(later, key=attrgetter("taken_ms"))
+        raise NotRestorable(
+            f"a later cluster has stored snapshots until {utc(newest.taken_ms)}. To continue it, restore from "
+            f"{root}/{newest.folder}/{SNAPSHOTS}. If it was only a practice, add --restore-ignore "
+            + ",".join([*settings.ignored_folders, *(each.folder for each in later)])
+        )
+    survey = Survey(await sources.load(names), downloads, parts.slicer, reads_all=False)
+    await survey.run(sources)
+    if (unreadable := [each for each in survey.missing if each.is_unreadable]) and not url.name:
+        raise NotRestorable(
+            f"segments are missing or damaged ({len(unreadable)}), such as {unreadable[0]}. To restore without "
+            f"them, name the snapshot: {url.root}/{survey.source.name.key}"
+        )
+    return survey
+
+
+def _adopt(survey: Survey, parts: NodeParts, founder: NodeIdentity, url: RestoreUrl, other_url: str) -> _Plan:
+    (name, image, description, passed), settings, now_ms = survey.source, parts.settings, parts.clock.now_ms()
+    plan = _Plan(image)
+    if founder.cluster_id == name.cluster_id:
         raise NotRestorable(f"cluster.id is {founder.cluster_id}, as in the old cluster: leave it out, or set another")
     if nodes := sorted(image.node_configs.keys() - {ALL_NODES}):
         plan.warnings.append(f"settings for single nodes aren't restored, and nodes {', '.join(nodes)} had some")
     if image.acls.rules and settings.authorizer == "none":
         plan.warnings.append("the ACLs have no effect, because this node has no authorizer")
-    stored_before = {topic.id for topic, _, each in image.partitions() if any(one.stored_key for one in each.sealed)}
-    if empty := sorted(t.name for t in image.topics.values() if t.id not in stored_before and _is_users(t.name)):
-        more = f" and {len(empty) - MAX_NAMED} more" if len(empty) > MAX_NAMED else ""
-        plan.warnings.append(f"these topics had no stored segment, and are empty: {', '.join(empty[:MAX_NAMED])}{more}")
-    gaps = list(new_image.gaps(image))
-    plan.warnings += [
-        f"{name} ends at offset {end}, before a segment that wasn't stored. Later ones were, up to offset {stored_end}"
-        for name, end, stored_end in gaps[:MAX_NAMED]
-    ]
-    if len(gaps) > MAX_NAMED:
-        plan.warnings.append(f"{len(gaps) - MAX_NAMED} more partitions end before such a gap")
-    new_image.keep_stored(image)
-    new_image.give_to(image, founder.node_id, parts.clock.now_ms(), other_url)
-
-
-async def _check_objects(plan: _Plan, url: RestoreUrl, downloads: Downloads) -> None:
-    """Only a snapshot that was asked for by its name is restored in part."""
-    missing = await find_missing(plan.image, downloads)
-    if not missing:
-        return
-    if not url.name:
-        raise NotRestorable(
-            f"segments are missing or damaged ({len(missing)}), such as {missing[0].description}. To restore without "
-            f"them, name the snapshot: {url.root}/{plan.name.key}"
-        )
-    plan.warnings += [f"left out {each.description}" for each in missing[:MAX_NAMED]]
-    if len(missing) > MAX_NAMED:
-        plan.warnings.append(f"left out {len(missing) - MAX_NAMED} more segments")
-    keys = {each.key for each in missing}
-    for _, _, partition in plan.image.partitions():
-        new_image.leave_out(partition, keys)
-
-
-async def _reset_groups(plan: _Plan, downloads: Downloads, parts: NodeParts) -> None:
-    topic = plan.image.topics_by_name.get(OFFSETS_TOPIC)
-    for index, partition in enumerate(topic.partitions if topic else ()):
-        groups = StoredGroups()
-        await groups.load(partition, downloads, parts.slicer)
-        lowered = list(groups.lowered(plan.image))
-        plan.changes[index] = [*groups.emptied(parts.clock.now_ms()), *lowered]
+    settings.change(image.node_configs.get(ALL_NODES, {}), {})
+    if description is None:
+        plan.warnings += keep_history(image, name.taken_ms, settings)
+    else:
+        plan.warnings += keep_defaults(image, description.topic_defaults, settings)
+    origin = Origin(str(url), other_url, name.key, passed.key, is_whole=not survey.missing)
+    new_image.give_to(image, founder.node_id, now_ms, [*(description.origins if description else ()), origin])
+    for index, groups in enumerate(survey.groups):
+        lowered = list(groups.lowered(image))
+        plan.changes[index] = [*groups.emptied(now_ms), *lowered]
         plan.pending[index] = groups.pending.producer_ids
-        plan.groups += len(groups.offsets)
         plan.lowered_offsets += len(lowered)
+    return plan
 
 
 async def _write(plan: _Plan, files: Files, folder: str, thread: Background, now_ms: int) -> None:
@@ -179,37 +181,23 @@ def _write_metadata(files: Files, folder: str, image: ClusterImage) -> None:
         storage.close()
 
 
-def _is_users(topic: str) -> bool:
-    return topic not in INTERNAL_TOPICS
-
-
-def _report(plan: _Plan, identity: NodeIdentity, now_ms: int) -> None:
-    image, taken_ms = plan.image, plan.name.taken_ms
-    topics = [topic for topic in image.topics.values() if _is_users(topic.name)]
-    partitions = [partition for topic in topics for partition in topic.partitions]
-    segments = [segment for partition in partitions for segment in partition.sealed]
-    newest_ms = min(max((segment.max_timestamp for segment in segments), default=-1), now_ms)
-    counts = {
-        "topics": len(topics),
-        "partitions": len(partitions),
-        "segments": len(segments),
-        "bytes": sum(segment.size_bytes for segment in segments),
-        "groups": plan.groups,
-        "users": len(image.users.by_name),
-        "ACLs": len(image.acls.rules),
-        "quotas": len(image.quotas),
-    }
+def _report(plan: _Plan, survey: Survey, identity: NodeIdentity, now_ms: int) -> None:
+    """It ends with what is missing."""
+    name, missing = survey.source.name, survey.missing
+    logger.warning("restored cluster %s as %s, from %s", name.cluster_id, identity.cluster_id, survey.summary(now_ms))
     logger.warning(
-        "restored cluster %s as %s, from its snapshot of %s (%s old): %s",
-        plan.name.cluster_id, identity.cluster_id, utc(taken_ms), in_words(now_ms - taken_ms),
-        ", ".join(f"{what} {count:,}" for what, count in counts.items()),
-    )  # fmt: skip
-    logger.warning(
-        "%swhat wasn't sealed and stored at the snapshot is lost. Committed offsets that were lowered to their "
-        "partition's end: %d. Open transactions that were aborted: %d",
-        f"the newest record is from {utc(newest_ms)} ({in_words(now_ms - newest_ms)} old); " if newest_ms >= 0 else "",
+        "what wasn't sealed and stored is lost. Committed offsets that were lowered to their partition's end: %d. Open "
+        "transactions that were aborted: %d",
         plan.lowered_offsets,
-        len({each.producer_id for _, _, partition in image.partitions() for each in partition.open.transactions}),
+        len({each.producer_id for _, _, partition in plan.image.partitions() for each in partition.open.transactions}),
     )
-    for warning in plan.warnings:
-        logger.warning("%s", warning)
+    for line in (*survey.notes(now_ms), *plan.warnings, *(f"left out {each}" for each in missing[:MAX_LISTED])):
+        logger.warning("%s", line)
+    if missing:
+        logger.warning(
+            "the restore is incomplete. Segments that are missing: %d. Keep the folder %s. `walrusmq store check %s` "
+            "lists them all",
+            len(missing), name.folder, identity.restored_from,
+        )  # fmt: skip
+    else:
+        logger.warning("no stored segment is missing")

@@ -2,48 +2,49 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator
+from collections.abc import Container, Sequence
 from dataclasses import replace
 
 from walrusmq.broker.metadata.commands import ALL_NODES
 from walrusmq.broker.metadata.floors import floors_beyond
 from walrusmq.broker.metadata.image import ClusterImage, NodeImage, PartitionImage
-from walrusmq.broker.metadata.store_claim import StoreClaim
+from walrusmq.broker.metadata.store_claim import StoreClaim, StoreLine
 from walrusmq.broker.metadata.topics import INTERNAL_TOPICS, OFFSETS_TOPIC
 from walrusmq.broker.metadata.transaction_facts import pass_on_aborts
+from walrusmq.broker.object_store.lineage import Origin, encode_origins
 from walrusmq.segments.segment import OpenSegment, OpenTransaction, SealedSegment
 
 MAX_PRODUCER_EPOCH = 2**15 - 1
 
 
-def gaps(image: ClusterImage) -> Iterator[tuple[str, int, int]]:
-    """The partitions that `keep_stored` will take stored segments from, with their new end and that of the segments."""
-    for topic, index, partition in image.partitions():
-        lost = partition.sealed[_stored_count(partition) :]
-        if later := [each for each in lost if each.stored_key]:
-            yield f"{topic.name}-{index}", lost[0].first_offset, later[-1].end_offset
+def drop_transactions(image: ClusterImage) -> list[bytes]:
+    """Forget the transactional ids, or a producer could commit a transaction whose records are lost.
 
-
-def _stored_count(partition: PartitionImage) -> int:
-    unstored = (at for at, each in enumerate(partition.sealed) if each.size_bytes and not each.stored_key)
-    return next(unstored, len(partition.sealed))
-
-
-def keep_stored(image: ClusterImage) -> None:
-    """End each chain before its first segment that isn't stored, and drop the state that doesn't outlive a cluster.
-
-    Transactional ids are among that: a producer could otherwise commit a transaction whose records are lost.
+    Returns the ids of the topics that are gone.
     """
-    for name in image.topics_by_name.keys() & (set(INTERNAL_TOPICS) - {OFFSETS_TOPIC}):
-        del image.topics[image.topics_by_name.pop(name).id]
-    for _, _, partition in image.partitions():
-        _cut(partition)
-        leave_out(partition, {""})
+    names = image.topics_by_name.keys() & (set(INTERNAL_TOPICS) - {OFFSETS_TOPIC})
+    return [image.topics.pop(image.topics_by_name.pop(name).id).id for name in sorted(names)]
+
+
+def keep_stored(partition: PartitionImage, unreadable: Container[str] = ()) -> None:
+    """End a chain with its last stored segment, and leave out those before it that can't be read.
+
+    What they have aborted stays aborted.
+    """
+    _cut(partition)
+    kept: list[SealedSegment] = []
+    for segment in partition.sealed:
+        if not segment.stored_key or segment.stored_key in unreadable:
+            pass_on_aborts(kept, len(kept), segment, is_lost=True)
+        else:
+            kept.append(segment)
+    partition.sealed = kept
 
 
 def _cut(partition: PartitionImage) -> None:
     sealed, opened = partition.sealed, partition.open
-    place = _stored_count(partition)
+    after_stored = next((at + 1 for at in reversed(range(len(sealed))) if sealed[at].stored_key), 0)
+    place = next((at for at in range(after_stored, len(sealed)) if sealed[at].size_bytes), len(sealed))
     lost = sealed[place:]
     del sealed[place:]
     end_offset = lost[0].first_offset if lost else opened.first_offset
@@ -61,21 +62,10 @@ def _cut(partition: PartitionImage) -> None:
     )
 
 
-def leave_out(partition: PartitionImage, keys: Container[str]) -> None:
-    """Take the segments with these keys out of the chain. What they have aborted stays aborted."""
-    kept: list[SealedSegment] = []
-    for segment in partition.sealed:
-        if segment.stored_key in keys:
-            pass_on_aborts(kept, len(kept), segment, is_lost=True)
-        else:
-            kept.append(segment)
-    partition.sealed = kept
-
-
-def give_to(image: ClusterImage, node_id: int, now_ms: int, other_url: str | None) -> None:
+def give_to(image: ClusterImage, node_id: int, now_ms: int, origins: Sequence[Origin]) -> None:
     """Make this node the only one. Epochs and producer ids jump ahead of all that the old cluster has given out.
 
-    ``other_url`` is where the segments are, if the new cluster stores its own elsewhere.
+    The last of the ``origins`` is this restore.
     """
     floors, incarnation, alone = floors_beyond(image, now_ms), image.applied_index, (node_id,)
     image.nodes = {node_id: NodeImage(node_id, incarnation, None, {}, "", image.feature_level, is_live=False)}
@@ -83,7 +73,8 @@ def give_to(image: ClusterImage, node_id: int, now_ms: int, other_url: str | Non
     image.node_configs = {name: configs for name, configs in image.node_configs.items() if name == ALL_NODES}
     image.next_producer_id = floors.producer_id
     image.first_epochs.floor = max(image.first_epochs.floor, floors.leader_epoch)
-    image.store = StoreClaim(image.store.owner)
+    image.store, image.store_line = StoreClaim(image.store.owner), StoreLine(origins=encode_origins(origins))
+    other_url = origins[-1].other_url
     for topic in image.topics.values():
         highest = max(partition.open.leader_epoch for partition in topic.partitions)
         topic.epoch_floor = epoch = max(topic.epoch_floor, floors.leader_epoch, highest + 1)
@@ -97,5 +88,5 @@ def give_to(image: ClusterImage, node_id: int, now_ms: int, other_url: str | Non
             ]
 
 
-def _key_at(url: str | None, key: str) -> str:
-    return key if url is None or "://" in key else f"{url}/{key}"
+def _key_at(url: str, key: str) -> str:
+    return key if not url or "://" in key else f"{url}/{key}"

@@ -1,18 +1,22 @@
-"""Chooses the snapshot to restore, and checks that the objects which it names are there."""
+"""Chooses the snapshot to restore. It never guesses between two lines of descent.
+
+A folder is *continued* by a cluster that was restored from its newest snapshot. A folder that nothing continues is the
+end of a line. A bare URL means the only such end.
+"""
 
 from __future__ import annotations
 
-import asyncio
 import logging
 import time
+from collections.abc import Collection
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.data_folder import DataFolderError
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL
+from walrusmq.broker.metadata.floors import EPOCH_MS, ORIGIN_MS
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.snapshot import UnreadableSnapshot
-from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
-from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing
+from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, Refused
 from walrusmq.broker.object_store.objects import DamagedObject
 from walrusmq.broker.object_store.snapshot_objects import (
     SNAPSHOTS,
@@ -20,89 +24,131 @@ from walrusmq.broker.object_store.snapshot_objects import (
     read_snapshot,
     snapshots_by_folder,
 )
-from walrusmq.runtime.time_slicer import batches
 
 if TYPE_CHECKING:
-    from walrusmq.broker.object_store.downloads import Downloads
+    from walrusmq.broker.object_store.lineage import Description, Origin
     from walrusmq.broker.settings.store_settings import RestoreUrl
     from walrusmq.runtime.time_slicer import TimeSlicer
-    from walrusmq.segments.segment import SealedSegment
 
 logger = logging.getLogger("walrusmq.restore")
-
-CHECKS_AT_ONCE = 32
 
 
 class NotRestorable(DataFolderError):
     """The message says why, and what to do."""
 
 
-class Missing(NamedTuple):
-    """A segment whose object is missing or damaged."""
+class Source(NamedTuple):
+    """A snapshot that can be read."""
 
-    key: str
-    description: str
+    name: SnapshotName
+    image: ClusterImage
+    description: Description | None
+    passed: SnapshotName
+    """The newest one that was asked for. All after ``name`` are damaged."""
 
 
-async def load_newest(bucket: Bucket, url: RestoreUrl, slicer: TimeSlicer) -> tuple[SnapshotName, ClusterImage]:
-    """The newest undamaged snapshot that the URL allows. Raises NotRestorable, StoreError."""
-    names = candidates(await snapshots_by_folder(bucket), url)
-    for name in reversed(names):
-        image = ClusterImage()
+class Folder(NamedTuple):
+    """What a cluster's newest snapshot says about its descent."""
+
+    newest: SnapshotName
+    origins: Collection[Origin] = ()
+    former_folder: str = ""
+    restored_ms: int = 0
+    """When an earlier release, which recorded no origins, restored it. Its first leader epoch tells that."""
+
+    def continues(self, other: Folder) -> bool:
+        if self.origins or self.former_folder:
+            return any(each.passed == other.newest.key for each in self.origins)
+        return self.newest.cluster_id != other.newest.cluster_id and self.restored_ms >= other.newest.taken_ms
+
+    def offered_at(self, root: str) -> str:
+        descent = "the first of its line"
+        if self.former_folder:
+            descent = f"a copy of the disks of {self.former_folder}, or their original"
+        elif self.origins:
+            descent = f"restored from {list(self.origins)[-1].snapshot}"
+        elif self.restored_ms > ORIGIN_MS + EPOCH_MS * 2**20:
+            descent = f"restored or copied at {utc(self.restored_ms)}"
+        return f"{root}/{self.newest.folder}/{SNAPSHOTS} (until {utc(self.newest.taken_ms)}; {descent})"
+
+
+class Sources:
+    """The snapshots at one URL. All calls may raise NotRestorable and StoreError."""
+
+    def __init__(self, bucket: Bucket, slicer: TimeSlicer) -> None:
+        self._bucket = bucket
+        self._slicer = slicer
+        self.by_folder: dict[str, list[SnapshotName]] = {}
+        self.folders: dict[str, Folder] = {}
+        """Empty if there is only one. Those that the restore passes over are here too."""
+
+    async def read(self) -> None:
+        self.by_folder = await snapshots_by_folder(self._bucket)
+        for folder, names in self.by_folder.items() if len(self.by_folder) > 1 else ():
+            self.folders[folder] = await self._descent(names)
+
+    async def _descent(self, names: list[SnapshotName]) -> Folder:
         try:
-            await slicer.run(image.load_in_steps((await read_snapshot(bucket, name)).image()))
-            if image.feature_level > FEATURE_LEVEL:
-                raise UnreadableSnapshot(f"it has feature level {image.feature_level}")
-        except (DamagedObject, ObjectMissing) as error:
-            logger.warning("%s", error)
-        except UnreadableSnapshot as error:
-            raise NotRestorable(f"{name.key} needs a newer version of WalrusMQ ({error})") from None
-        else:
-            return name, image
-    raise NotRestorable("the snapshot is damaged" if len(names) == 1 else f"all {len(names)} snapshots are damaged")
+            source = await self.load(names, level=logging.DEBUG)
+        except NotRestorable:  # it counts as a line of its own
+            return Folder(names[-1])
+        restored_ms, described = ORIGIN_MS + (source.image.first_epochs.floor + 1) * EPOCH_MS, source.description
+        if described is None:
+            return Folder(names[-1], restored_ms=restored_ms)
+        return Folder(names[-1], described.origins, described.former_folder, restored_ms)
 
+    def choose(self, url: RestoreUrl, ignored: Collection[str]) -> list[SnapshotName]:
+        """The snapshots that the URL allows, oldest first."""
+        if url.folder:
+            names = self.by_folder.get(url.folder, [])
+            if not (names := [name for name in names if name.key.endswith(f"/{url.name}") or not url.name]):
+                raise NotRestorable("there is no such snapshot")
+            return names
+        if not (left := [folder for folder in self.by_folder if folder not in ignored]):
+            raise NotRestorable(
+                "there is no snapshot. The URL must be the remote.storage.url of the old cluster, with its prefix"
+            )
+        if len(left) == 1:
+            return self.by_folder[left[0]]
+        folders = [self.folders[folder] for folder in left]
+        ends = [each for each in folders if not any(other.continues(each) for other in folders)] or folders
+        if len(ends) > 1:
+            choices = " or ".join(each.offered_at(url.root) for each in ends)
+            raise NotRestorable(
+                f"several clusters have stored snapshots there, and none continues the others. Name one: {choices}"
+            )
+        return self.by_folder[ends[0].newest.folder]
 
-def candidates(by_folder: dict[str, list[SnapshotName]], url: RestoreUrl) -> list[SnapshotName]:
-    """The snapshots of one cluster, oldest first. Raises NotRestorable."""
-    if url.folder:
-        names = [name for name in by_folder.get(url.folder, ()) if name.key.endswith(f"/{url.name}") or not url.name]
-        if not names:
-            raise NotRestorable("there is no such snapshot")
-        return names
-    if not by_folder:
-        raise NotRestorable(
-            "there is no snapshot. The URL must be the remote.storage.url of the old cluster, with its prefix"
-        )
-    newest = max(by_folder.values(), key=lambda names: names[-1].taken_ms)
-    rivals = [names for names in by_folder.values() if names[-1].taken_ms >= min(each.taken_ms for each in newest)]
-    if len(rivals) > 1:
-        choices = " or ".join(
-            f"{url.root}/{names[-1].folder}/{SNAPSHOTS} (until {utc(names[-1].taken_ms)})" for names in rivals
-        )
-        raise NotRestorable(f"several clusters have stored snapshots there at the same time. Name one: {choices}")
-    return newest
+    def made_by(self, url: RestoreUrl) -> list[SnapshotName]:
+        """The newest snapshots of the clusters that an earlier restore from this very folder or snapshot has led to."""
+        named = self.folders.get(url.folder)
+        return [
+            each.newest
+            for each in self.folders.values()
+            if named is not None
+            and (any(one.command_url == str(url) for one in each.origins) if each.origins else each.continues(named))
+        ]
 
-
-async def find_missing(image: ClusterImage, downloads: Downloads) -> list[Missing]:
-    """Read the table at the end of each object, and all of the committed offsets. Raises StoreError."""
-
-    async def check(topic: str, index: int, segment: SealedSegment) -> Missing | None:
-        try:
-            await (downloads.verify(segment) if topic == OFFSETS_TOPIC else downloads.table(segment))
-        except (ObjectMissing, DamagedObject) as error:
-            offsets = f"offsets {segment.first_offset} to {segment.end_offset - 1} of {topic}-{index}"
-            return Missing(segment.stored_key, f"{offsets}: {error}")
-        return None
-
-    named = [(topic.name, index, each) for topic, index, chain in image.partitions() for each in chain.sealed]
-    missing = []
-    for some in batches(named, CHECKS_AT_ONCE):
-        for outcome in await asyncio.gather(*(check(*each) for each in some), return_exceptions=True):
-            if isinstance(outcome, BaseException):
-                raise outcome
-            if outcome is not None:
-                missing.append(outcome)
-    return missing
+    async def load(self, names: list[SnapshotName], level: int = logging.WARNING) -> Source:
+        """The newest of these that is undamaged."""
+        for name in reversed(names):
+            image = ClusterImage()
+            try:
+                content = await read_snapshot(self._bucket, name)
+                await self._slicer.run(image.load_in_steps(content.image()))
+                if image.feature_level > FEATURE_LEVEL:
+                    raise UnreadableSnapshot(f"it has feature level {image.feature_level}")
+            except (DamagedObject, ObjectMissing) as error:
+                logger.log(level, "%s", error)
+            except Refused as error:
+                if name == names[0]:
+                    raise
+                logger.log(level, "%s", error)
+            except UnreadableSnapshot as error:
+                raise NotRestorable(f"{name.key} needs a newer version of WalrusMQ ({error})") from None
+            else:
+                return Source(name, image, content.description, names[-1])
+        raise NotRestorable("the snapshot is damaged" if len(names) == 1 else f"all {len(names)} snapshots are damaged")
 
 
 def utc(time_ms: int) -> str:

@@ -19,6 +19,8 @@ STORE_URL = UrlText(
 )
 
 MAX_SNAPSHOTS = 1_000
+STORE_STOP_S = 6.0
+"""What storing the last records may add to a stop. Docker kills a container after 10 s."""
 
 
 class RestoreUrl(NamedTuple):
@@ -33,6 +35,9 @@ class RestoreUrl(NamedTuple):
         url = url.rstrip("/")
         match = re.fullmatch(r"(\w+://.+)/([^/]+-[0-9a-f]{12})/snapshots(?:/([^/]+))?", url)
         return cls(match[1], match[2], match[3] or "") if match else cls(url)
+
+    def __str__(self) -> str:
+        return f"{self.root}/{self.folder}/snapshots/{self.name}".rstrip("/") if self.folder else self.root
 
 
 class KeyText(SecretText):
@@ -114,6 +119,13 @@ class StoreSettings(TopicDefaults):
         "How long an object stays after its segment was removed or compacted, or its upload was abandoned.",
         is_changeable=True,
     )
+    remote_storage_seal_ms: int = ours(
+        Integer(0, MAX_INT64),
+        600_000,
+        "A stored topic's segment is sealed, and so uploaded, at the latest this long after its first record, and when "
+        "its node stops. 0: only segment.ms and the sizes count.",
+        is_changeable=True,
+    )
     remote_snapshot_interval_ms: int = ours(
         Integer(0, MAX_INT64),
         300_000,
@@ -133,3 +145,17 @@ class StoreSettings(TopicDefaults):
         "data folder must be empty, or have been restored from there. Unless remote.storage.url is set, the new "
         "cluster stores its segments there too, in a folder of its own.",
     )
+    restore_ignore: str | None = ours(
+        Text("names of folders, with commas between them", r"[\w.=-]+(,[\w.=-]+)*"),
+        None,
+        "The folders in the object store that a restore passes over, such as that of a practice.",
+    )
+
+    @property
+    def ignored_folders(self) -> list[str]:
+        return self.restore_ignore.split(",") if self.restore_ignore else []
+
+    @property
+    def store_stop_s(self) -> float:
+        """What a stop may take longer, to store the last records."""
+        return STORE_STOP_S if self.remote_storage_url and self.remote_storage_seal_ms else 0.0

@@ -113,10 +113,13 @@ def log_config(configs: Mapping[str, str], settings: Settings, *, is_reserved: b
     segment_bytes = _segment_bytes(values["segment.bytes"], retention_bytes)
     if is_stored and not is_reserved and values["local.retention.bytes"] >= 0:
         segment_bytes = min(segment_bytes, max(values["local.retention.bytes"], SMALLEST_STORED_BYTES))
+    segment_ms = _segment_ms(values["segment.ms"], retention_ms, compaction)
+    if is_stored and not is_reserved and settings.remote_storage_seal_ms:
+        segment_ms = min(segment_ms, max(settings.remote_storage_seal_ms, SHORTEST_SEGMENT_MS))
     return LogConfig(
         max_segment_entries=values["walrus.segment.entries"],
         segment_bytes=segment_bytes,
-        segment_ms=_segment_ms(values["segment.ms"], retention_ms, compaction),
+        segment_ms=segment_ms,
         max_message_bytes=values["max.message.bytes"],
         timestamp_type=TimestampType(values["message.timestamp.type"]),
         timestamp_before_max_ms=values["message.timestamp.before.max.ms"],
@@ -193,6 +196,11 @@ def inherited_text(name: str, settings: Settings) -> str:
     config = find_topic_config(name)
     assert config is not None, "the config's name was already validated"
     return _inherited(config, settings)[0].value or ""
+
+
+def topic_defaults(settings: Settings) -> dict[str, str]:
+    """The value of each config that has an effect, for a topic that doesn't set it."""
+    return {name: text for name, config in TOPIC_CONFIGS.items() if (text := _inherited(config, settings)[0].value)}
 
 
 def describe(configs: Mapping[str, str], settings: Settings) -> list[ConfigRow]:

@@ -107,6 +107,12 @@ def object_store() -> list[Panel]:
             "decbytes",
         ),
         graph(
+            "Oldest unstored record",
+            "A restore would lose the records that are this old or younger.",
+            {"age": in_cluster("walrus_store_unstored_age_seconds")},
+            "s",
+        ),
+        graph(
             "Object store failures per minute",
             "`walrusmq doctor` says why.",
             by_node(f"60 * rate({of('walrus_store_failures_total', ALL)}[$__rate_interval])"),

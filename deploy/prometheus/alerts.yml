@@ -153,6 +153,14 @@ groups:
           summary: "The certificate in {{ $labels.file }} on {{ $labels.instance }} has {{ humanizeDuration $value }} left."
           description: "Replace the file, for example with `walrusmq certificates --renew`. The node needs no restart."
 
+      - alert: WalrusRecordsNotStored
+        expr: max by (job) (walrus_store_unstored_age_seconds and walrus_store_unstored_late == 1)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A restore from the object store would lose records that are {{ humanizeDuration $value }} old."
+          description: "Their segments aren't sealed or uploaded. `walrusmq doctor` says why."
+
       - alert: WalrusSnapshotTooOld
         expr: walrus_store_snapshot_age_seconds and walrus_store_snapshot_late == 1
         for: 5m

@@ -121,6 +121,19 @@ tests:
     promql_expr_test:
       - {expr: 'count_over_time(ALERTS{alertstate="firing"}[5m])', eval_time: 5m, exp_samples: []}
 
+  # Only the first cluster has records that are late.
+  - interval: 1m
+    input_series:
+      - {series: 'walrus_store_unstored_age_seconds{job="a"}', values: "1300+60x10"}
+      - {series: 'walrus_store_unstored_late{job="a"}', values: "1x10"}
+      - {series: 'walrus_store_unstored_age_seconds{job="b"}', values: "0+60x10"}
+      - {series: 'walrus_store_unstored_late{job="b"}', values: "0x10"}
+    promql_expr_test:
+      - expr: sum without (alertstate, severity) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="WalrusRecordsNotStored", job="a"}', value: 1}
+
   # Only the controller of the first cluster is late.
   - interval: 1m
     input_series:

@@ -113,3 +113,5 @@ class DescribeClusterResponse:
     """What fails with the object store on the node that answers."""
     node_problems: list[str] = field(Array(ErrorText), "0+", tag=FIRST_OWN_TAG + 5)
     """Why the node that answers takes no records, or only some."""
+    unstored_age_ms: int = field(Int64, "0+", tag=FIRST_OWN_TAG + 9, default=UNKNOWN)
+    """The age of the oldest record that it knows not to be in the object store."""

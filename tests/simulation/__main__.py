@@ -11,6 +11,7 @@ import time
 import warnings
 
 from simulation.brokers.mistakes import MISTAKES, planted
+from simulation.brokers.store_world import StoreWorld
 from simulation.brokers.world import BrokerWorld
 from simulation.seeds import HASH_SEED, Outcome, first_caught, run_in_processes, run_seed
 from simulation.statistics import US_PER_HOUR, Statistics
@@ -26,6 +27,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, help="run this one alone")
     parser.add_argument("--brokers", action="store_true", help="whole nodes, with records and their copies")
     parser.add_argument("--mistake", choices=BY_NAME, metavar="NAME", help="plant it, and stop at the first failure")
+    parser.add_argument("--store", action="store_true", help="clusters that share a bucket: clones and restores")
     parser.add_argument("--minutes", type=int, help="how long the faults last (default: some seconds)")
     parser.add_argument("--trace", action="store_true", help="show what happens in it, line by line")
     parser.add_argument("--seeds", type=int, default=1_000, help="how many to run (default: %(default)s)")
@@ -33,8 +35,8 @@ def main() -> int:
     parser.add_argument("--processes", type=int, default=os.cpu_count() or 1, help="default: one for each core")
     arguments = parser.parse_args()
     arguments.brokers |= arguments.mistake is not None
-    world = BrokerWorld if arguments.brokers else World
-    if not arguments.brokers:
+    world = StoreWorld if arguments.store else BrokerWorld if arguments.brokers else World
+    if world is World:
         logging.disable()  # the broker would log a lot about the injected faults
     elif not HASH_SEED.items() <= os.environ.items():
         os.execve(sys.executable, sys.orig_argv, os.environ | HASH_SEED)

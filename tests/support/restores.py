@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -35,6 +36,7 @@ async def old_node(folder: Path, **given: Any) -> AsyncIterator[Node]:
         await seal(node)
         await put([node], "t", b"c")
         yield node
+        await node.kill()  # a clean stop would store c
 
 
 def restored_node(folder: Path, name: str = "new", **given: Any) -> AbstractAsyncContextManager[Node]:
@@ -56,11 +58,12 @@ async def values(node: Node) -> list[bytes | None]:
     found: list[tuple[int, bytes | None]] = []
     async with await Wire.to(node) as wire, asyncio.timeout(PATIENCE_S):
         while True:
-            data = only_partition(await wire.ask(fetch("t", len(found), max_wait_ms=200), 12))
+            offset = found[-1][0] + 1 if found else 0
+            data = only_partition(await wire.ask(fetch("t", offset, max_wait_ms=200), 12))
             assert data.error_code == 0
             found += found_in(data)
-            if len(found) == data.high_watermark:
-                assert [offset for offset, _ in found] == list(range(len(found)))
+            if found and found[-1][0] + 1 == data.high_watermark:
+                assert all(earlier[0] < later[0] for earlier, later in pairwise(found))
                 return [value for _, value in found]
 
 

@@ -71,6 +71,7 @@ SECTIONS = {
         "state": Entry("walrusmq.cli.state", "Show the segments of a partition, with leaders and holders."),
         "rollover": Entry("walrusmq.cli.rollover", "Start a topic's next segments on other nodes."),
         "acls": Entry("walrusmq.cli.acls", "List, add and remove the rules that say who may do what."),
+        "store": Entry("walrusmq.cli.store", "Verify an object store, and show what a restore would give."),
         "dump": Entry("walrusmq.cli.dump", "Show and check the files of segments."),
     },
     "Set up": {

@@ -329,12 +329,21 @@ async def _look_at(admin: Admin, node: Node) -> list[Finding]:
     )
     for problem in () if reported is None else reported.store_problems:
         findings.append(Finding(Verdict.BAD, f"node {node.node_id}: {problem}", advice))
+    if reported is not None and reported.unstored_age_ms != UNKNOWN:
+        findings.append(Finding(Verdict.GOOD, f"node {node.node_id}: {_unstored(reported.unstored_age_ms)}"))
     findings += [
         disk(node.node_id, each.log_dir, each.usable_bytes, each.total_bytes)
         for each in (() if disks is None else disks.results)
         if each.total_bytes > 0
     ]
     return findings
+
+
+def _unstored(age_ms: int) -> str:
+    """The node itself reports it as a problem once that is too long."""
+    if not age_ms:
+        return "all its records are in the object store"
+    return f"the oldest record that isn't in the object store is {age_ms // 1000:,} s old"
 
 
 async def _authorizers(admin: Admin, nodes: Sequence[Node]) -> list[Finding]:

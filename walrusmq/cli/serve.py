@@ -90,7 +90,7 @@ async def _serve(settings: Settings, as_json: bool, wait_for_owner: Callable[[],
     from walrusmq.broker.node import Node
 
     asyncio.get_running_loop().set_exception_handler(_UnhandledErrors())
-    _stop_at_signals()
+    _stop_at_signals(settings.store_stop_s)
     if wait_for_owner:
         threading.Thread(target=_stop_after, args=(wait_for_owner,), name="owner", daemon=True).start()
     try:
@@ -103,7 +103,7 @@ async def _serve(settings: Settings, as_json: bool, wait_for_owner: Callable[[],
         _end_in_time()
         return _explain(error, settings)
     code = await _until_stopped(node, ready_file, as_json)
-    _end_in_time()
+    _end_in_time(settings.store_stop_s)
     try:
         await node.stop()
     except Exception:
@@ -156,7 +156,7 @@ async def _manage_freed_memory() -> None:
         return_freed_memory()
 
 
-def _stop_at_signals() -> None:
+def _stop_at_signals(extra_s: float) -> None:
     """Cancel this task at the first signal, and end the process at once at the second.
 
     A thread waits for signals, so that the process ends in time even if the disk blocks the event loop.
@@ -169,7 +169,7 @@ def _stop_at_signals() -> None:
 
     def wait() -> None:
         signal.sigwait(signals)
-        _end_in_time()
+        _end_in_time(extra_s)
         loop.call_soon_threadsafe(task.cancel)
         os._exit(128 + signal.sigwait(signals))
 
@@ -188,9 +188,9 @@ def _wait_for_eof() -> None:
         pass
 
 
-def _end_in_time() -> None:
+def _end_in_time(extra_s: float = 0.0) -> None:
     """End the process after `MAX_STOP_S` in any case. It can't end by itself while a thread is blocked."""
-    timer = threading.Timer(MAX_STOP_S, os._exit, (FAILED,))
+    timer = threading.Timer(MAX_STOP_S + extra_s, os._exit, (FAILED,))
     timer.daemon = True
     timer.start()
 

@@ -149,7 +149,7 @@ let groupsSeen = 0
 function takeFacts(facts) {
   const { time, problems, isFailingOver, warnings, nodes, groupsLeftOut, transactions } = facts
   Object.assign(cluster, { time, problems, isFailingOver, warnings, nodes, groupsLeftOut, transactions,
-    away: new Set(facts.away), repairs: new Map() })
+    unstored: facts.unstored, away: new Set(facts.away), repairs: new Map() })
   for (const [topic, index, segment, node, source, done, bytes] of facts.repairs) {
     cluster.repairs.set(`${index}/${topic}`, [...repairsOf(topic, index), { segment, node, source, share: done / Math.max(bytes, 1) }])
   }

@@ -162,3 +162,4 @@ class DescribeActivityResponse:
     in_flight: list[InFlight] = field(Array(InFlight), "0+", tag=6)
     sick_nodes: list[SickNode] = field(Array(SickNode), "0+", tag=7)
     """From the controller. Nodes that have stepped aside aren't live, so they aren't asked themselves."""
+    unstored_age_ms: int = field(Int64, "0+", tag=9, default=-1)

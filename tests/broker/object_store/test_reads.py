@@ -102,6 +102,16 @@ async def test_committed_readers_skip_aborted_and_open_transactions(tmp_path: Pa
         assert await route.committed("t") == expected
 
 
+async def test_a_committed_reader_stops_at_an_open_transaction_in_a_segment_without_aborts(tmp_path: Path) -> None:
+    async with running_node(tmp_path, **in_memory(MemoryBucket(), transaction_state_log_num_partitions=1)) as node:
+        await create([node], local_retention_bytes="0")
+        await put([node], "t", b"plain")
+        await (await WireProducer(route := Route([node]), "open").init()).put("t", b"not committed")
+        await roll([node], "t", 1)
+        await only_stored([node])
+        assert found_in(await route.fetch("t", 0, max_wait_ms=5000)) == [(0, b"plain")]
+
+
 async def test_all_partitions_of_a_fetch_are_asked_for_at_once_and_producers_go_on(tmp_path: Path) -> None:
     bucket = MemoryBucket()
     async with running_node(tmp_path, **in_memory(bucket)) as node, await Wire.to(node) as wire:

@@ -6,13 +6,19 @@ import asyncio
 import subprocess
 
 from support.broker_process import installed_command
-from support.restores import commit, kept, next_snapshot, old_node, restored_node, values
+from support.buckets import MemoryBucket
+from support.embedded import Wire, batch_of, create_topic, produce
+from support.embedded_clusters import roll
+from support.reading import read_compacted
+from support.restores import commit, kept, next_snapshot, old_node, restored_node, seal, values
 from support.sealed_copies import sealed
 from support.waiting import until
 
 from walrusmq.broker.metadata.commands import DeleteTopic
 from walrusmq.broker.object_store import snapshots
+from walrusmq.broker.object_store.snapshot_objects import SnapshotName
 from walrusmq.broker.object_store.uploads import Uploads
+from walrusmq.client import Admin
 
 
 def hold_uploads(monkeypatch, is_held):
@@ -61,23 +67,62 @@ async def test_the_old_cluster_keeps_what_a_restored_one_has_not_copied_yet(tmp_
             assert await values(new) == [b"a", b"b"]
 
 
-async def test_no_snapshot_lacks_a_segment_of_a_compacted_partition_and_a_late_one_is_reported(tmp_path, monkeypatch):
+async def test_a_compacted_partition_that_is_not_stored_keeps_its_last_chain_and_holds_up_no_other(
+    tmp_path, monkeypatch
+):
     monkeypatch.setattr(snapshots, "UPLOADS_WAIT_S", 0.1)
+    async with old_node(tmp_path, log_cleaner_backoff_ms=10**6) as old, await Wire.to(old) as wire:
+        await create_topic(wire, "c", cleanup_policy="compact")
+        await wire.ask(produce("c", batch_of(b"first", key=b"k")), 9)
+        await seal(old, "c")
+        await next_snapshot(old)
+        hold_uploads(monkeypatch, lambda current: current.topic == "c")
+        await wire.ask(produce("c", batch_of(b"second", key=b"k")), 9)
+        await roll([old], "c", 1)
+        await old.partitions.cleaner.compact_all()
+        assert not any(each.stored_key for each in old.image.topics_by_name["c"].partitions[0].sealed)
+        await seal(old)
+        await next_snapshot(old)
+    async with restored_node(tmp_path) as new, await Wire.to(new) as wire:
+        assert await values(new) == [b"a", b"b", b"c"]
+        await until(lambda: all(each.members for each in new.led.get("c", 0).chain.sealed))
+        assert [each.value for each in await read_compacted(wire, "c")] == [b"first"]
+
+
+async def test_a_deleted_user_is_in_no_newest_snapshot_for_long(tmp_path, monkeypatch):
+    monkeypatch.setattr(snapshots, "EARLY_MS", 50)
+    async with old_node(tmp_path, remote_snapshot_interval_ms=10**6) as old, Admin(old.bootstrap_servers) as admin:
+        for change in (lambda: admin.set_user("grace", "her own secret"), lambda: admin.delete_user("grace")):
+            await change()
+            index = old.image.applied_index
+            await until(lambda index=index: max(indexes_in(tmp_path), default=0) >= index)
+    async with restored_node(tmp_path) as new:
+        assert not new.image.users.by_name
+
+
+def indexes_in(folder):
+    return [int(each.name.partition("-")[0]) for each in folder.glob("bucket/*/snapshots/*") if "#" not in each.name]
+
+
+def test_early_snapshots_do_not_push_out_the_history():
+    names = [SnapshotName("f", at, taken_ms) for at, taken_ms in enumerate([0, 100, 200, 210, 220, 230])]
+    assert [each.taken_ms for each in snapshots.expired_among(names, 3, 100)] == [0, 210, 220]
+
+
+async def test_a_late_snapshot_is_reported(tmp_path, monkeypatch):
     monkeypatch.setattr(snapshots, "MIN_LATE_MS", 0)
-    async with old_node(tmp_path) as node:
+    bucket = MemoryBucket()
+    async with old_node(tmp_path, bucket=bucket) as node:
         await next_snapshot(node)
-        held = {"__consumer_offsets"}
-        hold_uploads(monkeypatch, lambda current: current.topic in held)
-        await commit(node, "g", 1)
-        since_ms, warnings = node.clock.now_ms(), node.monitoring.readiness.warnings
-        await until(lambda: "segments aren't stored yet" in "".join(warnings()))
-        assert "can't keep a recent snapshot of the metadata: there has been none for" in "".join(warnings())
-        assert (await kept(node))[-1].taken_ms <= since_ms
+        bucket.is_full, warnings = True, node.monitoring.readiness.warnings
+        await until(lambda: "keep a recent snapshot of the metadata: there has been none for" in "".join(warnings()))
+        await until(lambda: node.object_store.backlog.age_s)
         assert node.object_store.snapshots.is_late
         assert node.object_store.snapshots.age_s > 0.6
         command = [*installed_command(), "doctor", "--bootstrap", node.bootstrap_servers]
         doctor = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True)
         assert doctor.returncode == 1
         assert "can't keep a recent snapshot" in " ".join(doctor.stdout.split())
-        held.clear()
+        assert "the oldest record that isn't in the object store is" in " ".join(doctor.stdout.split())
+        bucket.is_full = False
         await until(lambda: not warnings() and not node.object_store.snapshots.is_late)

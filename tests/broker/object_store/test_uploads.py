@@ -98,7 +98,7 @@ async def test_a_damaged_copy_is_mended_from_the_store(tmp_path: Path) -> None:
 
 async def test_turning_it_off_brings_the_segments_back_first(tmp_path: Path) -> None:
     bucket = MemoryBucket()
-    async with running_node(tmp_path, **in_memory(bucket)) as node:
+    async with running_node(tmp_path, **in_memory(bucket, remote_snapshot_interval_ms=0)) as node:
         await create([node], local_retention_bytes="0")
         await write_segment([node])
         await only_stored([node])

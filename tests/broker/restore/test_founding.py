@@ -321,7 +321,7 @@ async def test_a_key_keeps_its_value_if_the_transaction_that_replaced_it_is_abor
         assert b"second" not in [each.value for each in await read_compacted(wire, "c")]
 
 
-async def test_stored_records_behind_a_gap_are_reported(tmp_path, caplog, monkeypatch):
+async def test_stored_records_behind_a_gap_come_back_and_the_old_folder_stays_needed(tmp_path, caplog, monkeypatch):
     async with old_node(tmp_path) as old:
         is_wanted = Uploads._is_wanted
         monkeypatch.setattr(Uploads, "_is_wanted", lambda me, one: is_wanted(me, one) and one.segment.first_offset != 2)
@@ -331,8 +331,10 @@ async def test_stored_records_behind_a_gap_are_reported(tmp_path, caplog, monkey
         await until(lambda: sealed(old)[-1].stored_key)
         await next_snapshot(old)
     async with restored_node(tmp_path) as new:
-        assert await values(new) == [b"a", b"b"]
-    assert "t-0 ends at offset 2, before a segment that wasn't stored. Later ones were, up to offset 5" in caplog.text
+        assert await values(new) == [b"a", b"b", b"d", b"e"]
+        await until(lambda: "But keep the folder" in caplog.text)
+    assert "left out offsets 2 to 2 of t-0: never stored" in caplog.text
+    assert "the restore is incomplete. Segments that are missing: 1" in caplog.text
 
 
 async def test_damage_inside_the_committed_offsets_does_not_prevent_a_restore(tmp_path, last, caplog):

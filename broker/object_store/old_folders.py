@@ -1,0 +1,83 @@
+"""Decides whether the folder that a cluster was restored from can be deleted. Every doubt says no."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Collection
+from typing import TYPE_CHECKING
+
+from walrusmq.broker.metadata.store_claim import is_in_folder
+from walrusmq.broker.object_store.bucket import StoreError
+from walrusmq.broker.object_store.claim import sealed_segments
+from walrusmq.broker.object_store.lineage import Origin, decode_origins
+from walrusmq.broker.object_store.snapshot_objects import read_snapshot, snapshots_by_folder
+from walrusmq.runtime.work_queue import WorkQueue
+
+if TYPE_CHECKING:
+    from walrusmq.broker.node_parts import NodeParts
+    from walrusmq.broker.object_store.downloads import Downloads
+    from walrusmq.runtime.time_slicer import TimeSlicer
+
+logger = logging.getLogger("walrusmq.store")
+
+
+async def why_needed(origin: Origin, downloads: Downloads, slicer: TimeSlicer) -> str | None:
+    """Why the folder must stay, even if the new cluster has verified copies of all its segments. Raises StoreError."""
+    if not origin.is_whole:
+        return "the restore couldn't bring back everything"
+    bucket = downloads.bucket_at(origin.other_url)
+    by_folder = await snapshots_by_folder(bucket)
+    if (names := by_folder.pop(origin.folder, None)) and names[-1].key != origin.snapshot:
+        return "it has later snapshots than the one that was restored"
+    for folder, others in by_folder.items():
+        keys = await slicer.run((await read_snapshot(bucket, others[-1])).keys())
+        if any([is_in_folder(key, origin.folder) async for key in slicer.each(keys)]):
+            return f"the newest snapshot in {folder} needs objects in it"
+    return None
+
+
+class OldFolders:
+    """Says in the log when the cluster has copied all that it needs from other folders. Used on the event loop."""
+
+    def __init__(self, parts: NodeParts, downloads: Downloads) -> None:
+        self._parts = parts
+        self._downloads = downloads
+        self._verdicts = WorkQueue(self._judge, 1, logger, "verifying the copies of an old folder")
+        self._is_due = False
+
+    async def stop(self) -> None:
+        await self._verdicts.stop()
+
+    async def follow(self, folder: str, keys: Collection[str], *, is_first: bool) -> None:
+        """A snapshot with these keys has been stored."""
+        line = self._parts.image.store_line
+        if not all([is_in_folder(key, folder) async for key in self._parts.slicer.each(keys)]):
+            self._is_due = True
+        elif self._is_due or (is_first and line.origins):
+            self._is_due = False
+            self._verdicts.add(folder)
+
+    async def _judge(self, folder: str) -> None:
+        image, slicer = self._parts.image, self._parts.slicer
+        origins = decode_origins(image.store_line.origins)
+        if image.store_line.former_folder or not origins:
+            logger.info("all stored segments are in %s now. Keep the old folder: it may have later records", folder)
+            return
+        old = origins[-1].folder
+        try:
+            async for each in slicer.each(sealed_segments(image)) if origins[-1].is_whole else slicer.each(()):
+                if each is None or not each.segment.size_bytes:
+                    continue
+                if each.segment.stored_key:
+                    await self._downloads.verify(each.segment)
+                elif each.segment.version and each.segment.leader_epoch < image.topics[each.topic_id].epoch_floor:
+                    raise StoreError(f"segment {each.segment.id} of {each.topic}-{each.index} isn't stored")
+            reason = await why_needed(origins[-1], self._downloads, slicer)
+        except (StoreError, KeyError) as error:  # a topic may be deleted meanwhile
+            logger.info("the copies of the segments in %s are verified after the next snapshot: %s", old, error)
+            self._is_due = True
+            return
+        if reason is None:
+            logger.info("this cluster no longer needs another folder: all of %s is in %s, and verified", old, folder)
+        else:
+            logger.warning("all stored segments are in %s now. But keep the folder %s: %s", folder, old, reason)

@@ -1,0 +1,219 @@
+"""What happens to an object that is missing or damaged, whoever has noticed: a read, a copy, the sweeper, the scrubber.
+
+If a node has the segment, the metadata forgets the object, and so the segment is stored again. A file that only waits
+for its removal will do. If no node has it, a missing object may still come back, and nothing changes. What is left of a
+damaged one is salvaged like a damaged file, once every node has been asked.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from contextlib import aclosing, suppress
+from functools import partial
+from typing import TYPE_CHECKING
+
+from walrusmq.broker.metadata.commands import Confirmation
+from walrusmq.broker.metadata.holders import live_holders
+from walrusmq.broker.metadata.store_claim import segment_in
+from walrusmq.broker.object_store.bucket import ObjectMissing, StoreError
+from walrusmq.broker.object_store.claim import sealed_segments
+from walrusmq.broker.object_store.objects import DamagedObject
+from walrusmq.broker.partitions.holder_changes import refusals
+from walrusmq.broker.replication.transfers import SegmentName, find_sealed, name_of
+from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
+from walrusmq.runtime.tasks import SharedWork
+from walrusmq.runtime.throttle import Throttle
+from walrusmq.runtime.work_queue import WorkQueue
+from walrusmq.segments.compacted_files import salvage
+from walrusmq.segments.copied_files import LogCopy
+from walrusmq.segments.log.abort_files import write_aborts
+from walrusmq.segments.log.partition_folder import ABORTS
+
+if TYPE_CHECKING:
+    from walrusmq.broker.node_parts import NodeParts
+    from walrusmq.broker.object_store.claim import Claim
+    from walrusmq.broker.object_store.downloads import Downloads
+    from walrusmq.broker.object_store.health import Health
+    from walrusmq.broker.partitions.holder_changes import HolderChanges
+    from walrusmq.runtime.files import Files
+    from walrusmq.segments.local_segments import LocalSegment
+
+logger = logging.getLogger("walrusmq.store")
+
+AT_ONCE = 4
+RETRY_S = 5.0
+LASTING_S = 2.0
+"""Damage must last this long before anything is given up. Someone may be putting the object back."""
+DELAYS_PER_SCRUB = 24
+"""The pause between two passes, in ``remote.storage.delete.delay.ms``: a day. The first pass waits only one."""
+SHORTEST_PAUSE_S = 5.0
+MIN_READ_BYTES = 1 << 20
+"""What a request counts as, at least. Stores charge for each."""
+SPREAD = 2_654_435_761
+"""A large prime, so that each start begins its pass elsewhere."""
+WHAT = "be repaired"
+
+
+class Repairs:
+    """An object is only forgotten while a live node has its segment's file. Used on the event loop."""
+
+    def __init__(
+        self, parts: NodeParts, files: Files, changes: HolderChanges, claim: Claim, downloads: Downloads, health: Health
+    ) -> None:
+        self._parts = parts
+        self._image = parts.image
+        self._files = files
+        self._changes = changes
+        self._transfers = changes.transfers
+        self._claim = claim
+        self._downloads = downloads
+        self._health = health
+        self._queue = WorkQueue(self.repair, AT_ONCE, logger, "repairing an object")
+        self._work = SharedWork()
+        self._tried: dict[str, bool] = {}
+        """The keys that were looked at since the last `retry`, and whether they need another try."""
+        self._throttle = Throttle(lambda: parts.settings.scrub_bytes_per_second)
+        self._has_scrubbed = False
+
+    async def stop(self) -> None:
+        await self._queue.stop()
+        await self._work.end()
+
+    def suspect(self, key: str) -> None:
+        """Look at an object soon."""
+        if key not in self._tried:
+            self._tried[key] = False
+            self._queue.add(key)
+
+    async def retry(self) -> None:
+        """Call this every `RETRY_S`."""
+        if not len(self._queue):
+            tried, self._tried = self._tried, {}
+            async for key in self._parts.slicer.each(key for key, has_failed in tried.items() if has_failed):
+                self.suspect(key)
+
+    async def repair(self, key: str) -> None:
+        """Look at an object now. A failure is reported, and tried again."""
+        self._tried[key] = False
+        try:
+            await self._work.outcome(key, partial(self._repair, key))
+        except (KafkaError, OSError) as error:
+            self._tried[key] = True
+            if self._segment_at(key) is not None:
+                self._health.failed(WHAT, StoreError(f"{key}: {error}"))
+        else:
+            self._health.worked(WHAT)
+
+    def _segment_at(self, key: str) -> LocalSegment | None:
+        current = find_sealed(self._image, SegmentName(*segment_in(key)))
+        return current if current is not None and current.segment.stored_key == key else None
+
+    async def _fault_of(self, key: str) -> ObjectMissing | DamagedObject | None:
+        try:
+            if (current := self._segment_at(key)) is not None:
+                await self._downloads.verify(current.segment)
+        except (ObjectMissing, DamagedObject) as error:
+            await self._claim.check()  # the whole store may be gone
+            return error
+        return None
+
+    async def _repair(self, key: str) -> None:
+        fault, current = await self._fault_of(key), self._segment_at(key)
+        if isinstance(fault, DamagedObject) and current is not None and not current.segment.members:
+            await asyncio.sleep(LASTING_S)
+            fault, current = await self._fault_of(key), self._segment_at(key)
+        if fault is None or current is None:
+            return
+        if current.segment.members:
+            await self._store_again(current, fault)
+        elif isinstance(fault, DamagedObject) or await self._local_bytes(current):
+            await self._take_back(current, fault)
+
+    async def _store_again(self, current: LocalSegment, fault: StoreError) -> None:
+        """A damaged holder first mends its copy, with what the object still has."""
+        answers = await self._changes.ask(current, live_holders(self._image, current.segment), must_verify=True)
+        enough = (Confirmation, CorruptMessage) if isinstance(fault, ObjectMissing) else Confirmation
+        if not any(isinstance(answer, enough) for answer in answers.values()):
+            raise ReplicaNotAvailable(f"{fault}, and no live node has it intact. {refusals(answers)}")
+        await self._changes.record(current, current.segment.members, stored_key="")
+        _report(current, fault)
+
+    async def _take_back(self, current: LocalSegment, fault: StoreError) -> None:
+        """Make this node the holder of a segment that has none."""
+        image, me, confirmed = self._image, self._parts.me.node_id, self._changes.own_confirmation()
+        try:
+            await self._transfers.complete(current, [node.id for node in image.live_nodes if node.id != me])
+        except CorruptMessage:
+            if dead := sorted(image.nodes.keys() - {node.id for node in image.live_nodes}):
+                raise ReplicaNotAvailable(f"{fault}, and node {dead[0]} may have a copy: start or remove it") from None
+            await self._salvage(current, fault)
+        else:
+            await self._changes.record(current, confirmed, confirmed, stored_key="")
+            _report(current, fault)
+
+    async def _salvage(self, current: LocalSegment, fault: StoreError) -> None:
+        """The intact batches become a new generation. The object's bytes stay on this node, set aside."""
+        changes, name, folder = self._changes, name_of(current), self._transfers.folder_of(current)
+        old, confirmed, kept_bytes = current.segment, changes.own_confirmation(), 0
+        if await self._download_rest(current):
+            current, generation = await changes.begin_generation(current)
+            work = partial(salvage, self._files, folder, current.segment, old.generation, generation)
+            new, _ = await self._transfers.run(name, work)
+            await self._transfers.run(name, partial(folder.set_aside_damaged, old.id, old.generation))
+            if kept_bytes := new.size_bytes:
+                await changes.record(current, confirmed, confirmed, new)
+        if not kept_bytes:  # a segment only leaves the store for a node, and then the chain
+            await changes.record(current, confirmed, confirmed, stored_key="")
+            if (held := find_sealed(self._image, name)) is not None:
+                await changes.record(held, [])
+        logger.error(
+            "%s-%d: %s, and no node has a copy. %d of %d bytes are left: consumers skip the rest of offsets %d to %d",
+            current.topic, current.index, fault, kept_bytes, old.size_bytes, old.first_offset, old.end_offset - 1,
+        )  # fmt: skip
+
+    async def _download_rest(self, current: LocalSegment) -> int:
+        """Append the object's bytes to this node's file, as they are. Returns its size."""
+        segment, name, folder = current.segment, name_of(current), self._transfers.folder_of(current)
+        copy, position = LogCopy(self._files, folder, segment), await self._local_bytes(current)
+        await self._downloads.check_steady(segment)
+        while position < segment.size_bytes and (data := await self._downloads.read_log(segment, position)):
+            await self._transfers.run(name, partial(copy.write_unverified, position, data))
+            position += len(data)
+        if position and segment.abort_count:
+            with suppress(DamagedObject):  # without the table, only the aborts that the metadata knows stay aborted
+                aborts = (await self._downloads.table(segment)).aborts
+                path = folder.file(segment.id, ABORTS, segment.generation)
+                await self._transfers.run(
+                    name, partial(write_aborts, self._files, path, aborts, position, segment.end_offset)
+                )
+        return position
+
+    async def _local_bytes(self, current: LocalSegment) -> int:
+        path = self._transfers.folder_of(current).log_of(current.segment)
+        return await self._transfers.run(name_of(current), partial(self._files.size_of, path)) or 0
+
+    def scrub_pause_s(self) -> float:
+        delay_s = self._parts.settings.remote_storage_delete_delay_ms / 1000
+        return max(delay_s * (DELAYS_PER_SCRUB if self._has_scrubbed else 1), SHORTEST_PAUSE_S)
+
+    async def scrub(self) -> None:
+        """Slowly read the objects that could still be stored again, of which this node is the first holder."""
+        self._has_scrubbed, me = True, self._parts.me
+        keys = [
+            each.segment.stored_key
+            async for each in self._parts.slicer.each(sealed_segments(self._image))
+            if each is not None and each.segment.stored_key and each.segment.members[:1] == (me.node_id,)
+        ]
+        first = me.incarnation * SPREAD % len(keys) if keys else 0
+        for key in keys[first:] + keys[:first]:
+            await self._throttle.spend(MIN_READ_BYTES)
+            if (current := self._segment_at(key)) is not None:
+                with suppress(StoreError):  # a fault has reached `suspect`, and the claim reports an outage
+                    async with aclosing(self._downloads.parts(current.segment)) as parts:
+                        async for part in parts:
+                            await self._throttle.spend(len(part))
+
+
+def _report(current: LocalSegment, fault: StoreError) -> None:
+    logger.error("%s-%d: segment %d is stored again: %s", current.topic, current.index, current.segment.id, fault)

@@ -1,0 +1,115 @@
+"""Tells a cluster from a clone of its disks, which has the same metadata and so claims the same folder.
+
+    FOLDER/turns/NUMBER     the random name of its writer
+
+A cluster *takes a turn* by recording the next number and a new name in its metadata, and then creating that object on
+the condition that it doesn't exist. Of two clusters with the same past only one can. The other finds a turn that its
+metadata doesn't know, now or whenever it looks again. So does a cluster whose disks were rolled back.
+"""
+
+from __future__ import annotations
+
+import logging
+import uuid
+from typing import TYPE_CHECKING
+
+from walrusmq.broker.metadata.commands import TURNS_LEVEL
+from walrusmq.broker.metadata.store_claim import MAX_INDEX_DIGITS, BeginTurn, ClaimStore
+from walrusmq.broker.object_store.bucket import Bucket, ObjectArchived, ObjectMissing, StoreError
+
+if TYPE_CHECKING:
+    from walrusmq.broker.node_parts import NodeParts
+
+logger = logging.getLogger("walrusmq.store")
+
+TURNS = "turns"
+KEPT_TURNS = 3
+"""More than one, so that a listing finds one while turns come and go."""
+MAX_LOOKS = 10
+"""How often a look begins again, because other nodes of this cluster have taken turns meanwhile."""
+
+
+class OtherWriter(StoreError):
+    """Another cluster has taken a turn in this cluster's folder."""
+
+
+def random_name() -> str:
+    """A name that is never used twice."""
+    return uuid.uuid4().hex[:12]
+
+
+class Turns:
+    """A turn is only begun once the one before it is known to be this cluster's. All calls may raise KafkaError."""
+
+    def __init__(self, parts: NodeParts, bucket: Bucket) -> None:
+        self._parts = parts
+        self._image = parts.image
+        self._bucket = bucket
+        self.is_exclusive: bool | None = None
+        """Whether the store refuses to create an object twice. None until this node has taken a turn."""
+
+    async def look(self, folder: str) -> list[int]:
+        """Make sure that the newest turn is this cluster's. Returns the older ones. Raises OtherWriter."""
+        image = self._image
+        for _ in range(MAX_LOOKS):
+            line, stored = image.store_line, await self._stored(folder)
+            newest = max(stored, default=0)
+            if newest > line.turn:
+                await self._parts.proposer.propose(ClaimStore())  # this node's image may be behind
+                is_own = False
+            elif newest < line.turn:  # it was begun, or someone has deleted it
+                if await self._bucket.create(_key(folder, line.turn), line.writer.encode()):
+                    stored = await self._stored(folder)  # later turns may have come, and this one have gone
+                is_own = max(stored, default=0) <= line.turn and await self._is_by(folder, line.turn, line.writer)
+            else:
+                is_own = not newest or await self._is_by(folder, line.turn, line.writer)
+            if image.store.folder != folder:
+                break
+            if is_own:
+                return sorted(stored)[:-KEPT_TURNS]
+            if newest >= line.turn == image.store_line.turn:
+                raise OtherWriter(f"another cluster writes in {folder}")
+        raise StoreError("the cluster's folder or its turn keeps changing")
+
+    async def take(self, folder: str) -> None:
+        """Show that no clone from before this call has the folder, and shut all of them out. Raises OtherWriter."""
+        image, turn = self._image, self._image.store_line.turn + 1
+        await self.look(folder)
+        if image.feature_level < TURNS_LEVEL:
+            return
+        await self._parts.proposer.propose(BeginTurn(folder=folder, turn=turn, writer=random_name()))
+        old = await self.look(folder)
+        if self.is_exclusive is None:
+            await self._try_condition(folder)
+        try:
+            await self._bucket.delete([_key(folder, each) for each in old])
+        except StoreError as error:  # the sweeper reports a store that deletes nothing
+            logger.debug("old turns stay: %s", error)
+
+    async def _try_condition(self, folder: str) -> None:
+        key = f"{folder}/{TURNS}/trial"
+        self.is_exclusive = not (await self._bucket.create(key, b"") and await self._bucket.create(key, b""))
+        if not self.is_exclusive:
+            logger.warning(
+                "the object store ignores conditional writes, so it can't tell this cluster from a clone for certain. "
+                "This node only deletes objects that were stored since it started"
+            )
+
+    async def _is_by(self, folder: str, turn: int, writer: str) -> bool:
+        try:
+            return bytes(await self._bucket.get(_key(folder, turn))) == writer.encode()
+        except ObjectArchived:  # nobody can tell any more
+            return False
+        except ObjectMissing:
+            if self._image.store_line.turn == turn:
+                raise
+            return False
+
+    async def _stored(self, folder: str) -> list[int]:
+        listing = self._bucket.list(f"{folder}/{TURNS}")
+        names = [each.key.rpartition("/")[2] async for some in listing for each in some]
+        return [int(name) for name in names if name.isascii() and name.isdigit() and len(name) <= MAX_INDEX_DIGITS]
+
+
+def _key(folder: str, turn: int) -> str:
+    return f"{folder}/{TURNS}/{turn:012}"

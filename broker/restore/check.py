@@ -1,0 +1,59 @@
+"""``walrusmq store check``: reads all that a restore needs, and says what it would give."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING, NamedTuple
+
+from walrusmq.broker.metadata.store_claim import is_in_folder
+from walrusmq.broker.monitoring.node_metrics import new_metrics
+from walrusmq.broker.object_store.bucket import open_bucket
+from walrusmq.broker.object_store.downloads import Downloads
+from walrusmq.broker.object_store.old_folders import why_needed
+from walrusmq.broker.restore.patience import PatientBucket
+from walrusmq.broker.restore.source import NotRestorable, Sources
+from walrusmq.broker.restore.survey import Survey
+from walrusmq.runtime.time_slicer import TimeSlicer
+
+if TYPE_CHECKING:
+    from walrusmq.broker.settings import Settings
+    from walrusmq.broker.settings.store_settings import RestoreUrl
+
+
+class Checked(NamedTuple):
+    """The outcome. ``old_folder`` is the one that the cluster was restored from, if it was."""
+
+    survey: Survey
+    old_folder: str = ""
+    why_needed: str | None = None
+
+
+async def check_store(url: RestoreUrl, settings: Settings) -> Checked:
+    """Raises NotRestorable, StoreError, SettingError."""
+
+    def open_patiently(root: str) -> PatientBucket:
+        if root.startswith("file://") and not os.path.isdir(root.removeprefix("file://")):  # a call would make it
+            raise NotRestorable(f"there is no such folder: {root}")
+        return PatientBucket(open_bucket(root, settings))
+
+    bucket, slicer = open_patiently(url.root), TimeSlicer()
+    downloads, sources = Downloads(bucket, open_patiently, new_metrics()), Sources(bucket, slicer)
+    try:
+        await sources.read()
+        source = await sources.load(sources.choose(url, settings.ignored_folders))
+        survey, described = Survey(source, downloads, slicer, reads_all=True), source.description
+        await survey.run(sources)
+        if described is None or not described.origins or described.former_folder:
+            return Checked(survey)
+        origin = described.origins[-1]
+        if not origin.other_url and origin.folder not in sources.by_folder:
+            return Checked(survey)
+        keys = (each.stored_key for _, _, partition in source.image.partitions() for each in partition.sealed)
+        if not all(is_in_folder(key, source.name.folder) for key in keys):
+            return Checked(survey, origin.folder, "its segments aren't all copied yet")
+        if survey.missing:
+            return Checked(survey, origin.folder, "it may have what is missing here")
+        return Checked(survey, origin.folder, await why_needed(origin, downloads, slicer))
+    finally:
+        await downloads.stop()
+        await bucket.close()

@@ -1,0 +1,138 @@
+"""Adds the segments that were stored after a snapshot to its image.
+
+Only sealed segments are ever uploaded. An object's key names its partition and its segment, and its batches tell all
+that the metadata would: so the snapshot is only needed for the topics themselves.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterable
+from contextlib import suppress
+from dataclasses import replace
+from typing import TYPE_CHECKING, NamedTuple
+
+from walrusmq.broker.metadata.store_claim import SEGMENTS, begun_at, segment_in
+from walrusmq.broker.object_store.downloads import COPIED_BYTES, Downloads
+from walrusmq.broker.object_store.objects import DamagedObject, is_table, table_head
+from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
+from walrusmq.protocol.records.markers import Marker, read_marker
+from walrusmq.segments.copied_files import MAX_BATCH_BYTES
+from walrusmq.segments.log.transactions import Transactions
+from walrusmq.segments.segment import NO_TIMESTAMP, Abort, OpenSegment, OpenTransaction, SealedSegment
+
+if TYPE_CHECKING:
+    from walrusmq.broker.metadata.image import PartitionImage
+    from walrusmq.broker.object_store.bucket import Bucket
+    from walrusmq.segments.segment import PartitionKey
+
+
+class Unnamed(NamedTuple):
+    """An object that the snapshot doesn't name. The least compacted one of a segment sorts first."""
+
+    segment_id: int
+    generation: int
+    key: str
+    size_bytes: int
+
+
+async def unnamed_objects(bucket: Bucket, folder: str, named: set[str]) -> dict[PartitionKey, list[Unnamed]]:
+    """Raises StoreError."""
+    found: dict[PartitionKey, list[Unnamed]] = {}
+    async for some in bucket.list(f"{folder}/{SEGMENTS}"):
+        for key, size_bytes, _ in some:
+            if key not in named and begun_at(key) >= 0:
+                with suppress(ValueError):  # somebody else's file
+                    topic_id, index, segment_id = segment_in(key)
+                    unnamed = Unnamed(segment_id, int(key.rsplit("-", 3)[1]), key, size_bytes)
+                    found.setdefault((topic_id, index), []).append(unnamed)
+    return {partition: sorted(objects) for partition, objects in found.items()}
+
+
+async def describe(
+    bucket: Bucket, unnamed: Unnamed, opened: OpenSegment
+) -> tuple[SealedSegment, tuple[OpenTransaction, ...]]:
+    """The segment in an object, and the transactions that are open at its end. Raises StoreError.
+
+    The caller must still verify it. A transaction that is open before a gap doesn't go on after it.
+    """
+    transactions: Transactions | None = None
+    size_bytes, end_offset, epoch = 0, 0, opened.leader_epoch
+    max_timestamp = max_timestamp_offset = NO_TIMESTAMP
+    async for header, marker in _batches(bucket, unnamed):
+        if transactions is None:
+            follows = unnamed.segment_id == opened.id or header.base_offset == opened.first_offset
+            transactions = Transactions(header.base_offset, opened.transactions if follows else ())
+        transactions.observe(header, marker)
+        if header.max_timestamp > max_timestamp:
+            max_timestamp, max_timestamp_offset = header.max_timestamp, header.base_offset
+        size_bytes, end_offset = size_bytes + header.size_bytes, header.last_offset + 1
+        epoch = max(epoch, header.partition_leader_epoch)
+    head = table_head(await bucket.get(unnamed.key, size_bytes)) if 0 < size_bytes < unnamed.size_bytes else None
+    if transactions is None or head is None or not opened.first_offset <= head[0] < end_offset:
+        raise DamagedObject(f"the object {unnamed.key} is damaged, or doesn't fit its partition")
+    segment = SealedSegment(
+        unnamed.segment_id, opened.leader, epoch, head[0], end_offset, size_bytes, max_timestamp, max_timestamp_offset,
+        (), unnamed.generation, 0, transactions.abort_count, tuple(transactions.crossing), unnamed.key,
+    )  # fmt: skip
+    return segment, transactions.still_open()
+
+
+async def stored_as(downloads: Downloads, old: SealedSegment, unnamed: Unnamed) -> SealedSegment:
+    """A segment of the snapshot, in a later object, which may have a later generation. Raises StoreError."""
+    new = replace(old, stored_key=unnamed.key)
+    if unnamed.generation != old.generation:
+        opened = OpenSegment(old.id, old.leader, old.leader_epoch, old.first_offset, ())
+        found, _ = await describe(downloads.bucket_at(""), unnamed, opened)
+        new = replace(
+            found, leader_epoch=old.leader_epoch, end_offset=old.end_offset, crossing_aborts=old.crossing_aborts,
+            abort_count=len((await downloads.table(found)).aborts),
+        )  # fmt: skip
+    await downloads.verify(new)
+    return new
+
+
+def append(partition: PartitionImage, segment: SealedSegment, still_open: Iterable[OpenTransaction]) -> None:
+    """Continue a chain. A gap before the segment gets an unstored one, which aborts what was open there."""
+    opened = partition.open
+    if segment.id > opened.id and segment.first_offset > opened.first_offset:
+        aborts = tuple(Abort(each.producer_id, each.first_offset, opened.first_offset) for each in opened.transactions)
+        gap = SealedSegment(
+            opened.id, opened.leader, opened.leader_epoch, opened.first_offset, segment.first_offset, 1,
+            NO_TIMESTAMP, NO_TIMESTAMP, (), crossing_aborts=aborts,
+        )  # fmt: skip
+        partition.sealed.append(gap)
+    partition.sealed.append(segment)
+    partition.open = replace(
+        opened,
+        id=segment.id + 1,
+        leader_epoch=segment.leader_epoch,
+        first_offset=segment.end_offset,
+        transactions=tuple(still_open),
+    )
+
+
+async def _batches(bucket: Bucket, unnamed: Unnamed) -> AsyncIterator[tuple[BatchHeader, Marker | None]]:
+    """Up to the first bytes that are no batch: the table, unless the object is damaged."""
+    data, begin, position = memoryview(b""), 0, 0
+
+    async def read(size: int) -> memoryview:
+        nonlocal data, begin
+        if position + size > begin + len(data):
+            end = min(unnamed.size_bytes, position + max(size, COPIED_BYTES))
+            data, begin = memoryview(await bucket.get(unnamed.key, position, end)), position
+        return data[position - begin : position - begin + size]
+
+    while position + HEADER_BYTES <= unnamed.size_bytes and len(head := await read(HEADER_BYTES)) == HEADER_BYTES:
+        header = parse_header(head)
+        if header.magic != 2 or not HEADER_BYTES <= header.size_bytes <= MAX_BATCH_BYTES or is_table(head):
+            return
+        marker = None
+        if header.is_control:
+            batch = bytes(await read(header.size_bytes))
+            try:
+                marker = read_marker(batch)
+            except KafkaError:
+                return
+        yield header, marker
+        position += header.size_bytes

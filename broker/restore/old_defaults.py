@@ -1,0 +1,78 @@
+"""Keeps the settings that restored topics had from the old nodes' flags, variables and files. No I/O.
+
+Where the new node's default differs, the old value becomes the topic's own. A value that the new node was given wins,
+unless it would remove records that the old cluster kept.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING
+
+from walrusmq.broker.metadata.topics import INTERNAL_TOPICS
+from walrusmq.broker.settings.topic_configs import log_config, topic_defaults, validate
+from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
+from walrusmq.protocol.errors import InvalidConfig
+
+if TYPE_CHECKING:
+    from walrusmq.broker.metadata.image import ClusterImage
+    from walrusmq.broker.settings import Settings
+
+LIMITS = ("retention.ms", "retention.bytes", "delete.retention.ms", "min.compaction.lag.ms")
+"""With a lower value, records go sooner. A negative one means never."""
+
+
+def keep_defaults(image: ClusterImage, old: Mapping[str, str], settings: Settings) -> Iterator[str]:
+    """Change the image's topics. Yields a line for each setting."""
+    for name, new in topic_defaults(settings).items():
+        is_given = settings.is_given(TOPIC_CONFIGS[name].node_config or name)
+        if name not in old or old[name] == new or not _is_valid(name, old[name]):
+            continue
+        if is_given and not _keeps_less(name, new, old[name]):
+            continue
+        topics = [
+            each for each in image.topics.values() if name not in each.configs and each.name not in INTERNAL_TOPICS
+        ]
+        for topic in topics:
+            topic.configs = {**topic.configs, name: old[name]}
+        if topics:
+            yield (
+                f"the old cluster's default for {name} was {old[name]}, and this node's is {new}. The topics that had "
+                f"the old one ({len(topics)}) keep it as their own"
+            )
+
+
+def keep_history(image: ClusterImage, taken_ms: int, settings: Settings) -> Iterator[str]:
+    """Like `keep_defaults`, for a snapshot of an earlier release. Only its records tell what the defaults were."""
+    unsure = False
+    for topic in image.topics.values():
+        config, chains = log_config(topic.configs, settings), [each.sealed for each in topic.partitions if each.sealed]
+        if topic.name in INTERNAL_TOPICS or not chains:
+            continue
+        unsure |= "retention.ms" not in topic.configs
+        is_too_old = any(0 <= chain[0].max_timestamp < taken_ms - config.retention_ms for chain in chains)
+        is_too_large = any(sum(each.size_bytes for each in chain[1:]) >= config.retention_bytes for chain in chains)
+        for name, limit, is_past in (
+            ("retention.ms", config.retention_ms, is_too_old),
+            ("retention.bytes", config.retention_bytes, is_too_large),
+        ):
+            if name not in topic.configs and limit >= 0 and is_past:
+                topic.configs = {**topic.configs, name: "-1"}
+                yield f"{topic.name} had records that this node's default for {name} would delete, so it has {name}=-1"
+    if unsure:
+        yield "this snapshot doesn't have the old nodes' defaults for topics: check retention.ms and cleanup.policy"
+
+
+def _keeps_less(name: str, new: str, old: str) -> bool:
+    if name == "cleanup.policy":
+        return not set(new.split(",")) <= set(old.split(","))
+    return name in LIMITS and int(new) >= 0 and not 0 <= int(old) <= int(new)
+
+
+def _is_valid(name: str, text: str) -> bool:
+    """A codec may be missing here."""
+    try:
+        validate(name, text)
+    except InvalidConfig:
+        return False
+    return True

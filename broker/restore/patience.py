@@ -1,0 +1,90 @@
+"""A restore has no second round, so each of its requests is repeated until the store answers. It only reads."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Never, TypeVar
+
+from walrusmq.broker.object_store.bucket import Bucket, Listed, ObjectMissing, Refused, StoreError, Throttled
+
+if TYPE_CHECKING:
+    from walrusmq.runtime.files import Buffer
+
+logger = logging.getLogger("walrusmq.restore")
+
+T = TypeVar("T")
+
+THROTTLED_S = 3_600.0
+FAILING_S = 60.0
+"""How long one request is repeated. A store that has never answered gets no second try, unless it throttles."""
+FIRST_RETRY_S = 0.2
+LAST_RETRY_S = 5.0
+REPORT_S = 30.0
+
+
+class PatientBucket:
+    """A `Bucket` that refuses to write."""
+
+    def __init__(self, bucket: Bucket) -> None:
+        self._bucket = bucket
+        self._has_answered = False
+        self._reported_s: float | None = None
+
+    async def get(self, key: str, start: int = 0, end: int | None = None) -> Buffer:
+        async def get() -> Buffer | StoreError:
+            try:
+                return await self._bucket.get(key, start, end)
+            except StoreError as error:
+                if start and "range" in str(error).lower() and await self._bucket.size_of(key) <= start:
+                    return error
+                raise
+
+        if isinstance(found := await self._repeat(get), StoreError):
+            raise found
+        return found
+
+    async def size_of(self, key: str) -> int:
+        return await self._repeat(partial(self._bucket.size_of, key))
+
+    async def list(self, prefix: str) -> AsyncIterator[Sequence[Listed]]:
+        async def whole() -> Sequence[Sequence[Listed]]:
+            return [some async for some in self._bucket.list(prefix)]
+
+        for some in await self._repeat(whole):
+            yield some
+
+    async def folders(self) -> Sequence[str]:
+        return await self._repeat(self._bucket.folders)
+
+    async def close(self) -> None:
+        await self._bucket.close()
+
+    async def put(self, *_: object) -> Never:
+        raise AssertionError("a restore only reads")
+
+    put_parts = create = delete = put
+
+    async def _repeat(self, request: Callable[[], Awaitable[T]]) -> T:
+        loop = asyncio.get_running_loop()
+        began_s, pause_s = loop.time(), FIRST_RETRY_S
+        while True:
+            try:
+                answer = await request()
+            except (ObjectMissing, Refused):
+                raise
+            except StoreError as error:
+                self._has_answered |= isinstance(error, Throttled)
+                patience_s = THROTTLED_S if isinstance(error, Throttled) else FAILING_S
+                if not self._has_answered or loop.time() - began_s >= patience_s:
+                    raise
+                if self._reported_s is None or loop.time() - self._reported_s >= REPORT_S:
+                    self._reported_s = loop.time()
+                    logger.warning("waiting for the object store: %s", error)
+                await asyncio.sleep(pause_s)
+                pause_s = min(2 * pause_s, LAST_RETRY_S)
+            else:
+                self._has_answered = True
+                return answer

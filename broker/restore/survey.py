@@ -1,0 +1,204 @@
+"""Finds all that a restore can bring back, and all that it can't. It only reads.
+
+A restore and ``walrusmq store check`` both go by it, so the check says what the restore would do.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterable
+from itertools import groupby
+from operator import attrgetter
+from typing import TYPE_CHECKING, NamedTuple
+
+from walrusmq.broker.metadata.store_claim import begun_at
+from walrusmq.broker.metadata.topics import INTERNAL_TOPICS, OFFSETS_TOPIC
+from walrusmq.broker.object_store.bucket import StoreError, Throttled
+from walrusmq.broker.object_store.snapshot_objects import in_words
+from walrusmq.broker.restore import later_segments, new_image
+from walrusmq.broker.restore.first_batches import StoredGroups
+from walrusmq.broker.restore.source import Source, Sources, utc
+from walrusmq.runtime.time_slicer import batches
+from walrusmq.segments.segment import place_of
+
+if TYPE_CHECKING:
+    from walrusmq.broker.metadata.image import PartitionImage, TopicImage
+    from walrusmq.broker.object_store.downloads import Downloads
+    from walrusmq.broker.restore.later_segments import Unnamed
+    from walrusmq.runtime.time_slicer import TimeSlicer
+    from walrusmq.segments.segment import SealedSegment
+
+TABLES_AT_ONCE = 32
+OBJECTS_AT_ONCE = 8
+"""Each has a few blocks in memory."""
+MAX_NAMED = 10
+"""How many topics a line names."""
+
+
+class Missing(NamedTuple):
+    """Records that the old cluster had sealed, and that don't come back."""
+
+    what: str
+    why: str
+    is_unreadable: bool = False
+    """Whether the snapshot names an object for them, which could be put back."""
+
+    def __str__(self) -> str:
+        return f"{self.what}: {self.why}"
+
+
+class Survey:
+    """After `run`, the source's image has only segments that can be read."""
+
+    def __init__(self, source: Source, downloads: Downloads, slicer: TimeSlicer, *, reads_all: bool) -> None:
+        """Unless it ``reads_all``, it reads the table at the end of each object, and all of the committed offsets."""
+        self.source = source
+        self._image = source.image
+        self._downloads = downloads
+        self._slicer = slicer
+        self._reads_all = reads_all
+        self.missing: list[Missing] = []
+        self.groups: list[StoredGroups] = []
+        """By partition of ``__consumer_offsets``."""
+        self.later_segments = 0
+        self._dropped: Collection[bytes] = ()
+        """The ids of the internal topics that are never restored."""
+
+    async def run(self, sources: Sources) -> None:
+        """Raises StoreError."""
+        image, name = self._image, self.source.name
+        self._dropped = new_image.drop_transactions(image)
+        named = [(topic, each) for topic, _, chain in image.partitions() for each in chain.sealed if each.stored_key]
+        faults: dict[str, StoreError] = {}
+        for some in batches(named, OBJECTS_AT_ONCE if self._reads_all else TABLES_AT_ONCE):
+            found = await asyncio.gather(*(self._fault_of(*each) for each in some), return_exceptions=True)
+            for (_, segment), fault in zip(some, found, strict=True):
+                if isinstance(fault, BaseException):
+                    raise fault
+                if fault:
+                    faults[segment.stored_key] = fault[0]
+        if self.source.passed == sources.by_folder[name.folder][-1]:
+            is_shared = any(each.former_folder == name.folder for each in sources.folders.values())
+            await self._add_later({each.stored_key for _, each in named}, faults, is_shared=is_shared)
+        async for topic, index, partition in self._slicer.each(image.partitions()):
+            self._note_missing(topic, index, partition, faults)
+            new_image.keep_stored(partition, faults)
+        offsets = image.topics_by_name.get(OFFSETS_TOPIC)
+        for partition in offsets.partitions if offsets else ():
+            self.groups.append(StoredGroups())
+            await self.groups[-1].load(partition, self._downloads, self._slicer)
+
+    async def _fault_of(self, topic: TopicImage, segment: SealedSegment) -> list[StoreError]:
+        """Empty for an intact object. Raises StoreError if the whole store fails."""
+        is_read_whole = self._reads_all or topic.name == OFFSETS_TOPIC
+        try:
+            await (self._downloads.verify(segment) if is_read_whole else self._downloads.table(segment))
+        except StoreError as error:
+            return [await self._own_fault(error)]
+        return []
+
+    async def _own_fault(self, error: StoreError) -> StoreError:
+        """Raise the error unless it concerns only one object."""
+        if isinstance(error, Throttled):
+            raise error
+        if type(error) is StoreError:
+            await self._downloads.bucket_at("").size_of(self.source.name.key)
+        return error
+
+    async def _add_later(self, named: set[str], faults: Collection[str], *, is_shared: bool) -> None:
+        """In a folder that a clone has shared, a later object may be the clone's."""
+        image, name = self._image, self.source.name
+        unnamed = await later_segments.unnamed_objects(self._downloads.bucket_at(""), name.folder, named)
+        for (topic_id, index), objects in unnamed.items():
+            topic = image.topics.get(topic_id)
+            if topic is not None and index < len(topic.partitions):
+                await self._mend(topic.partitions[index], objects, faults)
+                later = [each for each in objects if each.segment_id >= topic.partitions[index].open.id]
+                if later and is_shared:
+                    why = "they were stored after the snapshot, by this cluster or by a copy of it"
+                    self.missing.append(Missing(f"the last segments of {topic.name}-{index}", why))
+                else:
+                    await self._continue(topic, index, later)
+            elif topic_id not in self._dropped and any(begun_at(each.key) > name.log_index for each in objects):
+                why = "its topic or partition is newer than the snapshot"
+                self.missing.append(Missing(objects[0].key.rpartition("/")[0], why))
+
+    async def _mend(self, partition: PartitionImage, objects: Iterable[Unnamed], faults: Collection[str]) -> None:
+        """Give an object to the sealed segments that had none at the snapshot, or have been stored again since."""
+        for unnamed in objects:
+            if (place := place_of(partition.sealed, unnamed.segment_id)) is None:
+                continue
+            old = partition.sealed[place]
+            if unnamed.generation >= old.generation and (not old.stored_key or old.stored_key in faults):
+                try:
+                    new = await later_segments.stored_as(self._downloads, old, unnamed)
+                except StoreError as error:
+                    await self._own_fault(error)  # the segment is listed as missing
+                else:
+                    partition.sealed[place] = new
+                    self._image.applied_index = max(self._image.applied_index, begun_at(unnamed.key))
+
+    async def _continue(self, topic: TopicImage, index: int, later: Iterable[Unnamed]) -> None:
+        partition, bucket = topic.partitions[index], self._downloads.bucket_at("")
+        for segment_id, alike in groupby(later, attrgetter("segment_id")):
+            for unnamed in alike:
+                try:
+                    segment, still_open = await later_segments.describe(bucket, unnamed, partition.open)
+                    await self._downloads.verify(segment)
+                except StoreError as error:
+                    fault = await self._own_fault(error)
+                else:
+                    later_segments.append(partition, segment, still_open)
+                    self._image.applied_index = max(self._image.applied_index, begun_at(unnamed.key))
+                    self.later_segments += topic.name not in INTERNAL_TOPICS
+                    break
+            else:
+                self.missing.append(Missing(f"segment {segment_id} of {topic.name}-{index}", str(fault)))
+
+    def _note_missing(
+        self, topic: TopicImage, index: int, partition: PartitionImage, faults: dict[str, StoreError]
+    ) -> None:
+        described = self.source.description
+        configs = {**(described.topic_defaults if described else {}), **topic.configs}
+        is_stored = topic.name == OFFSETS_TOPIC or configs.get("remote.storage.enable", "").lower() != "false"
+        for each in partition.sealed:
+            is_unreadable = each.stored_key in faults
+            if is_unreadable or (is_stored and each.size_bytes and not each.stored_key):
+                what = f"offsets {each.first_offset} to {each.end_offset - 1} of {topic.name}-{index}"
+                self.missing.append(Missing(what, str(faults.get(each.stored_key, "never stored")), is_unreadable))
+
+    def counts(self) -> dict[str, int]:
+        """What comes back."""
+        image, topics = self._image, self._topics()
+        segments = [each for topic in topics for partition in topic.partitions for each in partition.sealed]
+        return {
+            "topics": len(topics),
+            "partitions": sum(len(topic.partitions) for topic in topics),
+            "segments": len(segments),
+            "bytes": sum(segment.size_bytes for segment in segments),
+            "groups": sum(len(each.offsets) for each in self.groups),
+            "users": len(image.users.by_name),
+            "ACLs": len(image.acls.rules),
+            "quotas": len(image.quotas),
+        }
+
+    def summary(self, now_ms: int) -> str:
+        taken_ms, counts = self.source.name.taken_ms, (f"{what} {count:,}" for what, count in self.counts().items())
+        return f"its snapshot of {utc(taken_ms)} ({in_words(now_ms - taken_ms)} old): {', '.join(counts)}"
+
+    def notes(self, now_ms: int) -> list[str]:
+        """How recent the records are."""
+        topics = self._topics()
+        times = (each.max_timestamp for topic in topics for chain in topic.partitions for each in chain.sealed)
+        newest_ms, lines = min(max(times, default=-1), now_ms), []
+        if newest_ms >= 0:
+            lines.append(f"the newest record is from {utc(newest_ms)} ({in_words(now_ms - newest_ms)} old)")
+        if self.later_segments:
+            lines.append(f"segments that were stored after the snapshot, and come back too: {self.later_segments:,}")
+        if empty := sorted(topic.name for topic in topics if not any(each.sealed for each in topic.partitions)):
+            more = f" and {len(empty) - MAX_NAMED} more" if len(empty) > MAX_NAMED else ""
+            lines.append(f"these topics had no stored segment, and are empty: {', '.join(empty[:MAX_NAMED])}{more}")
+        return lines
+
+    def _topics(self) -> list[TopicImage]:
+        return [topic for topic in self._image.topics.values() if topic.name not in INTERNAL_TOPICS]

@@ -1,0 +1,182 @@
+"""A restore follows one line of descent, keeps the old settings, and brings back all that the store has."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import shutil
+import subprocess
+
+import pytest
+from support.broker_process import installed_command
+from support.buckets import MemoryBucket
+from support.embedded import Wire, create_topic, running_node
+from support.embedded_clusters import put
+from support.restores import QUICK, next_snapshot, old_node, restored_node, seal, url_of, values
+from support.sealed_copies import flip, sealed
+from support.transactional_producer import TransactionalProducer
+from support.waiting import until
+
+from walrusmq.broker.data_folder import DataFolderError
+from walrusmq.broker.object_store.bucket import ObjectArchived, Refused, Throttled
+from walrusmq.broker.object_store.snapshot_objects import decode_snapshot, encode_snapshot
+from walrusmq.broker.restore import patience
+from walrusmq.client import Consumer
+from walrusmq.runtime.time_slicer import run_to_end
+
+
+async def refusal(folder, name, **given):
+    with pytest.raises(DataFolderError) as raised:
+        async with restored_node(folder, name, **given):
+            pass
+    return str(raised.value)
+
+
+def as_an_earlier_release_wrote_them(folder):
+    for path in folder.glob("bucket/*/snapshots/*[0-9][0-9][0-9]"):
+        content = decode_snapshot(path.read_bytes(), "")
+        path.write_bytes(run_to_end(encode_snapshot(run_to_end(content.keys()), content.image())))
+
+
+async def test_a_practice_that_outlives_its_original_is_not_taken_for_it(tmp_path):
+    async with old_node(tmp_path) as old:
+        await next_snapshot(old)
+        async with restored_node(tmp_path, "drill", remote_snapshot_count=1) as drill:
+            await next_snapshot(old)
+            await old.kill()
+            for _ in range(2):
+                await next_snapshot(drill)
+    message = await refusal(tmp_path, "new")
+    assert f"{old.image.store.folder}/snapshots (until" in message
+    assert f"restored from {old.image.store.folder}/snapshots/" in message
+    async with restored_node(tmp_path, restore_ignore=drill.image.store.folder) as new:
+        assert old.image.store.folder in new.me.restored_from
+
+
+@pytest.mark.parametrize("kind", ["folder", "snapshot", "elsewhere"])
+async def test_a_command_that_is_left_in_a_service_file_never_goes_back_in_time(tmp_path, kind):
+    async with old_node(tmp_path) as old:
+        name = await next_snapshot(old)
+    given = {
+        "folder": {"restore": f"{url_of(tmp_path)}/{name.folder}/snapshots"},
+        "snapshot": {"restore": f"{url_of(tmp_path)}/{name.key}"},
+        "elsewhere": {"remote_storage_url": f"file://{tmp_path}/elsewhere"},
+    }[kind]
+    async with restored_node(tmp_path, **given) as new:
+        await put([new], "t", b"d")
+    advice = (await refusal(tmp_path, "again", **given)).partition("restore from ")[2].partition("restore from ")[2]
+    async with restored_node(tmp_path, "again", restore=advice.partition(". ")[0]) as again:
+        assert await values(again) == [b"a", b"b", b"d"]
+
+
+@pytest.mark.parametrize(
+    ("given", "is_earlier", "configs"),
+    [
+        ({}, False, {"retention.ms": "-1", "segment.bytes": "5000000"}),
+        ({"log_retention_ms": 1000, "log_segment_bytes": 7_000_000}, False, {"retention.ms": "-1"}),
+        ({"log_retention_ms": -1}, False, {"segment.bytes": "5000000"}),
+        ({}, True, {"retention.ms": "-1"}),
+    ],
+)
+async def test_topics_keep_the_old_nodes_defaults(tmp_path, given, is_earlier, configs):
+    settings = {**QUICK, "remote_storage_url": url_of(tmp_path), "log_retention_ms": -1, "log_segment_bytes": 5_000_000}
+    async with running_node(tmp_path / "old", **settings) as old, await Wire.to(old) as wire:
+        await create_topic(wire, "t")
+        await put([old], "t", b"from 1970")
+    if is_earlier:
+        as_an_earlier_release_wrote_them(tmp_path)
+    async with restored_node(tmp_path, **given) as new:
+        assert new.image.topics_by_name["t"].configs == configs
+
+
+async def test_a_cluster_that_an_earlier_release_restored_continues_its_line(tmp_path):
+    async with old_node(tmp_path) as old:
+        await next_snapshot(old)
+    async with restored_node(tmp_path) as new:
+        await put([new], "t", b"d")
+    as_an_earlier_release_wrote_them(tmp_path)
+    async with restored_node(tmp_path, "third") as third:
+        assert await values(third) == [b"a", b"b", b"d"]
+
+
+@pytest.mark.parametrize(("lost", "expected"), [(None, [b"c", b"w", b"y", b"end"]), (2, [b"c", b"end"])])
+async def test_segments_that_were_stored_after_the_snapshot_come_back(tmp_path, lost, expected):
+    async with old_node(tmp_path) as old, await Wire.to(old) as wire:
+        await next_snapshot(old)
+        old.settings.remote_snapshot_interval_ms = 0
+        done, aborted, late, running = [await TransactionalProducer.started(wire, name) for name in "wxyz"]
+        for producer in (done, aborted, late, running):
+            assert await producer.write("t", producer.name.encode()) == 0
+        await seal(old)
+        assert [await done.commit(), await aborted.abort(), await late.commit()] == [0, 0, 0]
+        await until(lambda: len(old.led.get("t", 0).log.transactions.open) == 1)
+        await seal(old)
+        await put([old], "t", b"end")
+        await seal(old)
+    if lost:
+        (tmp_path / "bucket" / sealed(old)[lost].stored_key).unlink()
+    seen = []
+    async with restored_node(tmp_path) as new, Consumer(new.bootstrap_servers, "t") as consumer:
+        while seen[-1:] != [b"end"]:
+            seen.append((await consumer.getone()).value)
+    assert seen == [b"a", b"b", *expected]
+
+
+@pytest.mark.parametrize("fault", [ObjectArchived, Refused])
+async def test_throttling_is_waited_out_and_an_unreadable_object_costs_only_itself(tmp_path, monkeypatch, fault):
+    class Busy(MemoryBucket):
+        calls, unreadable = 0, None
+
+        async def _travel(self):
+            self.calls += 1
+            if self.unreadable and self.calls % 7 < 2 and not (tmp_path / "new" / "node.json").exists():
+                raise Throttled("slow down")
+
+        async def get(self, key, start=0, end=None):
+            if key == self.unreadable:
+                raise fault("it is out of reach")
+            return await super().get(key, start, end)
+
+    monkeypatch.setattr(patience, "FIRST_RETRY_S", 0)
+    (tmp_path / "bucket").mkdir()
+    async with old_node(tmp_path, bucket=(bucket := Busy())) as old:
+        await seal(old)
+        name = await next_snapshot(old)
+    bucket.unreadable = sealed(old)[0].stored_key
+    async with restored_node(tmp_path, bucket=bucket, restore=f"{url_of(tmp_path)}/{name.key}") as new:
+        assert await values(new) == [b"c"]
+
+
+async def check(*words):
+    command = [*installed_command(), "store", "check", *words]
+    return await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True)
+
+
+def files_in(folder):
+    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+
+
+@pytest.mark.slow
+async def test_the_check_says_what_a_restore_gives_and_whether_the_old_folder_can_go(tmp_path, caplog):
+    caplog.set_level(logging.INFO, "walrusmq.store")
+    async with old_node(tmp_path) as old:
+        await next_snapshot(old)
+    async with restored_node(tmp_path) as new:
+        await until(lambda: "no longer needs another folder" in caplog.text)
+    before, done = files_in(tmp_path / "bucket"), await check(url_of(tmp_path))
+    assert (done.returncode, done.stderr) == (0, "")
+    assert "topics 1, partitions 1, segments 1" in done.stdout
+    assert f"no longer needs the folder that it was restored from: {old.image.store.folder}" in done.stdout
+    assert files_in(tmp_path / "bucket") == before
+
+    flip(tmp_path / "bucket" / sealed(new)[0].stored_key, 70)
+    done = await check("--json", "--remote-storage-url", url_of(tmp_path))
+    result = json.loads(done.stdout)
+    assert (done.returncode, result["segments"], result["old_folder"]["needed"]) == (1, 0, True)
+    assert [each["what"] for each in result["missing"]] == ["offsets 0 to 1 of t-0"]
+
+    shutil.rmtree(tmp_path / "bucket")
+    done = await check(url_of(tmp_path))
+    assert (done.returncode, "there is no such folder" in done.stderr) == (1, True)
+    assert not (tmp_path / "bucket").exists()

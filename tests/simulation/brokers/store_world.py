@@ -1,0 +1,503 @@
+"""Clusters that share one bucket, and the people around them: they clone disks, harm objects, and restore.
+
+A *line* is one cluster's life. It owes its clients each record that it has acknowledged or inherited, until a fault
+destroys the last intact copy. The seed draws a plot, a few deeds that follow each other while the store stumbles.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+import re
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import ExitStack
+from dataclasses import dataclass, field
+from itertools import count
+from typing import Any, NamedTuple
+from unittest.mock import patch
+
+from simulation.brokers.checks import Checks
+from simulation.brokers.disk import TOPICS
+from simulation.brokers.machine import INTERNAL_PORT, Machine
+from simulation.brokers.mistakes import Edit, _edited
+from simulation.brokers.plan import Plan
+from simulation.brokers.wire import RETRY_S, Client, Unanswered
+from simulation.brokers.world import STARTS, BrokerWorld
+from simulation.events import US_PER_S
+from simulation.statistics import Statistics
+from simulation.violations import Violation
+from support.buckets import MemoryBucket
+
+from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.object_store import assembly, repairs, snapshots
+from walrusmq.protocol.errors import ErrorCode, KafkaError
+from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
+from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
+from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from walrusmq.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
+from walrusmq.protocol.records.batch import Record, decode_batches, encode_batch
+from walrusmq.segments.segment import SealedSegment
+
+KEPT = "no record is lost while an intact copy exists"
+OWN = "a cluster serves no record of another line"
+HEALED = "once the faults end, every segment has an intact object and its copies"
+
+URL = "file:///simulated"
+MARK = re.compile(rb"<\d+>")
+MAX_LINES = 3
+UNREAD_US = US_PER_S
+"""An object is only harmed this long after its last read. Nothing helps between a check and the removal of a file."""
+QUICKER = (
+    (assembly, "CHECK_S", 0.5),
+    (snapshots, "EARLY_MS", 300),
+    (repairs, "DELAYS_PER_SCRUB", 1),
+    (repairs, "LASTING_S", 0.5),
+)
+"""In proportion to the settings: a clone is noticed long before anything is swept."""
+
+
+class Plot(NamedTuple):
+    """What a seed decides first."""
+
+    deeds: tuple[str, ...]
+    nodes: int = 1
+    local_retention_bytes: int | None = 0
+    file_delete_delay_ms: int = 0
+
+
+@dataclass(eq=False)
+class Line:
+    """A cluster."""
+
+    machines: list[Machine]
+    topic: str = ""
+    owed: set[bytes] = field(default_factory=set)
+    """The records of its topic that it must serve."""
+    known: set[bytes] = field(default_factory=set)
+    """Those that it may serve."""
+    given: dict[str, object] = field(default_factory=dict)
+    instead: dict[str, object] = field(default_factory=dict)
+    """The settings that replace those, if its start is refused."""
+
+    @property
+    def image(self) -> ClusterImage:
+        return max((each.node.image for each in self.machines if each.node), key=lambda image: image.applied_index)
+
+    def segments(self) -> list[SealedSegment]:
+        topic = self.image.topics_by_name.get(self.topic)
+        return [each for each in topic.partitions[0].sealed if each.size_bytes] if topic else []
+
+    def on_disks(self) -> set[bytes]:
+        files = (file for each in self.machines for path, file in each.disk.files(TOPICS) if path.endswith(".log"))
+        return {mark for file in files for mark in MARK.findall(file.cached)}
+
+
+class _Bucket(MemoryBucket):
+    def __init__(self, world: StoreWorld) -> None:
+        super().__init__(world.random("bucket"))
+        self._events = world.events
+        self.used_us: dict[str, int] = {}
+
+    async def _object(self, key: str) -> bytes:
+        found = await super()._object(key)
+        self.used_us[key] = self._events.now_us
+        return found
+
+
+class _Checks(Checks):
+    """Those of a single cluster don't apply. Tracebacks still fail a seed."""
+
+    def _pass(self, *_: object, **__: object) -> None:
+        pass
+
+    watch = written = synced = removed = check_holder = lost_power = _pass
+
+    def start_failed(self, machine: Machine, error: Exception) -> None:
+        machine.note(f"can't start: {error}")
+        if "can't restore" in str(error) and "the answer was lost" not in str(error):
+            line = self._world.line_of[machine]
+            line.given = line.instead
+
+
+class _User(Client):
+    """A client of one line."""
+
+    def __init__(self, world: StoreWorld, line: Line) -> None:
+        super().__init__(world, f"user {next(world.numbers)}")
+        self._line = line
+
+    async def ask_any(self, request: Any, version: int, timeout_s: float = 2.0) -> Any:
+        while True:
+            try:
+                return await self.ask(self.chance.choice(self._line.machines).host, request, version, timeout_s)
+            except Unanswered:
+                await asyncio.sleep(RETRY_S)
+
+    async def _ask_leader(self, request: Any, version: int, part_of: Callable[[Any], Any]) -> Any:
+        while True:
+            try:
+                part = part_of(await self.ask((await self.leader((self._line.topic, 0)))[1], request, version))
+                if part.error_code in (ErrorCode.NONE, ErrorCode.OFFSET_OUT_OF_RANGE):
+                    return part
+                self.note(f"error {part.error_code}")
+            except Unanswered:
+                pass
+            await self.back_off()
+
+    async def replace_topic(self) -> None:
+        line = self._line
+        if line.topic:
+            await self.ask_any(DeleteTopicsRequest(topic_names=[line.topic], timeout_ms=2_000), 4)
+        line.topic, line.owed = f"topic-{next(self.world.numbers)}", set()
+        configs = [CreatableTopicConfig(name="walrus.segment.entries", value="2")]
+        topic = CreatableTopic(name=line.topic, num_partitions=1, replication_factor=-1, configs=configs)
+        while (await self.ask_any(CreateTopicsRequest(topics=[topic]), 7)).topics[0].error_code not in (
+            ErrorCode.NONE,
+            ErrorCode.TOPIC_ALREADY_EXISTS,
+        ):
+            await self.back_off()
+
+    async def write(self, records: int) -> None:
+        for _ in range(records):
+            self._line.known.add(mark := b"<%d>" % next(self.world.numbers))
+            data = encode_batch([Record(0, self.world.clients.now_ms(), None, mark)])
+            topic = TopicProduceData(
+                name=self._line.topic, partition_data=[PartitionProduceData(index=0, records=data)]
+            )
+            request = ProduceRequest(acks=-1, timeout_ms=2_000, topic_data=[topic])
+            await self._ask_leader(request, 9, lambda answer: answer.responses[0].partition_responses[0])
+            self._line.owed.add(mark)
+            self.world.statistics.acknowledged += 1
+
+    async def read(self, found: set[bytes]) -> None:
+        offset, end = 0, 1
+        while offset < end:
+            wanted = FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=1 << 16)
+            topics = [FetchTopic(topic=self._line.topic, partitions=[wanted])]
+            request = FetchRequest(max_wait_ms=500, min_bytes=1, topics=topics)
+            part = await self._ask_leader(request, 11, lambda answer: answer.responses[0].partitions[0])
+            end = part.high_watermark
+            try:
+                for batch in decode_batches(bytes(part.records or b"")):
+                    offset = max(offset, batch.header.last_offset + 1)
+                    found.update(each.value for each in batch.records)
+            except KafkaError:  # a damaged file is served until it is salvaged
+                await self.back_off()
+
+
+class StoreWorld(BrokerWorld):
+    """One seed. `run` raises Violation if a promise is broken."""
+
+    option = " --store"
+
+    def __init__(self, seed: int, *, plot: Plot | None = None, minutes: int | None = None, **more: Any) -> None:
+        """Each of ``minutes`` adds thirty deeds."""
+        super().__init__(seed, plan=Plan(), **more)
+        self._chance = chance = self.random("plot")
+        nodes = chance.choice([1, 1, 1, 3])
+        deeds = [*DEEDS, *(("outage",) * 3 if nodes > 1 else ("clone",) * 2)]
+        self.plot = plot or Plot(
+            tuple(chance.choices(deeds, k=chance.randint(3, 6) + 30 * (minutes or 0))),
+            nodes,
+            chance.choice([None, 0, 0, 300]),
+            chance.choice([0, 3_000]),
+        )
+        self.bucket = _Bucket(self)
+        self.bucket.delay_s = 0.005
+        self.checks = _Checks(self)
+        self.numbers = count()
+        self.lines: list[Line] = []
+        self.line_of: dict[Machine, Line] = {}
+        self._harmed: set[str] = set()
+
+    def settings(self, machine: Machine) -> dict[str, object]:
+        line = self.line_of[machine]
+        given: dict[str, object] = {
+            "cluster.secret": "the same on all nodes",
+            "lease.ms": 1_500,
+            "replica.rejoin.ms": 200,
+            "repair.delay.ms": 1_000,
+            "monitor.check.ms": 500,
+            "log.retention.check.interval.ms": 1_000,
+            "log.segment.delete.delay.ms": self.plot.file_delete_delay_ms,
+            "scrub.bytes.per.second": 1 << 24,
+            "remote.storage.url": URL,
+            "remote.storage.delete.delay.ms": 4_000,
+            "remote.snapshot.interval.ms": 2_000,
+            "remote.snapshot.count": 2,
+        }
+        if self.plot.local_retention_bytes is not None:
+            given["log.local.retention.bytes"] = self.plot.local_retention_bytes
+        if others := [f"{each.host}:{INTERNAL_PORT}" for each in line.machines if each is not machine]:
+            given["join"] = ",".join(others)
+        return given | line.given
+
+    def run(self) -> Statistics:
+        with ExitStack() as stack:
+            for change in QUICKER:
+                stack.enter_context(patch.object(*change))
+            return super().run()
+
+    def _found_cluster(self) -> None:
+        self.trace.note("world", str(self.plot))
+        self.lines.append(line := Line([]))
+        for _ in range(self.plot.nodes):
+            self._add_machine(line).start()
+            self.run_until(self._not_serving, STARTS, 10_000)
+        voters = self.plot.nodes
+        self.run_until(lambda: len(line.machines[0].node.log.core.configuration.voters) < voters, STARTS)
+        self.new_topic(line)
+
+    def _add_machine(self, line: Line) -> Machine:
+        line.machines.append(machine := self.add_machine())
+        self.line_of[machine] = line
+        return machine
+
+    def turmoil(self) -> None:
+        for deed in self.plot.deeds:
+            line = self._chance.choice(self.lines)
+            self.trace.note("world", f"{deed}: {line.machines}")
+            self.statistics.faults[deed.replace("_", " ")] += 1
+            getattr(self, deed)(line)
+            self._pause(self._chance.choice([0.0, 0.3, 2.0]))
+
+    def _calm(self) -> None:
+        self.trace.note("world", "calm from here on")
+        self._pause(8)  # until the sweepers have had their say
+        for line in self.lines:
+            self._check_records(line)
+        self.run_until(lambda: next(self._unhealed(), None), HEALED, US_PER_S // 2)
+        for machine in self.in_service:
+            machine.process.report_lost_errors()
+        self.run_for(0)
+
+    def _pause(self, seconds: float) -> None:
+        self.run_for(int(seconds * US_PER_S))
+
+    def _do(self, work: Coroutine[Any, Any, None], check: str = STARTS) -> None:
+        task = self.spawn(work)
+        self.run_until(lambda: not task.done() and f"{work.__qualname__} doesn't end", check, 50_000)
+
+    def _check_records(self, line: Line) -> None:
+        found: set[bytes] = set()
+        self._do(_User(self, line).read(found), KEPT)
+        self.statistics.records_read += len(found)
+        if lost := line.owed - found:
+            raise Violation(KEPT, f"{line.machines} has lost {sorted(lost)}")
+        if strange := found - line.known:
+            raise Violation(OWN, f"{line.machines} serves {sorted(strange)}")
+
+    def _is_intact(self, key: str) -> bool:
+        return key in self.bucket.objects and key not in self._harmed
+
+    def _unhealed(self) -> Iterator[str]:
+        for line in self.lines:
+            copies = len(line.machines) if self.plot.local_retention_bytes is None and not line.given else 0
+            for each in line.segments():
+                is_stored = self._is_intact(each.stored_key) and each.stored_key.startswith(line.image.store.folder)
+                if not is_stored or len(each.members) < copies:
+                    yield f"{line.machines} has {each}"
+
+    def _snapshots(self, line: Line) -> list[str]:
+        return sorted(key for key in self.bucket.objects if key.startswith(f"{line.image.store.folder}/snapshots/"))
+
+    def _await_snapshots(self) -> None:
+        """Until each line has a snapshot of all that it knows now."""
+        wanted = {line: line.image.applied_index for line in self.lines}
+
+        def lacking() -> list[Line]:
+            newest = {line: [int(each.rpartition("/")[2][:12]) for each in self._snapshots(line)] for line in wanted}
+            return [line.machines for line in wanted if max(newest[line], default=0) < wanted[line]]
+
+        self.run_until(lacking, HEALED)
+
+    # The deeds
+
+    def write(self, line: Line) -> None:
+        self._do(_User(self, line).write(self._chance.randint(2, 6)))
+
+    def new_topic(self, line: Line) -> None:
+        """The old one is deleted, and so its objects are swept, unless another line needs them."""
+        self._do(_User(self, line).replace_topic())
+        self.write(line)
+        self._await_snapshots()
+
+    def stumble(self, line: Line) -> None:
+        """The store is slow, and loses answers."""
+        bucket = self.bucket
+        bucket.delay_s, bucket.lost_share = self._chance.choice([0.005, 0.1]), 0.3
+        self.write(line)
+        self._pause(1.5)
+        bucket.delay_s, bucket.lost_share = 0.005, 0.0
+
+    def outage(self, line: Line) -> None:
+        """A node is down for longer than repairs wait. Meanwhile, an object may be harmed."""
+        machine, down_us = self._chance.choice(line.machines), 4 * US_PER_S
+        if self._chance.random() < 0.5:
+            machine.stop(down_us)
+        else:
+            machine.kill()
+            self.events.after(down_us, machine.start)
+        self._pause(3)
+        if len(line.machines) > 1 and self._chance.random() < 0.5:
+            self.damage_object(line)
+        self._pause(1)
+        self.run_until(self._not_serving, STARTS)
+
+    def _victim(self, line: Line) -> str | None:
+        self.write(line)
+        self._pause(1.7)
+        used_us, until_us = self.bucket.used_us, self.events.now_us - UNREAD_US
+        keys = [each.stored_key for each in line.segments() if self._is_intact(each.stored_key)]
+        keys = [key for key in keys if used_us.get(key, 0) <= until_us]
+        return self._chance.choice(keys[-3:]) if keys else None
+
+    def _harm(self, key: str, marks: set[bytes], content: bytes | None) -> None:
+        """A line that may rely on the object no longer owes the records that only the object had."""
+        self.trace.note("store", f"{key} loses {sorted(marks)}")
+        self._harmed.add(key)
+        for line in self.lines:
+            if key.startswith(line.image.store.folder) or key in (each.stored_key for each in line.segments()):
+                line.owed -= marks - line.on_disks()
+        if content is None:
+            del self.bucket.objects[key]
+        else:
+            self.bucket.objects[key] = content
+
+    def damage_object(self, line: Line) -> None:
+        """One record goes bad. The others must survive that."""
+        if (key := self._victim(line)) is not None:
+            content = self.bucket.objects[key]
+            mark = self._chance.choice(MARK.findall(content))
+            self._harm(key, {mark}, content.replace(mark, b"?" * len(mark)))
+
+    def lose_object(self, line: Line) -> None:
+        """Later, someone gives it up with an empty object."""
+        if (key := self._victim(line)) is not None:
+            self._harm(key, set(MARK.findall(self.bucket.objects[key])), None)
+            self.events.after(2 * US_PER_S, lambda: self.bucket.objects.setdefault(key, b""))
+
+    def lose_small_objects(self, _: Line) -> None:
+        """A rule expires the owner, the markers and the turns."""
+        for key in [key for key in self.bucket.objects if not re.search("/(segments|snapshots)/", key)]:
+            segments = [each for line in self.lines for each in line.segments() if not each.members]
+            if all(self._is_intact(each.stored_key) for each in segments):
+                del self.bucket.objects[key]
+        self._await_snapshots()
+
+    def lose_bucket(self, _: Line) -> None:
+        """Only while the nodes have everything."""
+        if self.plot.local_retention_bytes is None and all(
+            each.members for one in self.lines for each in one.segments()
+        ):
+            self.bucket.objects.clear()
+            self._await_snapshots()
+
+    def clone(self, line: Line) -> None:
+        """A snapshot of a running node's volume is started, at once or after the original has gone on."""
+        if len(line.machines) > 1 or len(self.lines) == MAX_LINES:
+            return
+        clone = Line([], line.topic, set(line.owed), set(line.known), line.given)
+        disk, original = self._add_machine(clone).disk, line.machines[0].disk
+        disk.root, disk.unsynced = copy.deepcopy((original.root, original.unsynced))
+        disk.lose_power()
+        if self._chance.random() < 0.5:
+            self.write(line)
+            self._pause(self._chance.choice([0.0, 0.7]))
+        clone.machines[0].start()
+        self.run_until(self._not_serving, STARTS)
+        self.lines.append(clone)
+        for each in (line, clone):
+            self.write(each)
+        self._pause(2)
+        self._await_snapshots()
+
+    def practise(self, line: Line) -> None:
+        """A restore, while the old cluster goes on."""
+        if len(self.lines) < MAX_LINES:
+            self._restore(line, is_lost=False)
+
+    def restore(self, line: Line) -> None:
+        """All disks are lost, soon after the last uploads."""
+        self.write(line)
+        self._pause(self._chance.choice([0.1, 0.7]))
+        self._restore(line, is_lost=True)
+
+    def _restore(self, line: Line, *, is_lost: bool) -> None:
+        """It is tried with the bare URL, and if that is refused, with the line's newest snapshot."""
+        keys = [each.stored_key for each in line.segments() if self._is_intact(each.stored_key)]
+        stored = {mark for key in keys for mark in MARK.findall(self.bucket.objects[key])}
+        new = Line([], line.topic, line.owed & stored, set(line.known))
+        if self.statistics.faults["clone"]:  # in a folder that was shared, only a snapshot tells whose an object is
+            self._await_snapshots()
+        folders = ",".join(sorted({key.partition("/")[0] for key in self.bucket.objects if "/" in key}))
+        new.instead = {"restore": f"{URL}/{self._snapshots(line)[-1]}", "restore.ignore": folders}
+        new.given = {"restore": URL} if is_lost else new.instead
+        if is_lost:
+            self.lines.remove(line)
+            for machine in line.machines:
+                machine.is_retired = True
+                machine.kill("is lost with its disk")
+        self._add_machine(new).start()
+        self.run_until(self._not_serving, STARTS)
+        self.lines.append(new)
+        self.write(new)
+        self._await_snapshots()
+        self._await_snapshots()  # the second ones are later than the restore
+
+
+DEEDS = (
+    "write", "new_topic", "stumble", "outage", "damage_object", "damage_object", "lose_object", "lose_small_objects",
+    "lose_bucket", "practise", "restore", "restore",
+)  # fmt: skip
+
+
+class StoreMistake(NamedTuple):
+    name: str
+    plot: Plot
+    check: str
+    edits: tuple[Edit, ...]
+
+
+TRUSTS_THE_OBJECT = Edit(
+    "broker.partitions.inventory:Inventory._is_last_copy", "not await stored.is_intact(segment)", "False"
+)
+STORE_MISTAKES = (
+    StoreMistake(
+        "the last file goes without a look at its object",
+        Plot(("lose_object",) * 3, file_delete_delay_ms=3_000),
+        KEPT,
+        (TRUSTS_THE_OBJECT,),
+    ),
+    StoreMistake(
+        "an outage takes a node off its stored segments",
+        Plot(("write", "outage", "outage"), nodes=3, local_retention_bytes=None),
+        HEALED,
+        (
+            Edit(
+                "broker.metadata.holders:wanted_holders",
+                "    count = possible_copies(image, partition.copies)\n",
+                "    count = possible_copies(image, partition.copies)\n"
+                "    if segment.stored_key:\n        return [each for each in staying if each not in given_up]\n",
+            ),
+        ),
+    ),
+    StoreMistake(
+        "a clone takes another's turn for its own",
+        Plot(("clone",)),
+        KEPT,
+        (Edit("broker.object_store.turns:Turns.look", "            if is_own:", "            if True:"),),
+    ),
+)
+
+
+def play_plot(plot: Plot, edits: tuple[Edit, ...] = ()) -> tuple[str, str]:
+    """Run a plot with these edits. Returns the check that fails and its text, or empty strings."""
+    with ExitStack() as stack:
+        for edit in edits:
+            stack.enter_context(_edited(edit.function, [edit]))
+        try:
+            StoreWorld(0, plot=plot).run()
+        except Violation as violation:
+            return violation.check, str(violation)
+    return "", ""
