@@ -1,0 +1,28 @@
+"""Clusters that share a bucket lose no record to clones, harmed objects and restores, unless a mistake is planted."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from simulation.brokers.store_world import STORE_MISTAKES, StoreWorld, play_plot
+from simulation.seeds import run_seeds
+from simulation.test_brokers import process  # noqa: F401
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.timeout(0)
+@pytest.mark.parametrize("seeds", [4, pytest.param(1_000, marks=pytest.mark.soak)])
+def test_no_record_is_lost_while_an_intact_copy_exists(process, seeds):  # noqa: F811
+    outcome = process.submit(run_seeds, range(seeds), StoreWorld).result()
+    assert not outcome.failures, "\n\n".join(str(failure) for failure in outcome.failures)
+    assert outcome.statistics.records_read > 5 * seeds
+
+
+@pytest.mark.parametrize("mistake", STORE_MISTAKES, ids=lambda mistake: mistake.name)
+def test_a_plot_fails_only_with_its_planted_mistake(process, mistake):  # noqa: F811
+    assert process.submit(play_plot, mistake.plot).result() == ("", "")
+    check, text = process.submit(play_plot, mistake.plot, mistake.edits).result()
+    assert check == mistake.check, text
+    assert f"| {mistake.name} | {check} |" in (Path(__file__).parents[2] / "docs" / "simulation.md").read_text()
