@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from contextlib import aclosing, suppress
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -163,7 +164,9 @@ class Repairs:
             await self._transfers.run(name, partial(folder.set_aside_damaged, old.id, old.generation))
             if kept_bytes := new.size_bytes:
                 await changes.record(current, confirmed, confirmed, new)
-        if not kept_bytes:  # a segment only leaves the store for a node, and then the chain
+        if not kept_bytes and not old.crossing_aborts:
+            await changes.record(current, [], new=replace(old, generation=old.generation + 1, size_bytes=0))
+        elif not kept_bytes:  # its aborts only outlive it if a holder gives it up
             await changes.record(current, confirmed, confirmed, stored_key="")
             if (held := find_sealed(self._image, name)) is not None:
                 await changes.record(held, [])

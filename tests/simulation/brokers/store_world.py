@@ -350,7 +350,7 @@ class StoreWorld(BrokerWorld):
         used_us, until_us = self.bucket.used_us, self.events.now_us - UNREAD_US
         keys = [each.stored_key for each in line.segments() if self._is_intact(each.stored_key)]
         keys = [key for key in keys if used_us.get(key, 0) <= until_us]
-        return self._chance.choice(keys[-3:]) if keys else None
+        return self._chance.choice([*keys[-3:], keys[-1]]) if keys else None
 
     def _harm(self, key: str, marks: set[bytes], content: bytes | None) -> None:
         """A line that may rely on the object no longer owes the records that only the object had."""
@@ -465,7 +465,7 @@ TRUSTS_THE_OBJECT = Edit(
 STORE_MISTAKES = (
     StoreMistake(
         "the last file goes without a look at its object",
-        Plot(("lose_object",) * 3, file_delete_delay_ms=3_000),
+        Plot(("damage_object",) * 4, file_delete_delay_ms=3_000),
         KEPT,
         (TRUSTS_THE_OBJECT,),
     ),
@@ -484,7 +484,7 @@ STORE_MISTAKES = (
     ),
     StoreMistake(
         "a clone takes another's turn for its own",
-        Plot(("clone",)),
+        Plot(("clone", "write", "write", "write")),
         KEPT,
         (Edit("broker.object_store.turns:Turns.look", "            if is_own:", "            if True:"),),
     ),
