@@ -233,6 +233,10 @@ class Cluster:
             raise PeerUnreachable(f"there is no connection to node {node_id}: this one is alone")
         return await self._multi_node.request(node_id, request, timeout_ms)
 
+    def may_have_moved(self, node_id: int) -> bool:
+        """Whether the addresses that another node has registered may be a stranger's by now."""
+        return self._multi_node is not None and self._multi_node.peers.may_have_moved(node_id)
+
     def has_stream(self, node_id: int) -> bool:
         """Whether batches can be sent to that node now."""
         return self._multi_node is not None and self._multi_node.peers.transport.is_up(node_id, Purpose.STREAM)

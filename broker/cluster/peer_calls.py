@@ -185,6 +185,13 @@ class Peers:
         if self._towards is None or is_wildcard(self.reached_at(self._bound)):
             self.find_own_address([address])
 
+    def may_have_moved(self, node_id: int) -> bool:
+        """Whether a named peer isn't connected at its address in the log. Its others may be outdated too."""
+        if not self._names.is_named(node_id):
+            return False
+        member, found = self._proposer.log.core.configuration.member(node_id), self.transport.connected_at(node_id)
+        return member is None or found is None or found.host != member.host
+
     def with_names(self, response: JoinClusterResponse) -> JoinClusterResponse:
         """Add the members' names. Refer the asker to a named controller only at the address where it is now."""
         for member in response.members:

@@ -113,7 +113,9 @@ class Upstreams:
     def _open(self, link: Link, node_id: int) -> None:
         key, address = self._listener(node_id)
         is_encrypted = protocol_of_key(key).endswith("SSL")
-        if is_encrypted and self._tls is None:
+        if node_id != self._node.me.node_id and self._node.cluster.may_have_moved(node_id):
+            link.close("it can't be found by its name")
+        elif is_encrypted and self._tls is None:
             link.close("its listener uses TLS, and no port of this node does")
         else:
             link.open(address, self._tls if is_encrypted else None)
