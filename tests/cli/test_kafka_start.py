@@ -68,11 +68,15 @@ def test_a_start_line_that_can_not_be_read_is_refused(line: str) -> None:
     assert "secret" not in str(refusal.value)
 
 
-def test_a_script_that_would_add_acls_is_refused_with_its_line(tmp_path: Path) -> None:
-    (tmp_path / "rules.sh").write_text("# kafka-acls\nsleep 5\nkafka-acls.sh --add --deny-principal User:eve\n")
+@pytest.mark.parametrize(
+    "line",
+    ["kafka-acls.sh --add --deny-principal User:eve", "sed -i 's/-t/--add-scram x -t/' /etc/kafka/docker/launch"],
+)
+def test_a_script_whose_protection_would_be_lost_is_refused_with_its_line(tmp_path: Path, line: str) -> None:
+    (tmp_path / "rules.sh").write_text(f"# kafka-acls\nsleep 5\n{line}\n")
     start = f"{sys.executable} -m walrusmq.cli.kafka_tools kafka-server-start /missing; : {tmp_path}/rules.sh"
     done = subprocess.run(["sh", "-c", start], capture_output=True, text=True, check=False)
-    assert f"line 3 of {tmp_path}/rules.sh calls kafka-acls" in done.stderr
+    assert f"line 3 of {tmp_path}/rules.sh " in done.stderr
 
 
 def test_a_program_that_the_image_lacks_is_named(

@@ -26,10 +26,18 @@ if TYPE_CHECKING:
     from walrusmq.protocol.scram import Credential
 
 STAND_IN = "/opt/kafka/bin/stand-in"
-#: Scripts are searched for `_SETS_RULES` up to these limits.
+#: Scripts are searched for `_LOST` up to these limits.
 MAX_SCRIPTS = 100
 MAX_SCRIPT_BYTES = 1 << 20
-_SETS_RULES = re.compile(r"^(?!\s*#).*\bkafka-acls\b", re.MULTILINE)
+TEMPLATE = "/etc/confluent/docker/kafka.properties.template"
+#: Lines whose protection would be lost, and what to do about them. A line must match all patterns.
+_LOST = {
+    (r"\bkafka-acls\b",): "calls kafka-acls, which this image lacks: replace it with `walrusmq acls`. See docs/acls.md",
+    (r"\bsed\b", r"/etc/(?:confluent|kafka)/docker/|/opt/bitnami/scripts/", r"(?i)sasl|ssl|scram|jaas|authorizer"): (
+        "edits a script of Kafka's image, whose lines this image doesn't have: remove it, and give what it sets up as "
+        "KAFKA_* variables. See docs/from-kafka.md"
+    ),
+}
 _SCRAM = re.compile(r"(SCRAM-SHA-[0-9]{3})=\[(.*)\]", re.DOTALL)
 
 TOOLS = (
@@ -125,12 +133,7 @@ def kafka_server_start(words: tuple[str, ...]) -> int:
     from walrusmq.broker.settings.sources import IMAGE_VARIABLE, SWITCH_VARIABLE, SettingError, is_switched_on
     from walrusmq.cli import main
 
-    for where, text in _callers(os.getppid()):
-        if found := _SETS_RULES.search(text):
-            raise Failed(
-                f"line {text.count(chr(10), 0, found.end()) + 1} of {where} calls kafka-acls, which this image lacks, "
-                "so its rules would be missing: replace that line with `walrusmq acls`. See docs/acls.md"
-            )
+    _refuse_lost_protection()
     try:
         if not is_switched_on(os.environ, SWITCH_VARIABLE, default=True):
             raise Failed(f"{SWITCH_VARIABLE} turns Kafka's settings off: remove it, or the service's `command:`")
@@ -139,6 +142,16 @@ def kafka_server_start(words: tuple[str, ...]) -> int:
     is_daemon = words[:1] == ("-daemon",)
     os.environ.update({IMAGE_VARIABLE: "true", start_line.VARIABLE: shlex.join(words[is_daemon:])})
     return 0 if is_daemon and os.fork() else main(["serve"])
+
+
+def _refuse_lost_protection() -> None:
+    if os.path.exists(TEMPLATE):
+        raise Failed(f"{TEMPLATE} isn't read: remove the line that writes or mounts it, and set KAFKA_* variables")
+    for where, text in _callers(os.getppid()):
+        for number, line in enumerate(text.split("\n"), 1):
+            for patterns, why in () if line.lstrip().startswith("#") else _LOST.items():
+                if all(re.search(each, line) for each in patterns):
+                    raise Failed(f"line {number} of {where} {why}")
 
 
 def _callers(pid: int) -> Iterator[tuple[str, str]]:
@@ -154,7 +167,7 @@ def _callers(pid: int) -> Iterator[tuple[str, str]]:
     seen = set[str]()
     for where, text in texts:  # it grows
         yield where, text
-        for path in set(re.findall(r"[\w.-]*+/[\w./-]++|[\w.-]+\.sh\b", text)) - seen:
+        for path in set(re.findall(r"[\w./-]++", text)) - seen:
             if len(seen) < MAX_SCRIPTS and os.path.isfile(path) and os.access(path, os.R_OK):
                 seen.add(path)
                 with open(path, errors="replace") as file:

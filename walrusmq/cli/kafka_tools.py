@@ -27,7 +27,7 @@ RETRY_S = 0.5
 #: Tools that have no stand-in, and the command that does their job.
 OTHERS = {
     "kafka-acls": "acls",
-    "kafka-configs": "topics alter",
+    "kafka-configs": "topics alter` or `walrusmq users",
     "kafka-console-consumer": "consume",
     "kafka-console-producer": "produce",
     "kafka-consumer-groups": "groups",
