@@ -18,6 +18,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 from interop.compat.programs import Workshop
+from support import through_gateway
 
 import walrusmq
 
@@ -87,6 +88,20 @@ def unknown_host(monkeypatch: pytest.MonkeyPatch) -> str:
 
     monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
     return name
+
+
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    through_gateway.add_ways(metafunc)
+
+
+@pytest.fixture(autouse=True)
+def way(request: pytest.FixtureRequest) -> Iterator[str]:
+    """How a test reaches its nodes: ``direct``, or for the second run of a coordinator's test, ``gateway``."""
+    chosen = getattr(request, "param", "direct")
+    with pytest.MonkeyPatch.context() as patch:
+        if chosen == "gateway":
+            through_gateway.use_gateways(patch)
+        yield chosen
 
 
 @pytest.fixture

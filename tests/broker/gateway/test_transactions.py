@@ -9,14 +9,16 @@ from typing import Any
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from support.copied_topic import copied_topic
-from support.embedded import Wire
+from support.embedded import Wire, running_node
 from support.waiting import PATIENCE_S, until
 from support.wire_transactions import Route, WireProducer
 
 from walrusmq.broker.handlers.failover_waits import FailoverWaits
 from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.describe_transactions import DescribeTransactionsRequest
 from walrusmq.protocol.messages.list_transactions import ListTransactionsRequest
+from walrusmq.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
 from walrusmq.protocol.messages.write_txn_markers import (
     WritableTxnMarker,
     WritableTxnMarkerTopic,
@@ -116,3 +118,19 @@ async def test_a_stock_client_commits_records_and_offsets_through_the_gateway(tm
     async with copied_topic(tmp_path, **SETTINGS) as nodes:
         await nodes.create(2, 3, 1)
         assert await asyncio.to_thread(transact, "{}:{}".format(*nodes[1].gateway_address)) == ([b"0", b"2"], 0)
+
+
+@pytest.mark.parametrize("version", [7, 9])
+async def test_a_librdkafka_consumer_is_disconnected_rather_than_told_of_another_coordinator(tmp_path, version):
+    """There is no coordinator before the first FindCoordinator."""
+    stable = OffsetFetchRequest(require_stable=True)
+    if version == 7:
+        stable.group_id = "g"
+    else:
+        stable.groups = [OffsetFetchRequestGroup(group_id="g")]
+    async with running_node(tmp_path, **SETTINGS) as node, await Wire.through(node) as wire:
+        response = await wire.ask(stable, version)
+        assert (response.groups or [response])[0].error_code == ErrorCode.NOT_COORDINATOR
+        await wire.ask(ApiVersionsRequest(client_software_name="librdkafka", client_software_version="2.16.0"), 3)
+        wire.send(stable, version)
+        assert await wire.is_closed_by_peer()
