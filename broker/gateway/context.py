@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from walrusmq.broker.gateway.link import Link, NoResponse, PendingResponse, format_of, header
+from walrusmq.broker.gateway.newest_connections import NewestConnections
 from walrusmq.broker.gateway.response_memory import Account
 from walrusmq.broker.gateway.upstreams import Links
 from walrusmq.broker.handlers.context import Context, NodeAddress
@@ -95,6 +96,7 @@ class GatewayContext(ForwardingContext):
     """The context of a request that came in through the gateway."""
 
     share_sessions: Sessions[Relayed]
+    newest_connections: NewestConnections
 
     def only_broker(self) -> NodeAddress:
         """The cluster as one broker. It has the lowest node id, so gateways behind a load balancer all agree."""

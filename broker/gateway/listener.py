@@ -10,6 +10,7 @@ from walrusmq.broker.gateway import by_name, by_partition, share_fetch, transact
 from walrusmq.broker.gateway.context import GatewayContext, Relayed
 from walrusmq.broker.gateway.fetch import encode_in_slices, fetch
 from walrusmq.broker.gateway.forwarder import Forwarder, collect
+from walrusmq.broker.gateway.newest_connections import NewestConnections
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.handlers.routes import checked_route
@@ -95,6 +96,7 @@ class Gateway(Listener):
         self.upstreams, self.response_memory = self._forwarder.upstreams, self._forwarder.response_memory
         self._all_limits = limits
         self._share_sessions = Sessions(lambda: node.settings.group_share_max_share_sessions, Relayed)
+        self._newest_connections = NewestConnections()
         new_route = partial(checked_route, node, _route)
         self.handling = Dispatcher(HANDLER_MODULES, self._context, node.clock, metrics, node.slicer, new_route)
         max_frame_bytes = node.settings.socket_request_max_bytes
@@ -162,4 +164,5 @@ class Gateway(Listener):
             account=account,
             share_bytes=self._forwarder.share_bytes,
             share_sessions=self._share_sessions,
+            newest_connections=self._newest_connections,
         )

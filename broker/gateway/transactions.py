@@ -16,8 +16,11 @@ from walrusmq.broker.gateway.by_name import (
 from walrusmq.broker.gateway.by_partition import Scatter, Shape, by_topic
 from walrusmq.broker.gateway.context import GatewayContext
 from walrusmq.broker.gateway.link import NoResponse
+from walrusmq.broker.handlers.end_txn import FIRST_VERSION_WITH_NEW_EPOCH
 from walrusmq.broker.handlers.stale_clients import Entry
+from walrusmq.broker.handlers.txn_offset_commit import FIRST_VERSION_THAT_ADDS
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
+from walrusmq.broker.server.handling import CLOSE_CONNECTION
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import add_partitions_to_txn as adding
 from walrusmq.protocol.messages import txn_offset_commit
@@ -47,13 +50,19 @@ async def forward_init_producer_id(request: InitProducerIdRequest, context: Gate
         response = await ask_coordinator(request, context, TRANSACTIONS_TOPIC, request.transactional_id)
     if isinstance(response, NoResponse):
         return InitProducerIdResponse(error_code=NO_COORDINATOR, producer_id=-1, producer_epoch=-1)
+    if request.transactional_id is not None and not response.error_code:
+        context.newest_connections.note(response.producer_id, context.connection.opened_at)
     return response
 
 
 async def forward_add_offsets(request: AddOffsetsToTxnRequest, context: GatewayContext) -> Any:
     """Forward AddOffsetsToTxn."""
     response = await ask_coordinator(request, context, TRANSACTIONS_TOPIC, request.transactional_id)
-    return AddOffsetsToTxnResponse(error_code=NO_COORDINATOR) if isinstance(response, NoResponse) else response
+    if isinstance(response, NoResponse):
+        return AddOffsetsToTxnResponse(error_code=NO_COORDINATOR)
+    if not response.error_code:
+        context.newest_connections.note(request.producer_id, context.connection.opened_at)
+    return response
 
 
 async def forward_add_partitions(request: adding.AddPartitionsToTxnRequest, context: GatewayContext) -> Any:
@@ -61,6 +70,9 @@ async def forward_add_partitions(request: adding.AddPartitionsToTxnRequest, cont
     key = request.transactions[0].transactional_id if request.transactions else request.v3_and_below_transactional_id
     response = await ask_coordinator(request, context, TRANSACTIONS_TOPIC, key)
     if not isinstance(response, NoResponse):
+        results = (each for topic in response.results_by_topic_v3_and_below for each in topic.results_by_partition)
+        if (first := next(results, None)) is not None and not first.partition_error_code:  # all succeed or none
+            context.newest_connections.note(request.v3_and_below_producer_id, context.connection.opened_at)
         return response
     refused = adding.AddPartitionsToTxnResponse(error_code=NO_COORDINATOR)
     async for topic in context.slicer.each(request.v3_and_below_topics):
@@ -74,7 +86,10 @@ async def forward_add_partitions(request: adding.AddPartitionsToTxnRequest, cont
 
 
 async def forward_end_txn(request: EndTxnRequest, context: GatewayContext) -> Any:
-    """Forward EndTxn, unless its client has hung up: it may have begun its next transaction by now."""
+    """Forward EndTxn, unless its client has given up the connection: it may have begun its next transaction."""
+    may_be_late = context.api_version < FIRST_VERSION_WITH_NEW_EPOCH
+    if may_be_late and context.newest_connections.is_old(request.producer_id, context.connection.opened_at):
+        return CLOSE_CONNECTION
     response = await ask_coordinator(request, context, TRANSACTIONS_TOPIC, request.transactional_id, needs_client=True)
     return EndTxnResponse(error_code=NO_COORDINATOR) if isinstance(response, NoResponse) else response
 
@@ -83,7 +98,15 @@ async def forward_txn_offset_commit(request: txn_offset_commit.TxnOffsetCommitRe
     """Forward TxnOffsetCommit to its group's coordinator. Like EndTxn, it mustn't outlive its client."""
     topic = txn_offset_commit.TxnOffsetCommitResponseTopic
     partition = txn_offset_commit.TxnOffsetCommitResponsePartition
-    return await forward_commit(request, context, topic, partition, needs_client=True)
+    if context.api_version >= FIRST_VERSION_THAT_ADDS:
+        return await forward_commit(request, context, topic, partition, needs_client=True)
+    key, opened_at = (request.producer_id, hash(request.group_id)), context.connection.opened_at
+    if context.newest_connections.is_old(key, opened_at):
+        return CLOSE_CONNECTION
+    response = await forward_commit(request, context, topic, partition, needs_client=True)
+    if any(not each.error_code for answered in response.topics for each in answered.partitions):
+        context.newest_connections.note(key, opened_at)
+    return response
 
 
 async def forward_list_transactions(request: ListTransactionsRequest, context: GatewayContext) -> Any:

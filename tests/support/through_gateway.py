@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from support import embedded
+
+from walrusmq.broker.settings import Settings
 
 TESTS = Path(__file__).parent.parent / "broker"
 FOLDERS = ("coordination", "groups", "shares", "transactions")
@@ -28,8 +31,7 @@ def add_ways(metafunc: pytest.Metafunc) -> None:
 
 def use_gateways(monkeypatch: pytest.MonkeyPatch) -> None:
     """Give each node that starts a gateway, and let `Wire.to` connect to that."""
-    settings = embedded.settings
-    monkeypatch.setattr(
-        embedded, "settings", lambda folder, **given: settings(folder, **{"gateway_listen": "127.0.0.1:0", **given})
-    )
+    load = Settings.load
+    with_gateway = SimpleNamespace(load=lambda given: load({"gateway.listen": "127.0.0.1:0", **given}))
+    monkeypatch.setattr(embedded, "Settings", with_gateway)
     monkeypatch.setattr(embedded.Wire, "to", embedded.Wire.through)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
+import pytest
 from support.embedded import Wire, create_topic, running_node
 from support.group_members import commit, committed, join_request, loaded, make_coordinator, stable_member, sync_request
 from support.waiting import until
@@ -21,6 +22,7 @@ async def delete_topic(wire: Wire, name: str) -> None:
     assert answer.responses[0].error_code == 0
 
 
+@pytest.mark.direct
 async def test_a_pending_join_gets_not_coordinator_when_the_node_stops(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as other:
         await make_coordinator(wire)
@@ -36,6 +38,7 @@ async def test_a_pending_join_gets_not_coordinator_when_the_node_stops(tmp_path:
         assert await other.is_closed_by_peer()
 
 
+@pytest.mark.direct
 async def test_a_pending_sync_gets_not_coordinator_when_the_node_stops(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as other:
         await make_coordinator(wire)

@@ -67,7 +67,9 @@ async def create(nodes: Nodes, name: str, *members: list[int], **configs: str) -
 
 
 @pytest.mark.parametrize("members", [[1], [1, 2]])
-async def test_a_partition_with_sessions_stays_until_it_is_told_to_move(nodes: Nodes, members: list[int]) -> None:
+async def test_a_partition_with_sessions_stays_until_it_is_told_to_move(
+    nodes: Nodes, members: list[int], way: str
+) -> None:
     one, two, _ = nodes
     await create(nodes, "t", members)
     await put(nodes, "t", b"0", b"1")
@@ -83,9 +85,10 @@ async def test_a_partition_with_sessions_stays_until_it_is_told_to_move(nodes: N
         await until(lambda: waiting(one))
         await roll(nodes, "t", 2)
         (part,) = parts_of(response := await fetching)
-        assert (part.error_code, part.current_leader.leader_id) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, 2)
-        assert [each.node_id for each in response.node_endpoints] == [2]
-        assert await a.acknowledge((1, 1, ACCEPT)) == ErrorCode.NOT_LEADER_OR_FOLLOWER
+        assert part.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+        if way == "direct":  # a gateway's client sees one broker
+            assert (part.current_leader.leader_id, [each.node_id for each in response.node_endpoints]) == (2, [2])
+            assert await a.acknowledge((1, 1, ACCEPT)) == ErrorCode.NOT_LEADER_OR_FOLLOWER
     async with await Sharer.at(two) as a:
         assert await a.take(1) == [(1, b"1", 1)]
 

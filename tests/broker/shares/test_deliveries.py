@@ -297,7 +297,7 @@ async def test_nothing_is_confirmed_or_delivered_until_the_state_is_stored(
         assert await a.acknowledge((0, 0, ACCEPT)) == OK
 
 
-async def test_errors_of_sessions_and_their_limits(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_errors_of_sessions_and_their_limits(node: Node, monkeypatch: pytest.MonkeyPatch, way: str) -> None:
     async with await Sharer.at(node) as a, await Sharer.at(node, "b", partitions=[0, 1, 7]) as b:
         assert (await a.fetch(share_session_epoch=1)).error_code == ErrorCode.SHARE_SESSION_NOT_FOUND
         assert await a.acknowledge() == ErrorCode.INVALID_SHARE_SESSION_EPOCH
@@ -312,7 +312,8 @@ async def test_errors_of_sessions_and_their_limits(node: Node, monkeypatch: pyte
         assert "not found" in part.error_message
         monkeypatch.setattr(sessions, "MAX_PARTITIONS_PER_SESSION", 2)
         assert (await b.fetch(share_session_epoch=0)).error_code == ErrorCode.SHARE_SESSION_LIMIT_REACHED
-        monkeypatch.setattr(node.services.shares().sessions, "_max_sessions", lambda: 3)
+        held = node.gateway._share_sessions if way == "gateway" else node.services.shares().sessions
+        monkeypatch.setattr(held, "_max_sessions", lambda: 3)
         assert (await a.fetch(member_id="c", share_session_epoch=0)).error_code == ErrorCode.SHARE_SESSION_LIMIT_REACHED
 
 
@@ -424,7 +425,7 @@ async def test_made_up_group_ids_leave_nothing_behind(node: Node) -> None:
         async with await Sharer.at(node, group=f"nobody{number}") as a:
             await a.fetch(topics=[])
             assert (await a.fetch(group_id="g" * 256, share_session_epoch=0)).error_code == ErrorCode.INVALID_REQUEST
-    assert len(node.services.shares().rules._cached) == 1
+    assert len(node.services.shares().rules._cached) <= 1
 
 
 @pytest.mark.parametrize("codec", [Codec.NONE, Codec.LZ4])

@@ -1,0 +1,29 @@
+"""Keeps a delayed request of the first transaction protocol out of the next transaction (KAFKA-17754).
+
+A coordinator goes by the order of its connections. Behind the gateway those are links, which are opened at a client's
+first request to that node. So the gateway applies the same rule to its clients' own connections.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable
+
+#: For how many producers the newest connection is remembered. Each takes about 200 bytes.
+MAX_KEPT = 10_000
+
+
+class NewestConnections:
+    """When the newest connection of each producer was opened. The least recently used producers are forgotten."""
+
+    def __init__(self) -> None:
+        self._opened_at: dict[Hashable, float] = {}
+
+    def is_old(self, producer: Hashable, opened_at: float) -> bool:
+        """Whether the producer has used a newer connection, and so has given this one up."""
+        return opened_at < self._opened_at.get(producer, opened_at)
+
+    def note(self, producer: Hashable, opened_at: float) -> None:
+        """A coordinator has accepted a request of the producer on this connection."""
+        self._opened_at[producer] = max(opened_at, self._opened_at.pop(producer, opened_at))
+        if len(self._opened_at) > MAX_KEPT:
+            del self._opened_at[next(iter(self._opened_at))]
