@@ -10,7 +10,7 @@ import os
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from walrusmq.broker.assembly import admittance, prepared
+from walrusmq.broker.assembly import admittance, entrances, listed_users, prepared
 from walrusmq.broker.assembly.client_ports import ClientPorts, buffered_bytes
 from walrusmq.broker.assembly.coordinators import Coordinators
 from walrusmq.broker.cluster.cluster import Cluster
@@ -28,7 +28,7 @@ from walrusmq.broker.metadata.feature_levels import FeatureLevels
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.metadata.quotas import SetQuotas
-from walrusmq.broker.metadata.users import DeleteCredential
+from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials
 from walrusmq.broker.monitoring.monitoring import Monitoring
 from walrusmq.broker.monitoring.node_metrics import (
     new_metrics,
@@ -39,9 +39,11 @@ from walrusmq.broker.security.denials import new_authorizer
 from walrusmq.broker.server.dispatcher import Dispatcher, NewRoute
 from walrusmq.broker.server.encryption import Encryption
 from walrusmq.broker.server.handling import Route
+from walrusmq.broker.settings.listeners import GATEWAY
 from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.consensus.raft.config import RaftConfig
 from walrusmq.consensus.raft.configuration import Configuration, Member
+from walrusmq.protocol.messages.describe_cluster import Entrance
 from walrusmq.runtime.address import Address
 from walrusmq.runtime.clock import Clock, SystemClock
 from walrusmq.runtime.disk_health import DiskHealth
@@ -168,6 +170,7 @@ class Node:
         )
         partitions.hand_overs.is_failing_over = self.services.failovers.is_under_way
         coordinators.attach(self.services)
+        self.services.entrances = self._entrances
         self.cluster.register_handlers(self.services.gateway_tokens.peer_handlers)
         new_route = partial(checked_route, self.services, new_route)
         self._dispatcher = Dispatcher(
@@ -251,7 +254,7 @@ class Node:
         self.image.subscribe(self._follow)
         restored = await self._open_logs()
         self._refuse_missing_metadata()
-        admittance.hide_credentials(settings, os.path.join(self._folder.path, "metadata"))
+        admittance.hide_credentials(settings, self.image, os.path.join(self._folder.path, "metadata"))
         self._opened.push_async_callback(self._stop_listener)
         self.addresses = self._ports.bind()
         self.listen_address = self.listener.ports[0].address
@@ -267,9 +270,10 @@ class Node:
         feature_levels = FeatureLevels(self.image, self.proposer)
         await feature_levels.start()
         self._opened.push_async_callback(feature_levels.stop)
+        await listed_users.remove_unlisted(settings, self.image, self.proposer, self.files)
         await prepared.make_formatted_users(settings, self.proposer)
         await admittance.make_first_user(settings, self.image, self.proposer)
-        await admittance.set_listed_users(settings, self.image, self.proposer)
+        await listed_users.set_listed(settings, self.image, self.proposer, self.files)
         await prepared.make_listed_topics(settings, self.image, self.proposer)
         await self.partitions.open(restored, self._folder, self._opened)
         self._has_opened = True
@@ -286,7 +290,7 @@ class Node:
             await listener.accept()
         self.monitoring.catching_up.start()
         self._opened.push_async_callback(self.monitoring.catching_up.stop)
-        admittance.report_open_ports(settings)
+        entrances.report_open_ports(self._entrances())
         admittance.report_unused_settings(settings, self.image)
         self.lifecycle.is_serving = True
 
@@ -408,6 +412,16 @@ class Node:
         """The group coordinator. It starts with the node if there have been groups, and otherwise on first use."""
         return self.services.groups()
 
+    def _entrances(self) -> list[Entrance]:
+        others = {
+            GATEWAY: self.gateway_address,
+            entrances.HTTP: self.http_address,
+            entrances.INTERNAL: self.internal_address,
+        }
+        return entrances.entrances(
+            self.settings, {**self.addresses, **others}, needs_secret=self.cluster.secrecy.is_required
+        )
+
     def _refuse_missing_metadata(self) -> None:
         """Refuse to start with topics but no metadata, unless the cluster that the node has joined will send it."""
         if self.log.is_new and self.store.has_folders and not self.me.has_joined:
@@ -460,7 +474,7 @@ class Node:
             self._coordinators.follow_transactions()
         elif isinstance(command, ChangeAcls | SetQuotas):
             self._ports.follow_rules(has_new_quotas=isinstance(command, SetQuotas))
-        elif isinstance(command, DeleteCredential) and self.services.logins is not None:
+        elif isinstance(command, DeleteCredential | SetCredentials) and self.services.logins is not None:
             self.services.logins.revoke_removed(command.name)
         elif self._has_opened and is_for_nodes and command.name in (ALL_NODES, str(self.me.node_id)):
             self.take_changed_settings()

@@ -1,11 +1,9 @@
-"""Sets up a node's logins from its settings, makes the first user, and says if the node is open to anybody."""
+"""Sets up a node's logins from its settings, makes the first user, and says which settings protect nothing."""
 
 from __future__ import annotations
 
 import asyncio
 import logging
-import os
-import stat
 from contextlib import AsyncExitStack
 from importlib.util import find_spec
 from typing import TYPE_CHECKING
@@ -15,7 +13,6 @@ from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.metadata.users import setting
 from walrusmq.broker.server.login_rules import LoginRules, TokenRules
 from walrusmq.broker.settings import SettingError, Settings
-from walrusmq.broker.settings.listeners import GATEWAY, tls_setting
 from walrusmq.broker.settings.logins import (
     KEYS,
     MECHANISMS,
@@ -28,7 +25,7 @@ from walrusmq.broker.settings.sources import shown
 from walrusmq.metrics import Metrics
 from walrusmq.protocol.errors import DuplicateResource, KafkaError
 from walrusmq.protocol.scram import Credential, ScramMechanism
-from walrusmq.runtime.address import is_loopback
+from walrusmq.runtime.files import keep_to_owner
 from walrusmq.runtime.saved_text import UnreadableText, read_password
 
 if TYPE_CHECKING:
@@ -105,57 +102,25 @@ async def make_first_user(settings: Settings, image: ClusterImage, proposer: Pro
         logger.info("created the first user, %r", settings.first_user)
 
 
-async def set_listed_users(settings: Settings, image: ClusterImage, proposer: Proposer) -> None:
-    """Give the users that a set-up for Kafka lists their passwords. Raises KafkaError.
+def hide_credentials(settings: Settings, image: ClusterImage, folder: str) -> None:
+    """Close the metadata log to other users of the machine, who could guess passwords with it.
 
-    This happens at each start: whoever changes a password there expects the old one to stop working.
+    An unprotected node does so once the cluster has a user, since it gets the credentials too.
     """
-    for name, password in settings.listed_users.items():
-        stored = dict(image.users.by_name.get(name, {}))
-        if credentials := await asyncio.to_thread(_changed_credentials, password.text, stored):
-            await proposer.propose(setting(name, credentials))
-            logger.info("set the password of %r, whom Kafka's settings list", name)
-    others = sorted(image.users.by_name.keys() - {*settings.listed_users, settings.first_user})
-    if settings.listed_users and others:
-        logger.warning(
-            "users that Kafka's settings don't list can log in too, until `walrusmq users delete`: %s",
-            shown(", ".join(others)),
-        )
+    is_hidden = False
 
+    def check(*_: object) -> None:
+        nonlocal is_hidden
+        if is_hidden or not (settings.protection.is_on or image.users.by_name):
+            return
+        is_hidden = True
+        try:
+            keep_to_owner(folder)
+        except OSError as error:
+            logger.warning("other users of this machine can read the credentials in %s: %s", folder, error.strerror)
 
-def _changed_credentials(password: str, stored: dict[ScramMechanism, Credential]) -> list[Credential]:
-    return [
-        Credential.of_password(each, password)
-        for each in ScramMechanism
-        if each not in stored or not stored[each].has_password(password)
-    ]
-
-
-def hide_credentials(settings: Settings, folder: str) -> None:
-    """Close the metadata log to other users of the machine, who could guess passwords with it."""
-    if not settings.has_logins:
-        return
-    try:
-        mode = stat.S_IMODE(os.stat(folder).st_mode)
-        if mode & stat.S_IRWXO:
-            os.chmod(folder, mode & ~stat.S_IRWXO)
-    except OSError as error:
-        logger.warning("other users of this machine can read the credentials in %s: %s", folder, error.strerror)
-
-
-def report_open_ports(settings: Settings) -> None:
-    """Log one line if other machines can reach a port that asks for neither a login nor a certificate."""
-    ports = [(each.name, each.protocol, each.address) for each in settings.client_listeners]
-    if settings.gateway_listen is not None:
-        ports.append((GATEWAY, settings.gateway_protocol, settings.gateway_listen))
-    open_to_all = [
-        str(address)
-        for name, protocol, address in ports
-        if not (is_loopback(address.host) or protocol.startswith("SASL"))
-        and not (protocol == "SSL" and tls_setting(settings, name, protocol, "ssl.client.auth") == "required")
-    ]
-    if open_to_all:
-        logger.warning("anybody who reaches %s gets in without a login: see docs/security.md", " or ".join(open_to_all))
+    check()
+    image.subscribe(check)
 
 
 def report_unused_settings(settings: Settings, image: ClusterImage) -> None:

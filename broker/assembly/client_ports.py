@@ -12,6 +12,7 @@ from walrusmq.broker.server.listener import Listener
 from walrusmq.broker.server.request_memory import ConnectionLimits
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.listeners import GATEWAY
+from walrusmq.broker.settings.value_types import AddressLimits
 from walrusmq.runtime.address import Address
 from walrusmq.runtime.process import room_for_buffers, room_for_connections
 from walrusmq.runtime.sockets import naming_setting
@@ -115,6 +116,7 @@ def _limits(settings: Settings) -> ConnectionLimits:
         connections=settings.max_connections,
         connections_for_files=room_for_connections(settings.max_open_files),
         connections_per_address=settings.max_connections_per_ip,
+        connections_by_address=AddressLimits.by_address(settings.max_connections_per_ip_overrides),
         idle_ms=settings.connections_max_idle_ms,
         unanswered_requests=settings.max_unanswered_requests,
         unanswered_bytes=settings.max_unanswered_bytes,

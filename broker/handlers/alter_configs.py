@@ -9,8 +9,10 @@ from typing import Any
 
 from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.needs import ALTER_CONFIGS, each_config_resource
+from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.broker.metadata.config_changes import Alteration, Change, ConfigPlanner, Operation, check_change_total
 from walrusmq.broker.metadata.proposer import propose_each
+from walrusmq.broker.security.dead_letter_rights import TOPIC_CONFIG, refusal_of_topic
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest, KafkaError, PolicyViolation
 from walrusmq.protocol.messages.alter_configs import (
@@ -74,6 +76,8 @@ async def _alter(alterations: Sequence[Alteration], validate_only: bool, context
     async for place, alteration in context.slicer.each(enumerate(alterations)):
         if counts[alteration.resource_type, alteration.resource_name] > 1:
             outcomes[place] = InvalidRequest("Each resource must appear at most once.")
+        elif (denied := _refusal_of_dead_letters(alteration, context)) is not None:
+            outcomes[place] = denied
         elif validate_only:
             outcomes[place] = _fault(planner, alteration)
         else:
@@ -85,6 +89,14 @@ async def _alter(alterations: Sequence[Alteration], validate_only: bool, context
     for place, result in zip(requested, results, strict=True):
         outcomes[place] = result
     return outcomes
+
+
+def _refusal_of_dead_letters(alteration: Alteration, context: Context) -> KafkaError | None:
+    if alteration.resource_type != ResourceType.GROUP:
+        return None
+    present = context.node.image.group_configs.get(alteration.resource_name, {}).get(TOPIC_CONFIG)
+    named = {each.value for each in alteration.changes if each.name == TOPIC_CONFIG and each.operation == Operation.SET}
+    return next(filter(None, (refusal_of_topic(context.access, name) for name in named - {present} if name)), None)
 
 
 def _fault(planner: ConfigPlanner, alteration: Alteration) -> KafkaError | None:

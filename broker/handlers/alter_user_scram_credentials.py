@@ -48,13 +48,13 @@ async def alter_user_scram_credentials(
     commands = {name: each for name, each in outcomes.items() if not isinstance(each, KafkaError)}
     proposer, login = context.node.proposer, context.connection.login
     if login is not None:
-        login.is_altering_users = True
+        login.is_altering_own_user = login.grant is not None and login.grant.name in commands
     try:
         results = await propose_each(proposer.propose, list(commands.values()), PROPOSAL_TIMEOUT_MS, context.slicer)
         await proposer.others_have_applied()
     finally:
         if login is not None:
-            login.is_altering_users = False
+            login.is_altering_own_user = False
     outcomes.update(zip(commands, results, strict=True))
     return AlterUserScramCredentialsResponse(
         results=[_result(name, outcome) async for name, outcome in context.slicer.each(outcomes.items())]

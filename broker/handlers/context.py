@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.shares.deliveries import Deliveries
     from walrusmq.broker.transactions.coordinator import TransactionCoordinator
     from walrusmq.broker.transactions.traffic import Traffic
+    from walrusmq.protocol.messages.describe_cluster import Entrance
     from walrusmq.protocol.messages.metadata import MetadataResponseTopic
     from walrusmq.runtime.disk_health import DiskHealth
 
@@ -129,6 +130,8 @@ class Services:
     """Why this node can't serve its clients, without names of topics."""
     unstored_age_ms: Callable[[], int] = lambda: -1
     """The age of the oldest record that isn't in the object store: 0 if there is none, and -1 without a store."""
+    entrances: Callable[[], list[Entrance]] = list
+    """Who gets in at each port."""
     takes_no_waits: bool = False
     """The node is stopping, so fetches are answered without waiting."""
     metadata_entries: ImageCache[MetadataResponseTopic] = field(init=False)

@@ -50,6 +50,7 @@ async def _with_details(
         await _add_copies(response, context)
     response.store_problems = context.node.store_problems()
     response.unstored_age_ms = context.node.unstored_age_ms()
+    response.entrances = context.node.entrances()
     response.clock_ms = context.node.clock.now_ms()
     return response
 

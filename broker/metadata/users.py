@@ -101,6 +101,10 @@ class Users:
         """The user's credential, if there is one."""
         return self.by_name.get(name, {}).get(mechanism)
 
+    def credentials(self, name: str) -> list[Credential]:
+        """The user's credentials, the newest last. A snapshot keeps that order."""
+        return list(self.by_name.get(name, {}).values())
+
     def decoy(self, name: str, mechanism: ScramMechanism) -> Credential:
         """Stands in for a missing credential. It has the shape of a real one, and no password fits it."""
         seed = hmac.digest(self.decoy_key, bytes([mechanism]) + name.encode(errors="surrogatepass"), "sha256")

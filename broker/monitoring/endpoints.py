@@ -71,9 +71,12 @@ class MetricsPage:
     async def __call__(self, request: HttpRequest) -> HttpResponse:
         accept = request.headers.get("accept", "")
         access = UNRESTRICTED if self._access_of is None else self._access_of(request.principal, request.peer)
-        return await self._scrapes.outcome((accept, access.identity), lambda: self._scrape(accept, access))
+        sees_names = request.sees_names
+        return await self._scrapes.outcome(
+            (accept, access.identity, sees_names), lambda: self._scrape(accept, access, sees_names=sees_names)
+        )
 
-    async def _scrape(self, accept: str, access: Access) -> HttpResponse:
+    async def _scrape(self, accept: str, access: Access, *, sees_names: bool) -> HttpResponse:
         exporter = self._exporter
         if exporter is None:
             await import_in_thread(EXPORTER_MODULE)
@@ -83,16 +86,19 @@ class MetricsPage:
         if self._before_scrape is not None:
             await self._before_scrape()
         shown = None
-        if access.identity is not None:
-            shown = partial(_may_see, access, access.refusal(Operation.DESCRIBE, ResourceType.CLUSTER) is None)
+        if access.identity is not None or not sees_names:
+            sees_cluster = access.refusal(Operation.DESCRIBE, ResourceType.CLUSTER) is None
+            shown = partial(_may_see, access if sees_names else None, sees_cluster)
         pieces, content_type = exporter.render(accept, shown)
         body = b"".join([piece async for piece in self._slicer.each(pieces)])
         return HttpResponse(200, body, content_type)
 
 
-def _may_see(access: Access, sees_cluster: bool, labels: Mapping[str, str]) -> bool:
+def _may_see(access: Access | None, sees_cluster: bool, labels: Mapping[str, str]) -> bool:
     """A topic's series need DESCRIBE on it, a group's on that too, and all others on the cluster."""
-    return access.sees(labels["topic"], labels.get("group")) if "topic" in labels else sees_cluster
+    if "topic" not in labels:
+        return sees_cluster
+    return access is not None and access.sees(labels["topic"], labels.get("group"))
 
 
 async def health(request: HttpRequest) -> HttpResponse:

@@ -17,7 +17,7 @@ from walrusmq.broker.monitoring.node_metrics import ScrapeTotals
 from walrusmq.broker.monitoring.readiness import Readiness, without_names
 from walrusmq.broker.monitoring.share_metrics import ShareMetrics
 from walrusmq.broker.overview import PATHS
-from walrusmq.broker.server.http import HttpRequest, HttpResponse, HttpServer
+from walrusmq.broker.server.http import MAX_LOGGING_IN, HttpRequest, HttpResponse, HttpServer
 from walrusmq.metrics import LoopLag
 from walrusmq.metrics.catalogue import (
     CATCHING_UP,
@@ -46,6 +46,9 @@ if TYPE_CHECKING:
     from walrusmq.broker.server.tracing import Tracer
     from walrusmq.broker.transactions.coordinator import TransactionCoordinator
     from walrusmq.runtime.lifecycle import Lifecycle
+
+#: Under a low limit on open files, logins that wait may take one for this many of the segments' files.
+FILES_PER_LOGIN = 8
 
 
 class Monitoring:
@@ -113,9 +116,10 @@ class Monitoring:
 
     async def start(self) -> HostPort:
         """Listen on ``http.listen``, and return the address with its real port. Raises OSError."""
-        address = self._services.settings.http_listen
+        settings = self._services.settings
+        address = settings.http_listen
         unready, warnings = self.readiness.unready, self.readiness.warnings
-        if self._services.knows_clients:
+        if settings.protection.is_on:
             unready, warnings = (
                 partial(without_names, unready, "not ready"),
                 partial(without_names, warnings, "warning"),
@@ -123,15 +127,19 @@ class Monitoring:
         services = self._services
         pages = endpoints(services.metrics, unready, warnings, services.slicer, self._before_scrape, services.access_of)
         pages |= dict.fromkeys(PATHS, self._overview_page)
-        if services.logins is not None:
-            from walrusmq.broker.monitoring.page_logins import after_login
+        if settings.protection.is_on:
+            from walrusmq.broker.monitoring.page_guard import PageGuard
 
-            pages |= {path: partial(after_login, services.logins, pages[path]) for path in pages.keys() - OPEN_PATHS}
+            guard = PageGuard(settings, self._lifecycle, services.logins, self._encryption.user_of)
+            pages |= {path: partial(guard.answer, pages[path]) for path in pages.keys() - OPEN_PATHS}
+        rules = None if services.logins is None else services.logins.rules
         self._http = HttpServer(
             (address.host, address.port),
             pages,
             partial(refuse_foreign_name, self._services.image),
             credentials=self._encryption.http,
+            max_token_bytes=rules.max_frame_bytes if rules is not None and rules.tokens is not None else 0,
+            max_logging_in=min(MAX_LOGGING_IN, settings.max_open_files // FILES_PER_LOGIN),
         )
         with naming_setting("http.listen", address):
             await self._http.start()

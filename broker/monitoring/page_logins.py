@@ -1,4 +1,4 @@
-"""Makes pages ask for a login: a password (RFC 7617), or a token (RFC 6750). Loaded if the node has logins."""
+"""Makes pages ask for a login: a password (RFC 7617), or a token (RFC 6750). ``page_guard`` calls it."""
 
 from __future__ import annotations
 
@@ -15,15 +15,20 @@ BASIC = 'Basic realm="WalrusMQ", charset="UTF-8"'
 BEARER = 'Bearer realm="WalrusMQ"'
 
 
-async def after_login(logins: Logins, page: Page, request: HttpRequest) -> HttpResponse:
+async def after_login(logins: Logins, page: Page, request: HttpRequest, *, takes_passwords: bool) -> HttpResponse:
     """The page, for the principal that the request logs in as."""
+    request.is_logging_in = True
     try:
+        if not takes_passwords and request.headers.get("authorization", "").lower().startswith("basic"):
+            raise SaslAuthenticationFailed("This page needs a token.")
         request.principal = await _principal(logins, request)
     except SaslAuthenticationFailed as error:
-        schemes = [BASIC] * logins.takes_passwords + [BEARER] * logins.takes_tokens
+        schemes = [BASIC] * takes_passwords + [BEARER] * logins.takes_tokens
         return HttpResponse(401, f"{error}\n".encode(), headers={"WWW-Authenticate": ", ".join(schemes)})
     except TooManyLogins:
         return HttpResponse(503, b"Too many logins are waiting. Try again later.\n", headers={"Retry-After": "1"})
+    finally:
+        request.is_logging_in = False
     response = await page(request)
     if response.stream is not None:
         response.stream = _while_logged_in(logins, request, response.stream)
@@ -48,7 +53,7 @@ async def _principal(logins: Logins, request: HttpRequest) -> str:
 async def _while_logged_in(
     logins: Logins, request: HttpRequest, stream: AsyncGenerator[bytes, None]
 ) -> AsyncGenerator[bytes, None]:
-    """End a stream once its user is removed, or its token has expired. The browser then asks again."""
+    """End a stream once its password is gone, or its token has expired. The browser then asks again."""
     async with aclosing(stream):
         async for chunk in stream:
             try:

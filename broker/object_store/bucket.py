@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import atexit
+import logging
 import os
 import re
+import stat
 import sys
 import threading
 import time
@@ -20,11 +22,15 @@ from walrusmq.broker.settings.sources import SettingError
 from walrusmq.broker.settings.value_types import HIDDEN
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.runtime.background import Background
-from walrusmq.runtime.files import Buffer, OsFiles
+from walrusmq.runtime.files import Buffer, OsFiles, keep_to_owner
 
 if TYPE_CHECKING:
     from walrusmq.broker.settings import Settings
 
+logger = logging.getLogger("walrusmq.store")
+
+SNAPSHOTS = "snapshots"
+"""The folder of a cluster's snapshots."""
 TIMEOUT_S = 20.0
 """For one call, with its retries. Each byte that it moves adds to that."""
 SLOWEST_BYTES_PER_S = 1 << 18
@@ -247,6 +253,8 @@ class _Obstore:
     async def _write(self, key: str, timeout_s: float | None) -> AsyncIterator[Any]:
         try:
             async with self._call(key, timeout_s) as store:
+                if self._folder is not None and os.path.dirname(key).endswith(f"/{SNAPSHOTS}"):
+                    await self._thread.run(partial(_make_private, f"{self._folder}/{os.path.dirname(key)}"))
                 yield store
         except ObjectMissing:
             raise StoreError(f'{self._url} answers a write with "not found": check the bucket and endpoint') from None
@@ -312,6 +320,16 @@ def _kind_of(error: Exception) -> type[StoreError]:
     if isinstance(error, PermissionDeniedError | PermissionError) or "PermissionDenied" in str(error):
         return Refused
     return Throttled if re.search(THROTTLED, str(error)) else StoreError
+
+
+def _make_private(folder: str) -> None:
+    """Snapshots have the users' credentials. obstore can't give a file a mode, so their folder is closed first."""
+    os.makedirs(folder, exist_ok=True)
+    try:
+        keep_to_owner(folder)
+    except PermissionError:  # it is another user's, or the file system has no modes
+        if os.stat(folder).st_mode & stat.S_IROTH:
+            logger.warning("other users of this machine can read the credentials in %s: close that folder", folder)
 
 
 def _sync_up_to(top: str, path: str) -> None:

@@ -15,14 +15,13 @@ from struct import Struct
 from typing import NamedTuple
 
 from walrusmq.broker.metadata.snapshot import UnreadableSnapshot
-from walrusmq.broker.object_store.bucket import Bucket
+from walrusmq.broker.object_store.bucket import SNAPSHOTS, Bucket
 from walrusmq.broker.object_store.lineage import Description
 from walrusmq.broker.object_store.objects import DamagedObject
 from walrusmq.protocol.records.crc import crc32c
 from walrusmq.runtime.files import Buffer
 from walrusmq.runtime.time_slicer import Steps
 
-SNAPSHOTS = "snapshots"
 FORMAT_VERSION = 1
 FOLDER = r"([^/]+)-[0-9a-f]{12}"
 """A cluster's folder begins with its id."""

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
+import math
 from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import aclosing
@@ -17,13 +19,14 @@ from walrusmq.broker.overview.lag import Lag, LagWatch
 from walrusmq.broker.overview.live_picture import LivePicture
 from walrusmq.broker.overview.record_pages import Browsing
 from walrusmq.broker.overview.record_query import BadQuery, RecordQuery, may_read, parameters
-from walrusmq.broker.overview.viewers_client import Viewer, ViewersThread
+from walrusmq.broker.overview.viewers_client import CLIENT_ID, Viewer, ViewersThread
 from walrusmq.broker.security.authorizer import Access
 from walrusmq.broker.security.gateway_tokens import Client
+from walrusmq.broker.security.meters import CONSUMER_BYTE_RATE, find_quota
 from walrusmq.broker.server.http import HttpRequest, HttpResponse
 from walrusmq.client.admin import Admin
 from walrusmq.client.errors import BrokerError, ClientError
-from walrusmq.protocol.acls import Operation, ResourceType
+from walrusmq.protocol.acls import USER_PREFIX, Operation, ResourceType
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.tasks import SharedWork
@@ -37,6 +40,8 @@ MAX_VIEWERS = 16
 """The limit on open pages. Further ones get an error, so that probes and scrapes can still connect."""
 MAX_WAITING = 16
 """The limit on clients waiting for one page. Some pages take seconds, and probes must still be able to connect."""
+MAX_PAUSE_S = 20.0
+"""How long a quota holds a response back. The rest of the pause refuses the next request."""
 CONTENT_TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript"}
 STATIC = {
     path: (
@@ -138,7 +143,7 @@ class OverviewPages:
         return HttpResponse(200, await metrics.render(self._node.slicer), CONTENT_TYPE)
 
     async def _records(self, request: HttpRequest, access: Access) -> HttpResponse:
-        if not (self._node.settings.has_logins or may_read(request)):
+        if not (self._node.settings.has_logins or request.certificate or may_read(request)):
             return _refused(403, "Records are only shown to a browser on the node's own machine.")
         given = parameters(request.query)
         name = given.get("topic", "")
@@ -150,7 +155,22 @@ class OverviewPages:
         is_last = request.path == "/records"
         browsing = Browsing(self._image, topic, RecordQuery.of({} if is_last else given, len(topic.partitions)))
         await self._node.slicer.run(browsing.prepare())
-        return await self._as_viewer(request, self._reading, browsing.last_records if is_last else browsing.page)
+        work = browsing.last_records if is_last else browsing.page
+        return await self._within_quota(request, lambda: self._as_viewer(request, self._reading, work))
+
+    async def _within_quota(self, request: HttpRequest, read: Callable[[], Awaitable[HttpResponse]]) -> HttpResponse:
+        """Charge the viewer for what it is shown. No listener does, since this node vouches for its client."""
+        node, user = self._node, request.principal.removeprefix(USER_PREFIX)
+        quota = find_quota(node.image.quotas, CONSUMER_BYTE_RATE, user, CLIENT_ID)
+        if quota is None or not node.knows_clients:
+            return await read()
+        if (pause_s := node.meters.pause_s(quota, node.clock.monotonic())) > 0:
+            return _refused(429, f"The quota consumer_byte_rate is used up. Try again in {math.ceil(pause_s)} s.")
+        response = await read()
+        pause_s = node.meters.charge(quota, len(response.body), node.clock.monotonic())
+        node.metrics.throttled_seconds[CONSUMER_BYTE_RATE,] += pause_s
+        await asyncio.sleep(min(pause_s, MAX_PAUSE_S))
+        return response
 
     async def _members(self, request: HttpRequest, access: Access) -> HttpResponse:
         name = parameters(request.query).get("group", "")

@@ -16,10 +16,9 @@ from walrusmq.broker.metadata.commands import FEATURE_LEVEL
 from walrusmq.broker.metadata.floors import EPOCH_MS, ORIGIN_MS
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.snapshot import UnreadableSnapshot
-from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, Refused
+from walrusmq.broker.object_store.bucket import SNAPSHOTS, Bucket, ObjectMissing, Refused
 from walrusmq.broker.object_store.objects import DamagedObject
 from walrusmq.broker.object_store.snapshot_objects import (
-    SNAPSHOTS,
     SnapshotName,
     read_snapshot,
     snapshots_by_folder,

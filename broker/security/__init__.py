@@ -2,6 +2,7 @@
 
 - ``authorizer`` decides what a principal may do, and ``denials`` counts and logs what it refuses.
 - ``acl_changes`` checks, adds and removes rules.
+- ``dead_letter_rights`` keeps dead letters from being a way round the rules.
 - ``gateway_tokens`` tells a node for whom a gateway acts.
 - ``meters`` finds a client's quota, and how long it must pause.
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import time
 from collections.abc import Callable, Iterable
@@ -55,7 +56,8 @@ class Encryption:
         if settings.security_inter_broker_protocol == "SSL":
             self.between_nodes = self._load("", "SSL", "required", is_for_nodes=True)
         if settings.http_security_protocol == "SSL":
-            self.http = self._load("", "SSL", "none")
+            self.http = self._load_for_http()
+        self._refuse_useless_gateway()
         if self._all:
             self._user_of = _principal_rules(settings)
             self._warn_of_expiry()
@@ -77,6 +79,12 @@ class Encryption:
         credentials = self.for_clients[name] if protocol.endswith("SSL") else None
         return Port(name, protocol, key, credentials, self._user_of)
 
+    def user_of(self, certificate: bytes) -> str:
+        """The user that a client's certificate, in DER, stands for. Raises ValueError."""
+        from walrusmq.runtime.tls.certificate import read_certificate
+
+        return self._user_of(read_certificate(certificate).subject)
+
     def dialer(self, listeners: Iterable[str]) -> TlsDialer | None:
         """Opens connections with the files of the first of these listeners that has any, or else of another port."""
         found = [self.for_clients[name] for name in listeners if name in self.for_clients] + [*self._all.values()]
@@ -96,8 +104,36 @@ class Encryption:
         """When the certificates in use end, in seconds since 1970, by file."""
         return {path: at_s for each in self._all.values() for path, at_s in each.loaded.expiries_s.items()}
 
+    def _load_for_http(self) -> Credentials:
+        """A certificate is only requested, since probes have none. The pages refuse whoever lacks it."""
+        followed = self._settings.protection.certificates_for_http
+        if followed is None:
+            return self._load("", "SSL", "none")
+        return self._load("", "SSL", "requested", trusted=self.for_clients[followed].options.ca)
+
+    def _refuse_useless_gateway(self) -> None:
+        """The gateway forwards to a listener with its own protocol, and presents that listener's certificate."""
+        settings = self._settings
+        used = next((each.name for each in settings.client_listeners if each.protocol == settings.gateway_protocol), "")
+        if settings.gateway_listen is None or used not in self.for_clients:
+            return
+        from walrusmq.runtime.tls.credentials import own_refusal
+
+        credentials = self.for_clients[used]
+        if why := own_refusal(credentials.loaded.accepting, credentials.loaded.dialing):
+            raise SettingError(
+                f"the gateway presents {credentials.options.certificate} to the listener {used}, which refuses it: "
+                f"{why}. With ssl.client.auth, it must allow both serverAuth and clientAuth"
+            )
+
     def _load(
-        self, listener: str, protocol: str, client_auth: str | None = None, *, is_for_nodes: bool = False
+        self,
+        listener: str,
+        protocol: str,
+        client_auth: str | None = None,
+        *,
+        is_for_nodes: bool = False,
+        trusted: str | None = None,
     ) -> Credentials:
         from walrusmq.runtime.tls.credentials import BadCredentials, Credentials, TlsOptions
 
@@ -112,7 +148,7 @@ class Encryption:
             where = settings.origin("ssl.enabled.protocols")
             raise SettingError(f"ssl.enabled.protocols ({where}) must have {' or '.join(VERSIONS)}")
         options = TlsOptions(
-            certificate, key, password and password.text, ca, client_auth or asked, versions, is_for_nodes
+            certificate, key, password and password.text, trusted or ca, client_auth or asked, versions, is_for_nodes
         )
         try:
             if options not in self._all:
@@ -132,7 +168,7 @@ class Encryption:
 
     async def _reload(self, credentials: Credentials) -> tuple[int, str]:
         """Load the files if they have changed. Returns what to log, if anything. Bad files are tried again."""
-        from walrusmq.runtime.tls.credentials import BadCredentials, day_of, fingerprint, load
+        from walrusmq.runtime.tls.credentials import BadCredentials, day_of, fingerprint, load, with_present_cas
 
         options = credentials.options
         try:
@@ -143,7 +179,12 @@ class Encryption:
             await asyncio.sleep(SETTLE_S)
             if seen != await asyncio.to_thread(fingerprint, options):
                 return logging.INFO, ""
-            credentials.loaded = await asyncio.to_thread(load, options)
+            try:
+                credentials.loaded = await asyncio.to_thread(load, options)
+            except BadCredentials:
+                with contextlib.suppress(BadCredentials, OSError):  # the first error is the one to report
+                    credentials.loaded = await asyncio.to_thread(with_present_cas, options, credentials.loaded)
+                raise
         except BadCredentials as error:
             is_new, self._problems[options] = self._problems.get(options) != str(error), str(error)
             return logging.ERROR, f"keeping the TLS files that were loaded before: {error}" if is_new else ""

@@ -11,13 +11,14 @@ import ipaddress
 import logging
 import re
 import time
+from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.server.ports import ANONYMOUS
+from walrusmq.broker.server.ports import ACCEPT_BACKLOG, ANONYMOUS
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.sockets import close_soon, has_closed
 from walrusmq.runtime.tasks import Tasks, end_task
@@ -33,6 +34,11 @@ MAX_HEAD_BYTES = 8 << 10
 #: The limit on open connections. Scrapers and probes need a handful. Beyond it, an idle one is closed, or else the one
 #: that has had the most responses. So a flood of connections can't lock probes out.
 MAX_CONNECTIONS = 64
+#: Connections whose login is being checked don't count for that, since a wrong password is answered late. They have
+#: this limit, beyond which the address that has the most loses its newest.
+MAX_LOGGING_IN = 256
+#: So few are accepted in one turn of the event loop that a probe's request is read before newer ones can evict it.
+ACCEPTS_PER_TURN = 8
 #: The limit on log lines per second about refusals.
 REFUSAL_LINES_PER_S = 1
 #: The time allowed from connecting to the end of the first request's head.
@@ -71,6 +77,11 @@ class HttpRequest:
     host: str = ""
     """The name or address that the client asked for: in lower case, without brackets or port. It may be empty."""
     principal: str = ANONYMOUS
+    certificate: bytes | None = None
+    """The client's certificate in DER, if it has presented a trusted one."""
+    is_logging_in: bool = False
+    sees_names: bool = True
+    """Whether the response may name topics and groups at all."""
 
 
 @dataclass(slots=True)
@@ -97,11 +108,11 @@ Guard = Callable[[HttpRequest], HttpResponse | None]
 """Sees each request before any page does, and returns a response to refuse it."""
 
 
-def take_request(received: bytearray) -> HttpRequest | None:
+def take_request(received: bytearray, max_bytes: int = MAX_HEAD_BYTES) -> HttpRequest | None:
     """Remove the first request from ``received``. None if it is incomplete. Raises ``BadHttpRequest``."""
-    empty_lines = _EMPTY_LINES.match(received, 0, MAX_HEAD_BYTES)  # RFC 9112, 2.2: they are ignored
+    empty_lines = _EMPTY_LINES.match(received, 0, max_bytes)  # RFC 9112, 2.2: they are ignored
     start = empty_lines.end() if empty_lines else 0
-    head, end, _ = bytes(received[start:MAX_HEAD_BYTES]).partition(b"\r\n\r\n")
+    head, end, _ = bytes(received[start:max_bytes]).partition(b"\r\n\r\n")
     if end:
         del received[: start + len(head) + len(end)]
         return parse_head(head)
@@ -109,11 +120,11 @@ def take_request(received: bytearray) -> HttpRequest | None:
         raise BadHttpRequest(400, "not an HTTP request")
     if head.count(b"\n") != head.count(b"\r\n"):
         raise BadHttpRequest(400, "lines must end with CR LF")
-    if len(received) < MAX_HEAD_BYTES:
+    if len(received) < max_bytes:
         return None
     if b" " in head and b"\n" not in head:
-        raise BadHttpRequest(414, f"the request line is limited to {MAX_HEAD_BYTES} bytes")
-    raise BadHttpRequest(431, f"request headers are limited to {MAX_HEAD_BYTES} bytes")
+        raise BadHttpRequest(414, f"the request line is limited to {max_bytes} bytes")
+    raise BadHttpRequest(431, f"request headers are limited to {max_bytes} bytes")
 
 
 def parse_head(head: bytes) -> HttpRequest:
@@ -207,10 +218,14 @@ class HttpConnection:
         """The number of responses sent."""
         self.is_answering = False
         """Whether a request is waiting for its response."""
+        self.request: HttpRequest | None = None
+        """The latest one."""
+        self.task: asyncio.Task[None] | None = None
         writer.transport.set_write_buffer_limits(high=0)
 
     async def serve(self, *, is_admitted: bool) -> None:
         """Answer requests until one side has had enough."""
+        self.task = asyncio.current_task()
         try:
             await self._answer_all(is_admitted=is_admitted)
             if not self._writer.is_closing():
@@ -240,11 +255,14 @@ class HttpConnection:
 
     async def _next_request(self) -> HttpRequest:
         async with asyncio.timeout(IDLE_TIMEOUT_S if self.answers else HEAD_TIMEOUT_S):
-            while (request := take_request(self._received)) is None:
+            while (request := take_request(self._received, self._server.max_head_bytes)) is None:
                 if not (more := await self._reader.read(MAX_HEAD_BYTES)):
                     raise EOFError
                 self._received += more
         request.peer = self.peer.rpartition(":")[0]
+        if (session := self._writer.get_extra_info("ssl_object")) is not None:
+            request.certificate = session.getpeercert(True)
+        self.request = request
         return request
 
     async def _answer(self, request: HttpRequest) -> bool:
@@ -297,9 +315,13 @@ class HttpServer:
         guard: Guard | None = None,
         *,
         credentials: Credentials | None = None,
+        max_token_bytes: int = 0,
+        max_logging_in: int = MAX_LOGGING_IN,
     ) -> None:
         """``address`` is host and port; port 0 takes a free one. With ``credentials``, it speaks HTTPS."""
         self._host, self._port = address
+        self.max_head_bytes = MAX_HEAD_BYTES + max_token_bytes
+        self._max_logging_in = max_logging_in
         self._pages = pages
         self._guard = guard
         self._credentials = credentials
@@ -325,9 +347,13 @@ class HttpServer:
             self._new_protocol if self._tls is None else self._tls.connection,
             self._host,
             self._port,
+            backlog=ACCEPTS_PER_TURN,
             start_serving=False,
         )
         await self._server.start_serving()
+        for each in self._server.sockets:
+            with each.dup() as listening:
+                listening.listen(ACCEPT_BACKLOG)
         self._host, self._port = self._server.sockets[0].getsockname()[:2]
 
     async def stop(self) -> None:
@@ -355,14 +381,31 @@ class HttpServer:
 
     def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         connection = HttpConnection(self, reader, writer)
-        is_admitted = len(self.connections) < MAX_CONNECTIONS or self._evict_one()
+        logging_in = {
+            each: each.request.peer for each in self.connections if each.request and each.request.is_logging_in
+        }
+        others = [each for each in self.connections if each not in logging_in]
+        if len(logging_in) > self._max_logging_in:
+            self._evict_logging_in(logging_in)
+        is_admitted = len(others) < MAX_CONNECTIONS or self._evict_one(others)
         self.connections[connection] = None
         self._tasks.run(connection.serve(is_admitted=is_admitted), f"the HTTP connection from {connection.peer}")
 
-    def _evict_one(self) -> bool:
+    def _evict_logging_in(self, hosts: dict[HttpConnection, str]) -> None:
+        counts = Counter(hosts.values())
+        for _ in range(len(hosts) - self._max_logging_in):
+            ((host, _),) = counts.most_common(1)
+            newest = next(each for each in reversed(hosts) if hosts[each] == host)
+            counts[hosts.pop(newest)] -= 1
+            del self.connections[newest]
+            assert newest.task is not None, "it has read a request"
+            newest.task.cancel()
+            self.refused(newest.peer, f"more than {self._max_logging_in} connections are logging in")
+
+    def _evict_one(self, among: list[HttpConnection]) -> bool:
         """Close a connection to make room. False if all await their first response."""
-        silent = next((each for each in self.connections if not each.is_answering), None)
-        other = silent or max(self.connections, key=lambda each: each.answers)
+        silent = next((each for each in among if not each.is_answering), None)
+        other = silent or max(among, key=lambda each: each.answers)
         if other.is_answering and not other.answers:
             return False
         del self.connections[other]

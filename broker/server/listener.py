@@ -174,10 +174,11 @@ class Listener:
         if connection.login is not None:
             connection.login.begin()
         limits, count = self.limits, len(self.connections)
+        most = limits.connections_by_address.get(connection.peer_host, limits.connections_per_address)
         if self._turns_all_away:
             connection.abort()
-        elif self._by_address[connection.peer_host] > limits.connections_per_address:
-            reported = f"max.connections.per.ip is {limits.connections_per_address}"
+        elif self._by_address[connection.peer_host] > most:
+            reported = f"max.connections.per.ip is {most}"
             self._turn_away(connection, "max.connections.per.ip", reported)
         elif count > limits.connections:
             self._make_room(connection, "max.connections", f"max.connections is {limits.connections}")

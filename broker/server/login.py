@@ -26,7 +26,7 @@ from walrusmq.broker.server.ports import Port
 from walrusmq.broker.server.request_memory import MIN_BUFFER_BYTES
 from walrusmq.protocol.errors import IllegalSaslState, KafkaError, UnsupportedSaslMechanism
 from walrusmq.protocol.messages import API_BY_KEY
-from walrusmq.protocol.scram import SCRAM_MECHANISMS
+from walrusmq.protocol.scram import SCRAM_MECHANISMS, Credential
 
 SASL_HANDSHAKE_KEY = 17
 SASL_AUTHENTICATE_KEY = 36
@@ -75,7 +75,7 @@ class Login:
         "grant",
         "has_logged_in",
         "host",
-        "is_altering_users",
+        "is_altering_own_user",
         "is_under_way",
         "is_valid",
     )
@@ -89,8 +89,8 @@ class Login:
         self.is_valid = False
         #: Whether a handshake has begun an exchange that hasn't ended.
         self.is_under_way = False
-        #: Whether the request in progress changes users. It is answered even if it removes its own.
-        self.is_altering_users = False
+        #: Whether the request in progress changes the connection's own user. It is answered even if it removes it.
+        self.is_altering_own_user = False
         self.grant: Grant | None = None
         self._mechanism = NO_MECHANISM
         self._scram: ScramExchange | None = None
@@ -109,6 +109,12 @@ class Login:
     def mechanisms(self) -> tuple[str, ...]:
         """The mechanisms that the node offers."""
         return self._logins.rules.mechanisms
+
+    def limited_ms(self, wait_ms: int) -> int:
+        """How much of a wait falls within the session."""
+        if self._timer is None:
+            return wait_ms
+        return max(0, min(wait_ms, int((self._timer.when() - asyncio.get_running_loop().time()) * 1000)))
 
     def lets_through(self, api_key: int) -> bool:
         """Whether a request may be served without a valid session. If not, the connection is closed."""
@@ -214,12 +220,19 @@ class Login:
         self._logins.log(f"closed the connection from {self._connection.peer}: {why}")
         self._connection.abort()
 
-    def revoke(self) -> None:
-        """Close the connection, because its user has been removed. A fetch that waits gets nothing more."""
-        if self.is_altering_users:
+    def revoke(self, successor: Credential | None) -> None:
+        """Close the connection, because its password is gone. A fetch that waits gets nothing more.
+
+        A connection that changes its own password stays, since a change of both credentials takes two requests.
+        """
+        assert self.grant is not None
+        if not self.is_altering_own_user:
+            what = "has been removed" if successor is None else "has a new password"
+            self._connection.drop(f"{self._connection.principal!r} {what}")
+        elif successor is None:
             self._connection.close_in_turn(None)
         else:
-            self._connection.drop(f"{self._connection.principal!r} has been removed")
+            self.grant = self.grant._replace(credential=successor)
 
     def end(self) -> None:
         """Release everything: the connection is closed."""

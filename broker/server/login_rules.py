@@ -39,5 +39,8 @@ class KnownUsers(Protocol):
     def credential(self, name: str, mechanism: ScramMechanism) -> Credential | None:
         """The user's credential, if there is one."""
 
+    def credentials(self, name: str) -> list[Credential]:
+        """The user's credentials, the newest last."""
+
     def decoy(self, name: str, mechanism: ScramMechanism) -> Credential:
         """Stands in for a missing credential. It looks like a real one, and no password fits it."""

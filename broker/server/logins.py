@@ -40,6 +40,8 @@ FAILURES_AT_ONCE = 20
 FAILURES_PER_S = 10
 #: How long they are held back, as a multiple of connection.failed.authentication.delay.ms.
 HELD_BACK_DELAYS = 10
+#: But at most this share of login.timeout.ms, so that a right password still gets in. SCRAM is held back twice.
+HELD_BACK_SHARE = 0.25
 #: The limit on the addresses whose failures are remembered, and on the passwords that needn't be hashed again.
 MAX_REMEMBERED = 10_000
 LINES_PER_S = 2
@@ -52,11 +54,13 @@ class TooManyLogins(Exception):
 
 
 class Grant(NamedTuple):
-    """The outcome of a login. It holds while the user has a credential of this kind, or while the token is valid."""
+    """The outcome of a login. It holds while its credential or token would let the user in again."""
 
     name: str
-    credential_kind: ScramMechanism | None
+    credential: Credential | None
     left_s: float | None = None
+    is_by_password: bool = False
+    """Whether the password itself was sent, as with PLAIN."""
 
     @property
     def principal(self) -> str:
@@ -70,7 +74,7 @@ class Session(Protocol):
     grant: Grant | None
 
     def cut_off(self, why: str) -> None: ...
-    def revoke(self) -> None: ...
+    def revoke(self, successor: Credential | None) -> None: ...
 
 
 class Logins:
@@ -145,7 +149,7 @@ class Logins:
         """
         delay_s = self.rules.failure_delay_ms / 1000
         if (self._forgiven_at.get(host, 0.0) - perf_counter()) * FAILURES_PER_S > FAILURES_AT_ONCE:
-            await asyncio.sleep(delay_s * HELD_BACK_DELAYS)
+            await asyncio.sleep(min(delay_s * HELD_BACK_DELAYS, self.rules.timeout_ms / 1000 * HELD_BACK_SHARE))
         answer_at = perf_counter() + delay_s
         try:
             yield
@@ -176,25 +180,39 @@ class Logins:
             logger.warning("%s%s", line, more)
 
     async def password_grant(self, name: str, password: str, host: str) -> Grant:
-        """Check a password against each of the user's credentials. Raises Refused or TooManyLogins."""
+        """Check a password against the user's `newest_credential`. Raises Refused or TooManyLogins."""
         if not self.takes_passwords:
             raise Refused("passwords aren't accepted here")
         mark = hmac.digest(self._recognizing_key, password.encode(errors="surrogateescape"), "sha256")
         credentials = [self.credential_or_decoy(name, mechanism) for mechanism in ScramMechanism]
+        newest = self.newest_credential(name)
 
         def recognized() -> Credential | None:
             known = self._recognized.get(name)
-            return known[0] if known and hmac.compare_digest(known[1], mark) and known[0] in credentials else None
+            return known[0] if known and hmac.compare_digest(known[1], mark) and known[0] == newest else None
 
         def hashed() -> Credential | None:
             """After a restart, many connections of one user wait here. Only the first need hash."""
-            return recognized() or next((each for each in credentials if each.has_password(password)), None)
+            if recognized():
+                return newest
+            # a wrong password is hashed for each mechanism, so that the time doesn't tell which credentials there are
+            return next((each for each in credentials if each.has_password(password) and each == newest), None)
 
         matched = recognized() or await self._off_the_loop(host, hashed)
-        if matched is None or not self._is_current(name, matched):  # it may have been removed meanwhile
-            raise self._wrong_password(name, *ScramMechanism)
+        if matched is None or matched != self.newest_credential(name):  # it may have been changed meanwhile
+            raise self._wrong_password(name, *self._usable_kinds)
         _remember(self._recognized, name, (matched, mark))
-        return Grant(name, matched.mechanism)
+        return Grant(name, matched, is_by_password=True)
+
+    @property
+    def _usable_kinds(self) -> list[ScramMechanism]:
+        """The enabled kinds of SCRAM. With PLAIN alone, credentials are only a way to keep passwords, so all count."""
+        return [each for each in ScramMechanism if each.sasl_name in self.rules.mechanisms] or list(ScramMechanism)
+
+    def newest_credential(self, name: str) -> Credential | None:
+        """What a password is checked against. Kafka's tools change one credential, and leave the old one beside it."""
+        usable = self._usable_kinds
+        return next((each for each in reversed(self._users().credentials(name)) if each.mechanism in usable), None)
 
     def credential_or_decoy(self, name: str, mechanism: ScramMechanism) -> Credential:
         """What a login of this name is checked against."""
@@ -207,7 +225,7 @@ class Logins:
         answer, mechanism = exchange.finish(final_message), exchange.credential.mechanism
         if answer is None or not self._is_current(exchange.name, exchange.credential):
             raise self._wrong_password(exchange.name, mechanism)
-        return Grant(exchange.name, mechanism), answer
+        return Grant(exchange.name, exchange.credential), answer
 
     async def token_grant(self, token: str, host: str) -> Grant:
         """Check a bearer token. Raises Refused or TooManyLogins."""
@@ -281,7 +299,7 @@ class Logins:
                 del self._waiting[session.host], self._waiting_counts[session.host]
 
     def watch(self, session: Session, name: str) -> None:
-        """Revoke a session if its user is removed."""
+        """Revoke a session if its credential is removed or replaced."""
         self._sessions.setdefault(name, set()).add(session)
 
     def forget(self, session: Session, name: str) -> None:
@@ -292,13 +310,17 @@ class Logins:
             self._sessions.pop(name, None)
 
     def revoke_removed(self, only_name: str | None = None) -> None:
-        """Revoke the sessions whose credential is gone: those of one user, or of all."""
+        """Revoke the sessions whose credential is gone or replaced: those of one user, or of all."""
         users = self._users()
         for name in list(self._sessions) if only_name is None else [only_name]:
             for session in list(self._sessions.get(name, ())):
-                kind = session.grant and session.grant.credential_kind
-                if kind and users.credential(name, kind) is None:
-                    session.revoke()
+                grant = session.grant
+                if grant is None or grant.credential is None:
+                    continue
+                kind = grant.credential.mechanism
+                present = self.newest_credential(name) if grant.is_by_password else users.credential(name, kind)
+                if present != grant.credential:
+                    session.revoke(present)
         if only_name is not None:
             self._recognized.pop(only_name, None)
 

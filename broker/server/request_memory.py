@@ -7,7 +7,8 @@ reading until others have released memory.
 from __future__ import annotations
 
 from collections import deque
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from mmap import MAP_PRIVATE, mmap
 from typing import Protocol, TypeVar
 
@@ -51,6 +52,8 @@ class ConnectionLimits:
     unanswered_requests: int
     unanswered_bytes: int
     buffered_bytes: int
+    connections_by_address: Mapping[str, int] = field(default_factory=dict)
+    """These replace ``connections_per_address``."""
 
 
 def enlarged(size_bytes: int, needed_bytes: int) -> int:

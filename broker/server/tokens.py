@@ -69,10 +69,16 @@ class UnknownSigner(Refused):
     """None of the keys has signed the token. The issuer may have a new one."""
 
 
+class NoKeys(ValueError):
+    """The issuer's JWK set is well-formed, and has no key that can be used. So it has withdrawn the earlier ones."""
+
+
 def verify(token: str, keys: list[Key], rules: TokenRules) -> tuple[str, float]:
     """The token's subject, and the seconds until it expires. Raises Refused. It belongs on a thread."""
     try:
         claims = _claims(token, keys, rules)
+        if any(type(claims.get(name, 0)) not in (int, float) for name in ("exp", "nbf", "iat")):
+            raise Refused("a time in the token isn't a number")  # RFC 7519, section 2
         left_s = int(claims["exp"]) - time.time()
     except jwt.MissingRequiredClaimError as error:
         raise Refused(f"the token lacks the claim {error.claim}") from None
@@ -88,6 +94,8 @@ def verify(token: str, keys: list[Key], rules: TokenRules) -> tuple[str, float]:
 
 def _claims(token: str, keys: list[Key], rules: TokenRules) -> dict[str, Any]:
     header = jwt.get_unverified_header(token)
+    if "crit" in header:  # RFC 7515, 4.1.11. Older versions of the library ignore it
+        raise Refused("the token has a critical header, and none is supported")
     key_id = header.get("kid")
     for key in keys:
         if header.get("alg") in key.algorithms and (key.id is None or key_id in (None, key.id)):
@@ -107,13 +115,15 @@ def _claims(token: str, keys: list[Key], rules: TokenRules) -> dict[str, Any]:
 
 def read_keys(text: str) -> list[Key]:
     """The public signing keys in a JWK set, a single JWK, or PEM text. Raises ValueError if there are none."""
+    document = None
     try:
-        found = _jwk_keys(json.loads(text)) if text.lstrip().startswith("{") else _pem_keys(text)
+        document = json.loads(text) if text.lstrip().startswith("{") else None
+        found = _pem_keys(text) if document is None else _jwk_keys(document)
     except (RecursionError, UnsupportedAlgorithm):
         found = []
     keys = [key for key in found if key.algorithms]
     if not keys:
-        raise ValueError(
+        raise (NoKeys if document and isinstance(document.get("keys"), list) else ValueError)(
             f"there is no public signing key (RSA from {MIN_RSA_BITS} bits, EC or EdDSA) as a JWK set or in PEM"
         )
     return keys[:MAX_KEYS]
@@ -195,6 +205,8 @@ class IssuerKeys:
             self.load()
             self._reported = ""
         except (OSError, ValueError, HTTPException) as error:
+            if isinstance(error, NoKeys):
+                self.keys = []
             if str(error) != self._reported:
                 self._reported = str(error)
                 outcome = "the earlier keys stay in use" if self.keys else "all tokens are refused"

@@ -21,6 +21,7 @@ from walrusmq.broker.settings.value_types import (
     MAX_INT64,
     PROTOCOLS,
     AddressesText,
+    AddressLimits,
     AddressText,
     AnyText,
     Boolean,
@@ -367,6 +368,13 @@ class DeclaredSettings(LoginSettings):
     max_connections: int = kafkas(Integer(0), 10_000, "The maximum number of client connections.", is_changeable=True)
     max_connections_per_ip: int = kafkas(
         Integer(0), MAX_INT32, "The maximum number of client connections from one address.", is_changeable=True
+    )
+    max_connections_per_ip_overrides: str = kafkas(
+        AddressLimits(),
+        "",
+        "Other limits for single IP addresses, such as 10.0.0.7:200,10.0.0.8:0. 0 blocks an address. An entry with a "
+        "host name has no effect.",
+        is_changeable=True,
     )
     connections_max_idle_ms: int = kafkas(
         Integer(1, MAX_INT64), 600_000, "The idle time after which a client's connection is closed."

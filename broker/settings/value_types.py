@@ -6,6 +6,7 @@ import re
 import sys
 from enum import IntEnum
 from importlib.util import find_spec
+from ipaddress import ip_address
 from typing import NamedTuple, Protocol
 
 from walrusmq.protocol.records.compression import Codec, CodecMissing
@@ -318,6 +319,35 @@ class AddressesText:
     def render(self, value: object) -> str:
         assert isinstance(value, tuple)
         return ",".join(str(each) for each in value)
+
+
+class AddressLimits:
+    """``ADDRESS:COUNT``, separated by commas. Names aren't looked up, so one can't be blocked."""
+
+    config_type = ConfigType.STRING
+    allowed = "ADDRESS:COUNT, or several of these separated by commas, where a count of 0 needs an IP address"
+
+    def parse(self, text: str) -> str:
+        self.by_address(text)
+        return text
+
+    @staticmethod
+    def by_address(text: str) -> dict[str, int]:
+        """The counts, by the address as a socket spells it. Raises ValueError."""
+        counts = {}
+        for entry in filter(None, map(str.strip, text.split(","))):
+            parts = re.fullmatch(r"\[?([\w.:-]{1,255}?)\]?\s*+:\s*+([0-9]{1,10})", entry)
+            if parts is None:
+                raise ValueError(text)
+            try:
+                counts[str(ip_address(parts[1]))] = int(parts[2])
+            except ValueError:
+                if not int(parts[2]):
+                    raise
+        return counts
+
+    def render(self, value: object) -> str:
+        return str(value)
 
 
 class NamedAddress(NamedTuple):

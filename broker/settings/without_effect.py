@@ -136,7 +136,7 @@ _ACCEPTED: dict[ValueType, str] = {
     """,
     AnyText(ConfigType.STRING): """
     inter.broker.listener.name
-    max.connections.per.ip.overrides*= metrics.recording.level=INFO
+    metrics.recording.level=INFO
     remote.log.metadata.manager.class.name=org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager
     remote.log.metadata.manager.class.path remote.log.metadata.manager.impl.prefix=rlmm.config.
     remote.log.metadata.manager.listener.name remote.log.storage.manager.class.name

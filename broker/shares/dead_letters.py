@@ -14,6 +14,8 @@ from walrusmq.broker.metadata.topics import DEFAULT_COUNT, TopicPlanner
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.peer_requests import append_handed_over
+from walrusmq.broker.security.dead_letter_rights import would_gain_copies
+from walrusmq.broker.security.denials import new_authorizer
 from walrusmq.broker.settings.group_configs import takes_dead_letters
 from walrusmq.broker.shares.share_partition import Counts, Rules, State
 from walrusmq.consensus.transport.errors import TransportError
@@ -32,6 +34,7 @@ from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.protocol.records.header import HEADER_BYTES
 from walrusmq.protocol.records.record_bytes import unpack, walk
 from walrusmq.protocol.records.scan import DamagedLog, scan_headers
+from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.segments.log.producers import UNKNOWN_SENDER
 from walrusmq.segments.partition import Partition
 
@@ -66,6 +69,8 @@ class DeadLetters:
         self._led = led
         self._send_request = send_request
         self._counts = counts
+        self._authorizer = new_authorizer(node.settings, node.image, node.metrics, node.clock)
+        self._lines = LogBudget(1)
 
     async def write(
         self, group_id: str, source: Partition, dead: Sequence[tuple[int, int, State]], rules: Rules
@@ -77,7 +82,7 @@ class DeadLetters:
         topic = await self._topic(rules.dead_letter_topic)
         max_bytes = self._led.log_config(topic).max_message_bytes
         contents: Contents = {}
-        if rules.copies_dead_records:
+        if rules.copies_dead_records and await self._may_copy(group_id, source.topic, topic.name):
             contents, end_offset = await _read(source, [offset for offset, _, _ in dead])
             dead = [each for each in dead if each[0] < end_offset]
         letters: list[Record] = []
@@ -101,6 +106,18 @@ class DeadLetters:
         await self._append(topic, source.index % len(topic.partitions), encode_batch(letters))
         self._counts.dead_letters += len(letters)
         return [offset for offset, _, _ in dead[: len(letters)]]
+
+    async def _may_copy(self, group_id: str, source: str, target: str) -> bool:
+        node = self._node
+        if self._authorizer is None:
+            return True
+        gainer = await node.slicer.run(would_gain_copies(self._authorizer, node.image.acls, group_id, source, target))
+        if gainer is not None and (more := self._lines.take(node.clock.monotonic())) is not None:
+            logger.warning(
+                "the dead letters of %r get no copy: %r may configure that group and read %s, but may not read %s%s",
+                group_id, gainer, target, source, more,
+            )  # fmt: skip
+        return gainer is None
 
     async def _topic(self, name: str) -> TopicImage:
         image, settings = self._node.image, self._node.settings

@@ -6,6 +6,8 @@ skip them.
 
 from __future__ import annotations
 
+from enum import IntEnum
+
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int8, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import field, message, struct
 
@@ -92,6 +94,27 @@ class CopyDetails:
     single_copy_topic_count: int = field(Int32, "0+")
 
 
+class Exposure(IntEnum):
+    """Who can get in at a port without credentials of their own. A higher one is weaker."""
+
+    NONE = 0
+    TRAFFIC = 1
+    """Whoever can read or change the traffic on the network."""
+    MACHINE = 2
+    NETWORK = 3
+
+
+@struct
+class Entrance:
+    """A port of a node, by the name of its listener or setting. ``advice`` is empty unless it deserves a warning."""
+
+    name: str = field(String, "0+")
+    address: str = field(String, "0+")
+    who: str = field(String, "0+")
+    exposure: int = field(Int8, "0+")
+    advice: str = field(String, "0+")
+
+
 @message(api_key=60, kind="response", versions="0-2", flexible="0+")
 class DescribeClusterResponse:
     """The nodes, the controller and the cluster's id."""
@@ -115,3 +138,5 @@ class DescribeClusterResponse:
     """Why the node that answers takes no records, or only some."""
     unstored_age_ms: int = field(Int64, "0+", tag=FIRST_OWN_TAG + 9, default=UNKNOWN)
     """The age of the oldest record that it knows not to be in the object store."""
+    entrances: list[Entrance] = field(Array(Entrance), "0+", tag=FIRST_OWN_TAG + 6)
+    """The ports of the node that answers."""

@@ -52,7 +52,7 @@ async def test_bad_files_stop_the_start_with_the_cause_and_the_cure(tmp_path, ma
     store = pkcs12.serialize_key_and_certificates(
         b"a", serialization.load_pem_private_key(key, None), None, None, serialization.NoEncryption()
     )
-    certificate = "ssl.certificate.location"
+    certificate, expired = "ssl.certificate.location", issue(made, "gone", days=(-2, -1)).certificate.read_bytes()
     for given, cause in [
         ({certificate: tmp_path / "missing"}, r"missing \(setting ssl.certificate.location\): No such file"),
         ({certificate: tmp_path}, "isn't a file"),
@@ -68,6 +68,9 @@ async def test_bad_files_stop_the_start_with_the_cause_and_the_cure(tmp_path, ma
         ({"ssl.ca.location": written("empty", b"")}, r"ssl.ca.location\) has no certificate: it is empty"),
         (files(issue(made, "old", days=(-2, -1))), "has expired on"),
         (files(issue(made, "early", days=(1, 2))), "isn't valid before"),
+        ({certificate: written("root first", made.ca.read_bytes() + pem)}, "put the node's own certificate first"),
+        ({certificate: written("chain", pem + expired)}, "has expired on .*: remove it from the file"),
+        ({certificate: written("trusted", pem.replace(b" CERT", b" TRUSTED CERT"))}, "openssl x509 -in"),
         (files(locked), "is encrypted: set ssl.key.password"),
         (files(locked) | {"ssl.key.password": "barley"}, "ssl.key.password is wrong"),
         (files(made.clients["alice"]) | BETWEEN_NODES, "other nodes would refuse .*certificate purpose"),
@@ -168,7 +171,7 @@ async def test_a_cluster_without_any_plaintext_port_copies_forwards_and_reports(
         assert set(one.gateway.upstreams.by_id) == {1, 2}
         assert two.cluster.counters.bytes_received > len(value)
 
-        async with await tls_wire(one.http_address, trusting(made)) as page:
+        async with await tls_wire(one.http_address, alice) as page:
             page.writer.write(b"GET /metrics HTTP/1.0\r\n\r\n")
             assert f'expiry_timestamp_seconds{{file="{made.ca}"}}' in (await page.reader.read()).decode()
         await until(lambda: not one.monitoring.readiness.reasons())

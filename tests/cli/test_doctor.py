@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
+import re
 
 import pytest
-from support.broker_process import free_address
+from support.broker_process import BrokerProcess, free_address
 
 from walrusmq.cli import main
 from walrusmq.cli.doctor import GIB, Verdict, clock, copies, disk, feature_level, file_limit, racks, states, versions
@@ -19,6 +20,27 @@ def test_a_healthy_broker_has_no_problem(broker: Broker, capsys: pytest.CaptureF
     assert f"node 1 answers at {broker.bootstrap_servers}" in findings
     assert "the clock of node 1 agrees with this machine's" in findings
     assert any("GiB free of" in each for each in findings)
+
+
+def test_each_port_is_listed_with_who_gets_in_and_the_weakest_gets_a_warning(broker, tmp_path, capsys) -> None:
+    def ports(bootstrap):
+        assert main(["doctor", "--json", "--bootstrap", bootstrap]) == 0
+        findings = [each for each in json.loads(capsys.readouterr().out) if " lets in " in each["what"]]
+        return [(each["verdict"], re.sub(r" of node 1 \(.*\) lets in", ":", each["what"])) for each in findings]
+
+    assert [verdict for verdict, _ in ports(broker.bootstrap_servers)] == ["ok"] * 3
+    node = BrokerProcess(tmp_path, {"listeners": "SASL_PLAINTEXT://127.0.0.1:0", "gateway.listen": 0}).start()
+    try:
+        assert ports(node.bootstrap) == [
+            ("ok", "listen: any user of its machine"),
+            ("ok", "SASL_PLAINTEXT: whoever has a login"),
+            ("ok", "gateway.listen: whoever has a login"),
+            ("ok", "http.listen: whoever has a login"),
+            ("ok", "internal.listen: whoever has the file cluster.secret in the data folder"),
+            ("warning", "the weakest port: listen: any user of its machine"),
+        ]
+    finally:
+        node.stop()
 
 
 def test_an_unreachable_broker_is_reported_with_advice(capsys: pytest.CaptureFixture[str]) -> None:

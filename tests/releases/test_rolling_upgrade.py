@@ -6,6 +6,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from support.broker_process import BrokerProcess, installed_command
 from support.clusters import cluster
 from support.make_released_folders import install
 from support.stock_traffic import PARTITIONS, stock_traffic
@@ -18,6 +19,7 @@ from walrusmq.client.errors import BrokerError
 pytestmark = [pytest.mark.soak, pytest.mark.timeout(400)]
 
 RELEASE = "58bf5af"
+WITH_ACLS = "04d930df"
 OFFSETS = "__consumer_offsets"
 
 
@@ -61,4 +63,29 @@ def test_a_rolling_upgrade_loses_nothing_and_one_command_gives_the_topics_copies
         assert admin.group_offsets("idle") == idle
         stored = run_old("consume", "t").split()
         assert sorted(map(int, stored)) == sorted(traffic.acknowledged)
+        assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
+
+
+def test_a_protected_cluster_without_a_secret_gets_one_in_a_rolling_upgrade(tmp_path: Path) -> None:
+    if subprocess.run(["git", "cat-file", "-e", WITH_ACLS], check=False, capture_output=True).returncode:
+        pytest.skip("this clone doesn't have the release's commit")
+    old = [str(install(WITH_ACLS, tmp_path).with_name("walrusmq"))]
+    given = {"authorizer": "standard", "super.users": "User:ANONYMOUS", "offsets.topic.num.partitions": 3}
+    with cluster(tmp_path, 3, old, given) as nodes, Admin(nodes.bootstrap) as admin:
+        eventually(lambda: len(nodes.voters(1)) == 3)
+        admin.create_topic("t", partitions=PARTITIONS, configs={"walrus.segment.entries": "50"})
+        with stock_traffic("confluent-kafka", nodes.bootstrap, "t") as traffic:
+            for node in (nodes.nodes[node_id] for node_id in (2, 3, 1)):
+                assert not list(tmp_path.glob("node*/data/cluster.secret.required"))
+                assert node.stop() == 0
+                node.upgrade()
+                node.start()
+                traffic.goes_on()
+            eventually(lambda: len(list(tmp_path.glob("node*/data/cluster.secret.required"))) == 3, 60)
+            traffic.goes_on()
+        assert len({(node.data / "cluster.secret").read_text() for node in nodes.nodes.values()}) == 1
+        for command in (old, installed_command()):
+            stranger = BrokerProcess(tmp_path / "stranger", {"join": nodes.nodes[2].internal}, command)
+            with pytest.raises(AssertionError, match=r"has made a cluster\.secret"):
+                stranger.start()
         assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())

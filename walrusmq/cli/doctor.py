@@ -22,6 +22,7 @@ from walrusmq.cli.copies import outage, shortage, some_of
 from walrusmq.cli.explanations import explained
 from walrusmq.cli.login_checks import advice_for, described_login, is_exposed, login_in
 from walrusmq.cli.nodes import UP, described
+from walrusmq.cli.port_checks import described_port, weakest_port
 from walrusmq.cli.terminal import printable
 from walrusmq.cli.tls_checks import Served, served_by, tls_advice
 from walrusmq.cli.transactions import oldest_first
@@ -32,6 +33,7 @@ from walrusmq.protocol.messages.describe_cluster import (
     UNKNOWN,
     DescribeClusterRequest,
     DescribeClusterResponse,
+    Entrance,
     NodeDetails,
 )
 from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
@@ -84,9 +86,9 @@ class Finding:
 async def doctor(as_json: bool, bootstrap: str) -> int:
     """Check this machine and a cluster, and say what to fix.
 
-    This looks at the addresses of all nodes, their versions, clocks, disks, racks and certificates, the copies of
-    segments, the object store, open transactions, whether all nodes enforce ACLs, and how many files a broker may open
-    here. The exit code is 1 if there is a problem.
+    This looks at the addresses of all nodes, their versions, clocks, disks, racks, ports and certificates, the copies
+    of segments, the object store, open transactions, whether all nodes enforce ACLs, and how many files a broker may
+    open here. The exit code is 1 if there is a problem.
     """
     findings = []
     async for finding in _findings(bootstrap):
@@ -125,12 +127,15 @@ async def _findings(bootstrap: str) -> AsyncIterator[Finding]:
                     yield finding
                 is_whole = cluster.copies.feature_level >= TRANSACTIONS_LEVEL and not states(cluster)
             nodes = (await admin.describe_cluster()).nodes
+            ports: dict[int, list[Entrance]] = {}
             for node in nodes:
-                for finding in await _look_at(admin, node):
+                for finding in await _look_at(admin, node, ports):
                     is_whole &= finding.verdict is not Verdict.BAD
                     yield finding
                 if (served := await served_by(node.host, node.port, bootstrap)) is not None:
                     yield expiry(node.node_id, served, time.time())
+            if (weakest := weakest_port(ports)) is not None:
+                yield Finding(Verdict.WARNING, *weakest)
             if is_whole:  # these need an answer from every node
                 for finding in [*await _authorizers(admin, nodes), *await _transactions(admin)]:
                     yield finding
@@ -307,8 +312,8 @@ def versions(cluster: DescribeClusterResponse) -> Finding:
     return Finding(Verdict.GOOD, f"{count(len(cluster.details), 'node')} of version {found.pop()}")
 
 
-async def _look_at(admin: Admin, node: Node) -> list[Finding]:
-    """Ask a node itself, at the address that it advertises."""
+async def _look_at(admin: Admin, node: Node, ports: dict[int, list[Entrance]]) -> list[Finding]:
+    """Ask a node itself, at the address that it advertises. Its ports are added to ``ports``."""
     began = time.time()
     request = DescribeClusterRequest(include_details=True)
     examination = DescribeClusterRequest(include_details=True, examines_node=True)
@@ -320,6 +325,8 @@ async def _look_at(admin: Admin, node: Node) -> list[Finding]:
     except ClientError as error:
         return [Finding(Verdict.BAD, f"node {node.node_id} can't be reached", explained(error))]
     findings = [Finding(Verdict.GOOD, f"node {node.node_id} answers at {address_text(node.host, node.port)}")]
+    ports[node.node_id] = [] if reported is None else reported.entrances
+    findings += [Finding(Verdict.GOOD, described_port(node.node_id, each)) for each in ports[node.node_id]]
     if reported is not None and reported.clock_ms != UNKNOWN:
         findings.append(clock(node.node_id, reported.clock_ms, began * 1000, ended * 1000))
     for problem in () if examined is None else examined.node_problems:

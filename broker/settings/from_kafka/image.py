@@ -92,7 +92,8 @@ def fitting_addresses(
     keeps_port = (
         LISTEN in fitting or LISTEN not in defaults or settings.source(LISTEN) in (Source.ENVIRONMENT, Source.FLAG)
     )
-    if not keeps_port and fitting.pop(ADVERTISED, None) and not settings.is_given(ADVERTISED):
+    if not keeps_port and ADVERTISED in fitting:
+        del fitting[ADVERTISED]
         main = settings.client_listeners[0]
         if main.address.port and main.advertised is None:
             fitting[ADVERTISED] = f"localhost:{main.address.port}"

@@ -195,7 +195,6 @@ async def test_a_removed_user_stops_working_on_open_connections(node):
             await create_topic(waiting, "t")
             waiting.send(fetch("t", 0, max_wait_ms=60_000), 12)
             await until(lambda: node.services.waiting_fetches)
-            await admin.set_user("bob", "another")
             assert await is_served(idle)
 
             async def exchange(message):
@@ -207,7 +206,7 @@ async def test_a_removed_user_stops_working_on_open_connections(node):
 
             await halfway.ask(SaslHandshakeRequest(mechanism="SCRAM-SHA-256"), 1)
             with pytest.raises(EOFError):
-                await Login("SCRAM-SHA-256", "bob", "another").run(exchange)
+                await Login("SCRAM-SHA-256", "bob", "secret").run(exchange)
             assert await waiting.is_closed_by_peer()
             assert await idle.is_closed_by_peer()
         assert list(await admin.list_users()) == ["ada"]
@@ -363,13 +362,18 @@ async def test_settings_with_which_nobody_could_log_in_are_refused(tmp_path, giv
         await Node(login_settings(tmp_path, **given)).start()
 
 
-def test_a_node_that_other_machines_reach_without_a_login_says_so(tmp_path, caplog):
-    from walrusmq.broker.assembly.admittance import report_open_ports
+@pytest.mark.parametrize(
+    ("listeners", "named"),
+    [
+        ("PLAINTEXT://127.0.0.1:1", None),
+        ("PLAINTEXT://0.0.0.0:9", "0.0.0.0:9"),
+        ("SASL_PLAINTEXT://0.0.0.0:1", None),
+        ("SASL_PLAINTEXT://0.0.0.0:1,PLAINTEXT://localhost:9", "localhost:9"),
+    ],
+)
+def test_a_node_names_a_port_that_is_open_to_other_machines_or_beside_a_login(tmp_path, caplog, listeners, named):
+    from walrusmq.broker.assembly.entrances import entrances, report_open_ports
 
-    for listeners in ("PLAINTEXT://127.0.0.1:1", "SASL_PLAINTEXT://0.0.0.0:1,PLAINTEXT://localhost:9"):
-        report_open_ports(login_settings(tmp_path, listeners=listeners))
-    assert not caplog.records
-    report_open_ports(login_settings(tmp_path, listeners="SASL_PLAINTEXT://0.0.0.0:1,PLAINTEXT://0.0.0.0:9"))
-    assert [record.message[:57] for record in caplog.records] == [
-        "anybody who reaches 0.0.0.0:9 gets in without a login: se"
-    ]
+    report_open_ports(entrances(login_settings(tmp_path, listeners=listeners), {}, needs_secret=True))
+    said = [record.message.partition(": see")[0] for record in caplog.records]
+    assert said == ([f"anybody who reaches {named} gets in without a login"] if named else [])

@@ -13,6 +13,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from support.embedded import Wire
 from support.logins import Issuer, log_in, login_settings, node_with_logins
+from support.waiting import until
 
 from walrusmq.broker.assembly.admittance import login_rules
 from walrusmq.broker.node import Node
@@ -55,6 +56,7 @@ def test_a_signed_token_gives_its_subject_and_its_time(issuer, verify):
         ({"lifetime_s": -100}, "expired"),
         ({"exp": None}, "lacks the claim exp"),
         ({"exp": float("inf")}, "isn't a valid JWT"),
+        ({"exp": "99999999999"}, "isn't a number"),
         ({"nbf": 2**40}, "isn't valid yet"),
         ({"aud": "other"}, "audience"),
         ({"aud": None}, "lacks the claim aud"),
@@ -67,6 +69,25 @@ def test_a_signed_token_gives_its_subject_and_its_time(issuer, verify):
 def test_a_token_with_wrong_claims_is_refused(issuer, verify, claims, why):
     with pytest.raises(Refused, match=why):
         verify(issuer.token(**claims))
+
+
+def test_a_critical_header_is_refused_whatever_the_library_does(issuer, verify):
+    _, claims, signature = issuer.token().split(".")
+    head = encoded(b'{"alg":"ES256","crit":["b64"],"b64":true}')
+    with pytest.raises(Refused, match="critical header"):
+        verify(f"{head}.{claims}.{signature}")
+
+
+async def test_an_issuer_can_withdraw_all_its_keys(issuer, tmp_path):
+    async with node_with_logins(tmp_path / "data", **issuer.settings()) as node:
+        logins = node.services.logins
+        logins._keys._pause_s = logins._keys._refresh_s = 0
+        assert await logins.check_token(issuer.token(), "here") == "User:ada"
+        issuer.file.write_text('{"keys": []}')
+        await logins._keys.reload()
+        await until(lambda: not logins._keys.keys)
+        with pytest.raises(SaslAuthenticationFailed):
+            await logins.check_token(issuer.token(), "here")
 
 
 def test_a_token_that_the_issuer_has_not_signed_is_refused(issuer, verify, tmp_path, chance):

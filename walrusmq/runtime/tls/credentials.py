@@ -10,14 +10,18 @@ import re
 import shlex
 import ssl
 import stat
+import tempfile
 import time
-from dataclasses import dataclass, field
+from collections.abc import Iterable
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from walrusmq.runtime.tls.certificate import Certificate, read_certificate
 
 #: A bundle of all public CAs has a fifth of this.
 MAX_FILE_BYTES = 1 << 20
+#: Files here reach no disk, and even a read-only container can write them.
+IN_MEMORY = "/dev/shm"
 
 CERTIFICATE, KEY, CA = "ssl.certificate.location", "ssl.key.location", "ssl.ca.location"
 _VERIFY_MODES = {"none": ssl.CERT_NONE, "requested": ssl.CERT_OPTIONAL, "required": ssl.CERT_REQUIRED}
@@ -52,6 +56,13 @@ class TlsOptions:
         return {name: path for name, path in ((CERTIFICATE, self.certificate), (KEY, self.key), (CA, self.ca)) if path}
 
 
+class _Contents(dict[str, bytes]):
+    """The files' bytes, by setting. They include the key."""
+
+    def __repr__(self) -> str:
+        return "(hidden)"
+
+
 class Loaded(NamedTuple):
     """What the files held at one moment."""
 
@@ -62,6 +73,7 @@ class Loaded(NamedTuple):
     expiries_s: dict[str, float]
     """By path: when the certificate's chain ends, and when the last of the CAs does."""
     fingerprint: bytes
+    contents: _Contents
 
 
 class Credentials:
@@ -82,8 +94,14 @@ def load(options: TlsOptions) -> Loaded:
     """Read and check the files. Raises BadCredentials."""
     contents = {name: _read(name, path) for name, path in options.files.items()}
     chain = _certificates(CERTIFICATE, options.certificate, contents[CERTIFICATE])
-    for certificate in chain.values():
-        _check_dates(CERTIFICATE, options.certificate, certificate)
+    first, *issuers = chain.values()
+    if issuers and any(each.issuer == first.subject != each.subject for each in issuers):
+        raise BadCredentials(
+            f"{options.certificate} (setting {CERTIFICATE}) begins with a CA: put the node's own certificate first"
+        )
+    _check_dates(CERTIFICATE, options.certificate, first)
+    for certificate in issuers:
+        _check_dates(CERTIFICATE, options.certificate, certificate, "remove it from the file, or get a new chain")
     expiries_s = {options.certificate: min(each.not_after_s for each in chain.values())}
     trusted: dict[bytes, Certificate] = {}
     if options.ca is not None:
@@ -93,16 +111,46 @@ def load(options: TlsOptions) -> Loaded:
         expiries_s.setdefault(options.ca, last.not_after_s)
     _check_key(options, contents.get(KEY, contents[CERTIFICATE]))
     own = next(iter(chain))
-    accepting = _context(ssl.PROTOCOL_TLS_SERVER, options, b"".join(trusted))
-    accepting.verify_mode = _VERIFY_MODES[options.client_auth]
-    accepting.num_tickets = 0
-    dialing = _context(ssl.PROTOCOL_TLS_CLIENT, options, b"".join({**trusted, own: None}))
-    dialing.check_hostname = False
-    if options.is_for_nodes:
-        _check_each_other(options, accepting, dialing)
+    accepting, dialing = _contexts(options, trusted, own)
+    # A node that could only dial, or only accept, would join and then be of no use.
+    if options.is_for_nodes and (why := own_refusal(accepting, dialing)):
+        raise BadCredentials(
+            f"other nodes would refuse {options.certificate}: {why}. It must allow both serverAuth and clientAuth, and "
+            f"come from a CA in {options.ca} (setting {CA})"
+        )
     if fingerprint(options) != _fingerprint(contents):  # OpenSSL has read them again
         raise BadCredentials(f"the files of {CERTIFICATE} and {KEY} have changed while they were read")
-    return Loaded(accepting, dialing, own, expiries_s, _fingerprint(contents))
+    return Loaded(accepting, dialing, own, expiries_s, _fingerprint(contents), _Contents(contents))
+
+
+def with_present_cas(options: TlsOptions, loaded: Loaded) -> Loaded:
+    """The certificate that is in use, with the CAs that are in their file now. Raises BadCredentials, OSError.
+
+    A CA that has been removed mustn't stay trusted because the other files can't be used.
+    """
+    if options.ca is None or (content := _read(CA, options.ca)) == loaded.contents[CA]:
+        return loaded
+    trusted = _certificates(CA, options.ca, content)
+    # OpenSSL only reads keys from files
+    with tempfile.NamedTemporaryFile(dir=IN_MEMORY if os.path.isdir(IN_MEMORY) else None) as file:
+        file.write(b"\n".join(loaded.contents[name] for name in (KEY, CERTIFICATE) if name in loaded.contents))
+        file.flush()
+        accepting, dialing = _contexts(
+            replace(options, certificate=file.name, key=None), trusted, loaded.own_certificate
+        )
+    contents = _Contents({**loaded.contents, CA: content})
+    return loaded._replace(accepting=accepting, dialing=dialing, fingerprint=_fingerprint(contents), contents=contents)
+
+
+def _contexts(options: TlsOptions, trusted: Iterable[bytes], own: bytes) -> tuple[ssl.SSLContext, ssl.SSLContext]:
+    """For accepting and for dialing. The gateway and the page are clients with the node's own certificate."""
+    with_own = b"".join(dict.fromkeys((*trusted, own)))
+    accepting = _context(ssl.PROTOCOL_TLS_SERVER, options, b"".join(trusted) if options.is_for_nodes else with_own)
+    accepting.verify_mode = _VERIFY_MODES[options.client_auth]
+    accepting.num_tickets = 0
+    dialing = _context(ssl.PROTOCOL_TLS_CLIENT, options, with_own)
+    dialing.check_hostname = False
+    return accepting, dialing
 
 
 def client_context(
@@ -181,6 +229,8 @@ def _refuse_other_formats(name: str, path: str, content: bytes) -> None:
         )
     elif _PKCS12.match(content):
         what, command = "a PKCS #12 keystore", f"openssl pkcs12 -in {word} {part} -out {target}"
+    elif b"-----BEGIN TRUSTED CERTIFICATE" in content and _BEGIN not in content and name != KEY:
+        what, command = "in OpenSSL's own TRUSTED CERTIFICATE form", f"openssl x509 -in {word} -out {target}"
     elif content[:2] in (b"\x30\x81", b"\x30\x82"):
         tool, target = ("pkey", "node.key") if name == KEY else ("x509", target)
         what, command = "in DER format", f"openssl {tool} -inform DER -in {word} -out {target}"
@@ -189,10 +239,10 @@ def _refuse_other_formats(name: str, path: str, content: bytes) -> None:
     raise BadCredentials(f"{path} (setting {name}) is {what}, but must be a PEM file. Convert it with `{command}`")
 
 
-def _check_dates(name: str, path: str, certificate: Certificate) -> None:
+def _check_dates(name: str, path: str, certificate: Certificate, cure: str = "renew it") -> None:
     what = f"the certificate {certificate.subject!r} in {path} (setting {name})"
     if certificate.not_after_s < time.time():
-        raise BadCredentials(f"{what} has expired on {day_of(certificate.not_after_s)}: renew it")
+        raise BadCredentials(f"{what} has expired on {day_of(certificate.not_after_s)}: {cure}")
     if certificate.not_before_s > time.time():
         raise BadCredentials(f"{what} isn't valid before {day_of(certificate.not_before_s)}: check the clock")
 
@@ -216,18 +266,16 @@ def _check_lines(name: str, path: str) -> None:
         )
 
 
-def _check_each_other(options: TlsOptions, accepting: ssl.SSLContext, dialing: ssl.SSLContext) -> None:
-    """Shake hands with ourselves. A node that could only dial, or only accept, would join and then be of no use."""
+def own_refusal(accepting: ssl.SSLContext, dialing: ssl.SSLContext) -> str | None:
+    """Shake hands with ourselves, and return why that fails."""
     there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
     try:
         for end in (dialing.wrap_bio(back, there), accepting.wrap_bio(there, back, server_side=True)) * 2:
             with contextlib.suppress(ssl.SSLWantReadError):
                 end.do_handshake()
     except ssl.SSLError as error:
-        raise BadCredentials(
-            f"other nodes would refuse {options.certificate}: {getattr(error, 'verify_message', error.reason)}. It "
-            f"must allow both serverAuth and clientAuth, and come from a CA in {options.ca} (setting {CA})"
-        ) from None
+        return str(getattr(error, "verify_message", error.reason))
+    return None
 
 
 def _context(protocol: ssl._SSLMethod, options: TlsOptions, trusted: bytes) -> ssl.SSLContext:

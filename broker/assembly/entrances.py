@@ -1,0 +1,98 @@
+"""Says who can get in at each port of a node, for its log and for ``walrusmq doctor``."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator, Mapping
+
+from walrusmq.broker.settings import Settings
+from walrusmq.broker.settings.listeners import GATEWAY, LISTEN, client_ports
+from walrusmq.protocol.messages.describe_cluster import Entrance, Exposure
+from walrusmq.runtime.address import Address, HostPort, is_loopback
+
+logger = logging.getLogger("walrusmq.logins")
+
+HTTP, INTERNAL = "http.listen", "internal.listen"
+_SETTINGS = {LISTEN: LISTEN, GATEWAY: "gateway.listen"}
+
+
+def entrances(settings: Settings, bound: Mapping[str, HostPort | None], *, needs_secret: bool) -> list[Entrance]:
+    """``bound`` has the real addresses, by the names of the listeners, `GATEWAY`, `HTTP` and `INTERNAL`."""
+    found = [*_for_clients(settings), _for_http(settings), _for_nodes(settings, needs_secret=needs_secret)]
+    for each in found:
+        if (address := bound.get(each.name)) is not None:
+            each.address = str(Address(*address))
+        each.name = _SETTINGS.get(each.name, each.name)
+    return found
+
+
+def report_open_ports(found: list[Entrance]) -> None:
+    """Name the ports that let anybody in, unless the node has no protection and only its own machine reaches them."""
+    for_clients = [each for each in found if each.name not in (HTTP, INTERNAL)]
+    if open_ones := [each.address for each in for_clients if each.advice and each.exposure >= Exposure.MACHINE]:
+        logger.warning("anybody who reaches %s gets in without a login: see docs/security.md", " or ".join(open_ones))
+    for each in found:
+        if each.name == HTTP and each.advice and each.exposure >= Exposure.MACHINE:
+            logger.warning("%s (%s) lets in %s: %s", each.name, each.address, each.who, each.advice)
+
+
+def _for_clients(settings: Settings) -> Iterator[Entrance]:
+    protection = settings.protection
+    for port, (_, protocol) in zip(protection.ports, client_ports(settings), strict=True):
+        if port.is_open:
+            entrance = _open(port.name, port.address, ", with the rights of User:ANONYMOUS" * protection.has_acls)
+            if entrance.exposure == Exposure.NETWORK or not all(each.is_open for each in protection.ports):
+                entrance.advice = "close it, or give it logins or client certificates: see docs/security.md"
+            yield entrance
+        else:
+            who = _who(login=port.needs_login, certificate=port.needs_certificate)
+            yield _closed(port.name, port.address, who, "use SASL_SSL", has_tls=protocol.endswith("SSL"))
+
+
+def _for_http(settings: Settings) -> Entrance:
+    protection, address = settings.protection, settings.http_listen
+    has_tls, needs_certificate = settings.http_security_protocol == "SSL", protection.certificates_for_http is not None
+    if not (protection.has_logins or needs_certificate):
+        rights = "with the rights of User:ANONYMOUS" if protection.has_acls else "to names and metrics"
+        local = "" if protection.has_acls else ", and on its machine to records"
+        return _open(HTTP, address, f", {rights}{local}")
+    who = _who(login=protection.has_logins, certificate=needs_certificate)
+    if needs_certificate and not has_tls:
+        who = "nobody, since certificates need http.security.protocol=SSL"
+    if needs_certificate and not protection.has_logins and settings.is_chosen(HTTP):
+        entrance = _open(HTTP, address, f", to the node's own metrics; to all else {who}")
+        entrance.advice = "if those are secret, leave http.listen unset"
+        return entrance
+    return _closed(HTTP, address, who, "set http.security.protocol=SSL", has_tls=has_tls or needs_certificate)
+
+
+def _for_nodes(settings: Settings, *, needs_secret: bool) -> Entrance:
+    address, has_tls = settings.internal_listen, settings.security_inter_broker_protocol == "SSL"
+    if needs_secret or has_tls:
+        secret = "cluster.secret" if settings.cluster_secret else "the file cluster.secret in the data folder"
+        who = "whoever has " + " and ".join([secret] * needs_secret + ["a certificate"] * has_tls)
+        entrance = _closed(INTERNAL, address, who, "set security.inter.broker.protocol=SSL", has_tls=has_tls)
+    else:
+        entrance = _open(INTERNAL, address, ", as a node")
+        entrance.advice = "upgrade and protect all nodes, run them as one user, and unset feature.level.max"
+    entrance.advice *= settings.protection.is_on
+    return entrance
+
+
+def _who(*, login: bool, certificate: bool) -> str:
+    return "whoever has " + " and ".join(["a certificate"] * certificate + ["a login"] * login)
+
+
+def _open(name: str, address: Address, rights: str) -> Entrance:
+    is_local = is_loopback(address.host)
+    who = "any user of its machine" if is_local else "anybody who reaches it"
+    exposure = Exposure.MACHINE if is_local else Exposure.NETWORK
+    return Entrance(name=name, address=str(address), who=who + rights, exposure=exposure)
+
+
+def _closed(name: str, address: Address, who: str, advice: str, *, has_tls: bool) -> Entrance:
+    if has_tls or is_loopback(address.host):
+        return Entrance(name=name, address=str(address), who=who, exposure=Exposure.NONE)
+    return Entrance(
+        name=name, address=str(address), who=f"{who}, without TLS", exposure=Exposure.TRAFFIC, advice=advice
+    )

@@ -1,0 +1,87 @@
+"""The users that a set-up for Kafka lists. As in Kafka, each is there as long as its line is.
+
+The metadata log doesn't say where a user came from. So a node notes in its data folder which credentials its list
+stands for. A user whose password has been changed in another way since then is no longer the list's.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+import json
+import logging
+import os
+
+from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.proposer import Proposer
+from walrusmq.broker.metadata.users import DeleteCredential, setting
+from walrusmq.broker.settings import SettingError, Settings
+from walrusmq.broker.settings.sources import shown
+from walrusmq.protocol.errors import ResourceNotFound
+from walrusmq.protocol.scram import Credential, ScramMechanism
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import read_whole, write_durably
+
+logger = logging.getLogger("walrusmq.logins")
+
+#: A JSON list with a hash of each credential's name and salt. It holds nothing that helps to guess a password.
+FILE_NAME = "listed-users.json"
+
+
+async def remove_unlisted(settings: Settings, image: ClusterImage, proposer: Proposer, files: Files) -> None:
+    """Remove the credentials that an earlier list has made. Raises KafkaError, OSError, SettingError."""
+    noted = _noted(settings, files)
+    for name in sorted(image.users.by_name.keys() - settings.listed_users.keys()) if noted else ():
+        stale = [each for each in image.users.by_name.get(name, {}).values() if _mark(name, each) in noted]
+        for credential in stale:
+            with contextlib.suppress(ResourceNotFound):  # another node has been faster
+                await proposer.propose(DeleteCredential(name=name, mechanism=credential.mechanism))
+        if stale:
+            logger.warning("removed the password of %r, whom Kafka's settings no longer list", name)
+
+
+async def set_listed(settings: Settings, image: ClusterImage, proposer: Proposer, files: Files) -> None:
+    """Give the listed users their passwords. Raises KafkaError, OSError, SettingError.
+
+    This happens at each start: whoever changes a password there expects the old one to stop working.
+    """
+    for name, password in settings.listed_users.items():
+        stored = dict(image.users.by_name.get(name, {}))
+        if credentials := await asyncio.to_thread(_changed_credentials, password.text, stored):
+            await proposer.propose(setting(name, credentials))
+            logger.info("set the password of %r, whom Kafka's settings list", name)
+    marks = {_mark(name, each) for name in settings.listed_users for each in image.users.by_name.get(name, {}).values()}
+    if marks != _noted(settings, files):
+        write_durably(files, _path(settings), json.dumps(sorted(marks)).encode() + b"\n")
+    others = sorted(image.users.by_name.keys() - {*settings.listed_users, settings.first_user})
+    if settings.listed_users and others:
+        logger.warning(
+            "users that Kafka's settings don't list can log in too, until `walrusmq users delete`: %s",
+            shown(", ".join(others)),
+        )
+
+
+def _changed_credentials(password: str, stored: dict[ScramMechanism, Credential]) -> list[Credential]:
+    return [
+        Credential.of_password(each, password)
+        for each in ScramMechanism
+        if each not in stored or not stored[each].has_password(password)
+    ]
+
+
+def _mark(name: str, credential: Credential) -> str:
+    return hashlib.sha256(name.encode(errors="surrogatepass") + b"\0" + credential.salt).hexdigest()
+
+
+def _path(settings: Settings) -> str:
+    return os.path.join(os.path.abspath(settings.data_dir), FILE_NAME)
+
+
+def _noted(settings: Settings, files: Files) -> set[str]:
+    try:
+        return set(json.loads(read_whole(files, _path(settings)) or b"[]"))
+    except (ValueError, TypeError, RecursionError):
+        raise SettingError(
+            f"{_path(settings)} is damaged: delete it, and then check with `walrusmq users list` who can log in"
+        ) from None

@@ -1,0 +1,63 @@
+"""Holds the HTTP port of a protected node to the level of its ports for clients. Probes don't pass through here."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from walrusmq.broker.monitoring.page_logins import after_login
+from walrusmq.broker.server.http import HttpRequest, HttpResponse, Page
+from walrusmq.broker.server.logins import Logins
+from walrusmq.broker.server.mechanisms import PLAIN
+from walrusmq.broker.settings import Settings
+from walrusmq.runtime.address import is_loopback
+from walrusmq.runtime.lifecycle import Lifecycle
+
+NEEDS_CERTIFICATE = (
+    b"This page needs a client certificate, the same as for Kafka clients. "
+    b"The node asks for one if it has http.security.protocol=SSL.\n"
+)
+NEEDS_TLS = (
+    b"PLAIN isn't in sasl.enabled.mechanisms, so no password may cross the network in clear text. "
+    b"Give the node http.security.protocol=SSL.\n"
+)
+
+
+class PageGuard:
+    """No page is shown by outdated users or rules, or to a viewer who has less than a client needs."""
+
+    def __init__(
+        self, settings: Settings, lifecycle: Lifecycle, logins: Logins | None, user_of: Callable[[bytes], str]
+    ) -> None:
+        """``user_of`` gives the user that a certificate stands for, or raises ValueError."""
+        self._lifecycle = lifecycle
+        self._logins = logins
+        self._user_of = user_of
+        self._needs_certificate = settings.protection.certificates_for_http is not None
+        self._has_tls = settings.http_security_protocol == "SSL"
+        self._is_opened_on_purpose = settings.is_chosen("http.listen")
+
+    async def answer(self, page: Page, request: HttpRequest) -> HttpResponse:
+        """The page, or the reason why not."""
+        if not self._lifecycle.is_serving:  # its image may be an old snapshot, or may no longer get changes
+            return HttpResponse(503, b"The node is starting or stopping.\n", headers={"Retry-After": "1"})
+        if self._needs_certificate and not self._takes_certificate(request):
+            if request.path != "/metrics" or not self._is_opened_on_purpose:
+                return HttpResponse(403, NEEDS_CERTIFICATE)
+            request.sees_names = False
+        logins = self._logins
+        if logins is None:
+            return await page(request)
+        may_send_password = self._has_tls or is_loopback(request.peer) or PLAIN in logins.rules.mechanisms
+        if not may_send_password and not logins.takes_tokens:
+            return HttpResponse(403, NEEDS_TLS)
+        return await after_login(logins, page, request, takes_passwords=may_send_password and logins.takes_passwords)
+
+    def _takes_certificate(self, request: HttpRequest) -> bool:
+        if request.certificate is None:
+            return False
+        try:
+            if self._logins is None:  # otherwise the login names the user
+                request.principal = f"User:{self._user_of(request.certificate)}"
+        except ValueError:
+            return False
+        return True

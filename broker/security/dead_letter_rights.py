@@ -1,0 +1,46 @@
+"""A node writes dead letters with its own rights. These checks keep that from being a way round those of a user."""
+
+from __future__ import annotations
+
+from itertools import chain
+
+from walrusmq.broker.metadata.acls import Acls
+from walrusmq.broker.security.authorizer import Access, Authorizer, network_of
+from walrusmq.protocol.acls import Operation, ResourceType
+from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.time_slicer import Steps
+
+TOPIC_CONFIG = "errors.deadletterqueue.topic.name"
+#: Stands for the users and addresses that no rule names.
+ANY_OTHER = ("User:", "")
+
+
+def refusal_of_topic(access: Access, topic: str) -> KafkaError | None:
+    """The error if a client may not send a group's dead letters there: the topic is none of its business."""
+    if any(access.allows(each, ResourceType.TOPIC, topic) for each in (Operation.READ, Operation.ALTER_CONFIGS)):
+        return None
+    return access.refusal(Operation.WRITE, ResourceType.TOPIC, topic)
+
+
+def would_gain_copies(authorizer: Authorizer, acls: Acls, group: str, source: str, target: str) -> Steps[str | None]:
+    """A principal who could have asked for copies in dead letters, and may read them but not their source.
+
+    This is asked when the letters are written, since a group may get new topics after its configs were set.
+    """
+    patterns = [
+        *acls.covering(ResourceType.GROUP, group),
+        *acls.covering(ResourceType.TOPIC, target),
+        *acls.covering(ResourceType.TOPIC, source),
+    ]
+    rules = [rule for by_principal in patterns for each in by_principal.values() for rule in each]
+    for principal, hosts in chain(((rule.principal, rule.host) for rule in rules), [ANY_OTHER]):
+        network = network_of(hosts)
+        access = authorizer.access(principal, hosts if network is None else str(network.network_address))
+        if (
+            access.allows(Operation.ALTER_CONFIGS, ResourceType.GROUP, group)
+            and access.allows(Operation.READ, ResourceType.TOPIC, target)
+            and not access.allows(Operation.READ, ResourceType.TOPIC, source)
+        ):
+            return principal
+        yield
+    return None

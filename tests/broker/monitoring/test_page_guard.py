@@ -1,0 +1,118 @@
+"""The HTTP port asks as much as the ports for clients do, and answers probes whatever others do."""
+
+import asyncio
+import ssl
+from base64 import b64encode
+from collections import Counter
+
+import pytest
+from support.live_events import get
+from support.logins import ADA, PASSWORD, Issuer, node_with_logins
+from support.waiting import until
+
+from walrusmq import Admin, Producer
+from walrusmq.broker.monitoring import monitoring, page_guard
+from walrusmq.broker.overview import PATHS
+from walrusmq.certificates import make_certificates
+
+AS_ADA = f"Authorization: Basic {b64encode(f'ada:{PASSWORD}'.encode()).decode()}\r\n"
+NO_LOGINS = {"first_user": None, "first_password": None}
+
+
+@pytest.fixture
+def certified(tmp_path):
+    """Settings in which clients have a CA of their own, and the contexts of alice and of somebody without a key."""
+    ours, theirs = make_certificates(tmp_path / "nodes"), make_certificates(tmp_path / "clients", clients=["alice"])
+    alice, nobody = (ssl.create_default_context(cafile=ours.ca) for _ in range(2))
+    alice.load_cert_chain(theirs.clients["alice"].certificate, theirs.clients["alice"].key)
+    given = {"listeners": "SSL://127.0.0.1:0", "ssl.ca.location": theirs.ca, "ssl.client.auth": "required"}
+    return ours.settings() | given | NO_LOGINS, alice, nobody
+
+
+async def over_tls(node, path, context):
+    reader, writer = await asyncio.open_connection(*node.http_address, ssl=context)
+    writer.write(f"GET {path} HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n".encode())
+    answer = (await reader.read()).decode()
+    writer.close()
+    return int(answer.split()[1]), answer
+
+
+@pytest.mark.parametrize("http_listen", ["127.0.0.1:0", None])
+async def test_without_a_certificate_no_page_names_a_topic(tmp_path, certified, http_listen):
+    given, alice, _ = certified
+    async with node_with_logins(tmp_path / "data", http_listen=http_listen, **given) as node:
+        async with Producer(node.bootstrap_servers, ssl_context=alice) as producer:
+            await producer.send_and_wait("payroll", b"confidential")
+        assert {(await get(node, f"{path}?topic=payroll"))[0] for path in PATHS} == {403}
+        status, _, body = await get(node, "/metrics")
+        assert (status, "payroll" in body) == (200 if http_listen else 403, False)
+        assert [(await get(node, path))[0] for path in ("/healthz", "/readyz")] == [200, 200]
+
+
+async def test_the_gateway_and_the_page_serve_a_client_from_another_ca_than_the_nodes(tmp_path, certified):
+    given, alice, nobody = certified
+    given |= {"gateway_listen": "127.0.0.1:0", "http_security_protocol": "SSL", "authorizer": "standard"}
+    async with node_with_logins(tmp_path / "data", super_users="User:CN=alice", **given) as node:
+        async with Producer("{}:{}".format(*node.gateway_address), ssl_context=alice) as producer:
+            await producer.send_and_wait("payroll", b"confidential")
+        assert "confidential" in (await over_tls(node, "/records?topic=payroll", alice))[1]
+        assert [(await over_tls(node, path, nobody))[0] for path in ("/records?topic=payroll", "/healthz")] == [
+            403,
+            200,
+        ]
+
+
+async def test_a_removed_ca_is_no_longer_trusted_even_while_the_nodes_own_files_are_bad(tmp_path, certified):
+    given, alice, nobody = certified
+    async with node_with_logins(tmp_path / "data", http_security_protocol="SSL", **given) as node:
+        assert (await over_tls(node, "/", alice))[0] == 200
+        before = node.encryption.http.loaded
+        (tmp_path / "nodes" / "node.pem").write_text("half written")
+        (tmp_path / "clients" / "ca.pem").write_bytes((tmp_path / "nodes" / "ca.pem").read_bytes())
+        await until(lambda: node.encryption.http.loaded is not before)
+        assert node.encryption.has_bad_files
+        assert (await over_tls(node, "/healthz", nobody))[0] == 200
+        with pytest.raises((OSError, IndexError)):
+            await over_tls(node, "/", alice)
+
+
+@pytest.mark.parametrize("room", [256, 20])
+async def test_probes_are_answered_however_many_logins_wait_for_their_refusal(tmp_path, monkeypatch, room):
+    monkeypatch.setattr(monitoring, "MAX_LOGGING_IN", room)
+    async with node_with_logins(tmp_path, connection_failed_authentication_delay_ms=600_000) as node:
+        writers, answers = [], Counter()
+        for _ in range(100):
+            _, writer = await asyncio.open_connection(*node.http_address)
+            writer.write(b"GET /metrics HTTP/1.0\r\nAuthorization: Basic YWRhOndyb25n\r\n\r\n")
+            writers.append(writer)
+            answers[(await get(node, "/healthz"))[0]] += 1
+        assert answers == {200: 100}
+        assert len(node.monitoring._http.connections) <= room + 3
+        for writer in writers:
+            writer.close()
+
+
+async def test_with_scram_alone_no_password_is_asked_for_in_clear_text_from_another_machine(tmp_path, monkeypatch):
+    async with node_with_logins(tmp_path, sasl_enabled_mechanisms="SCRAM-SHA-512") as node:
+        assert (await get(node, "/metrics", headers=AS_ADA))[0] == 200
+        monkeypatch.setattr(page_guard, "is_loopback", lambda host: False)
+        status, head, _ = await get(node, "/metrics", headers=AS_ADA)
+        assert (status, "WWW-Authenticate" in head) == (403, False)
+
+
+async def test_a_token_may_be_as_long_as_for_kafka_clients(tmp_path):
+    issuer = Issuer(tmp_path)
+    async with node_with_logins(tmp_path / "data", **issuer.settings()) as node:
+        token = issuer.token(groups="x" * 30_000)
+        assert (await get(node, "/metrics", headers=f"Authorization: Bearer {token}\r\n"))[0] == 200
+
+
+async def test_records_on_the_page_count_against_the_viewers_quota(tmp_path, monkeypatch):
+    from walrusmq.broker.overview import pages
+
+    monkeypatch.setattr(pages, "MAX_PAUSE_S", 0)
+    async with node_with_logins(tmp_path) as node, Admin(node.bootstrap_servers, **ADA) as admin:
+        async with Producer(node.bootstrap_servers, **ADA) as producer:
+            await producer.send_and_wait("t", b"x" * 1000)
+        await admin.alter_quotas({"consumer_byte_rate": 1}, user="ada")
+        assert [(await get(node, "/records?topic=t", headers=AS_ADA))[0] for _ in range(2)] == [200, 429]

@@ -1,0 +1,142 @@
+"""A password or user that is gone lets nobody in, and a protected node is protected on every port."""
+
+import asyncio
+import os
+import stat
+from base64 import b64encode
+
+import pytest
+from support.embedded import Wire, create_topic, fetch, running_node
+from support.live_events import get
+from support.logins import ADA, PASSWORD, Issuer, log_in, login_settings, node_with_logins
+from support.waiting import until
+
+from walrusmq import Admin
+from walrusmq.broker.metadata.users import DeleteCredential, setting
+from walrusmq.broker.node import Node
+from walrusmq.broker.settings.value_types import HiddenText
+from walrusmq.cli.commands import Failed
+from walrusmq.cli.drain import change_settings
+from walrusmq.protocol.scram import Credential, ScramMechanism
+from walrusmq.runtime.time_slicer import run_to_end
+
+SHA_256, SHA_512 = ScramMechanism
+
+
+async def status(node, user, password, path="/metrics"):
+    login = b64encode(f"{user}:{password}".encode()).decode()
+    return (await get(node, path, headers=f"Authorization: Basic {login}\r\n"))[0]
+
+
+async def give(node, name, password, *kinds):
+    await node.proposer.propose(setting(name, [Credential.of_password(each, password) for each in kinds]))
+
+
+@pytest.mark.parametrize("changed", ScramMechanism)
+async def test_only_the_newest_password_counts_when_a_tool_changes_one_credential(tmp_path, changed):
+    async with node_with_logins(tmp_path) as node:
+        await give(node, "bob", "old", SHA_256, SHA_512)
+        assert await status(node, "bob", "old") == 200
+        await give(node, "bob", "new", changed)
+        for _ in ("at once", "after a snapshot"):
+            assert [await status(node, "bob", each) for each in ("old", "new")] == [401, 200]
+            run_to_end(node._load_image(run_to_end(node.image.snapshot_in_steps())))
+
+
+async def test_a_credential_of_a_mechanism_that_is_off_lets_nobody_in(tmp_path):
+    async with node_with_logins(tmp_path, sasl_enabled_mechanisms="SCRAM-SHA-512,PLAIN") as node:
+        await give(node, "bob", "old", SHA_256, SHA_512)
+        await node.proposer.propose(DeleteCredential(name="bob", mechanism=SHA_512))
+        assert await status(node, "bob", "old") == 401
+
+
+@pytest.mark.parametrize("mechanism", ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"])
+async def test_a_new_password_closes_the_users_connections_but_not_the_one_that_sets_it(tmp_path, mechanism):
+    async with node_with_logins(tmp_path) as node, await Wire.to(node) as other:
+        await log_in(other, mechanism)
+        async with Admin(node.bootstrap_servers, sasl_mechanism=mechanism, **ADA) as admin:
+            await admin.set_user("ada", "new")
+            assert list(await admin.list_users()) == ["ada"]
+        assert await other.is_closed_by_peer()
+        assert all(each.has_password("new") for each in node.image.users.credentials("ada"))
+
+
+async def test_a_snapshot_in_which_a_user_was_deleted_and_added_again_closes_its_connections(tmp_path):
+    async with node_with_logins(tmp_path) as node, await Wire.to(node) as wire:
+        await log_in(wire, "SCRAM-SHA-256")
+        node.image.users.put("ada", Credential.of_password(SHA_256, "new"))  # as if this node had missed the entries
+        run_to_end(node._load_image(run_to_end(node.image.snapshot_in_steps())))
+        assert await wire.is_closed_by_peer()
+
+
+async def test_a_node_that_doesnt_know_the_present_yet_answers_only_probes(tmp_path, monkeypatch):
+    async with node_with_logins(tmp_path):
+        pass
+    node, may_register = Node(login_settings(tmp_path)), asyncio.Event()
+    register = node.cluster.register
+
+    async def held(addresses):
+        await may_register.wait()
+        await register(addresses)
+
+    monkeypatch.setattr(node.cluster, "register", held)
+    starting = asyncio.create_task(node.start())
+    await until(lambda: node.http_address[1])
+    before = [await status(node, "ada", PASSWORD, path) for path in ("/metrics/kafka", "/healthz")]
+    may_register.set()
+    await starting
+    after = await status(node, "ada", PASSWORD)
+    await node.stop()
+    assert (before, after) == ([503, 200], 200)
+
+
+async def test_a_listed_user_goes_with_its_line_unless_it_has_got_a_password_in_another_way(tmp_path):
+    settings = login_settings(tmp_path)
+    settings.listed_users = {name: HiddenText("listed") for name in ("bob", "carl")}
+    async with Node(settings) as node:
+        await give(node, "carl", "his own", SHA_256, SHA_512)
+    async with node_with_logins(tmp_path) as node:
+        assert set(node.image.users.by_name) == {"ada", "carl"}
+
+
+@pytest.mark.parametrize("value", ["SCRAM-SHA512", "OAUTHBEARER", "", "SCRAM-SHA-256,GSSAPI"])
+async def test_mechanisms_that_cannot_apply_are_refused_at_run_time(tmp_path, value):
+    async with node_with_logins(tmp_path) as node, Admin(node.bootstrap_servers, **ADA) as admin:
+        await change_settings(None, {"sasl.enabled.mechanisms": "SCRAM-SHA-256"}, admin)
+        with pytest.raises(Failed, match="must be a list of"):
+            await change_settings(None, {"sasl.enabled.mechanisms": value}, admin)
+        assert node.services.logins.rules.mechanisms == ("SCRAM-SHA-256",)
+
+
+@pytest.mark.parametrize("connect", [Wire.to, Wire.through])
+async def test_a_fetch_waits_no_longer_than_its_token_lasts(tmp_path, connect):
+    issuer = Issuer(tmp_path)
+    async with node_with_logins(tmp_path / "data", gateway_listen="127.0.0.1:0", **issuer.settings()) as node:
+        async with await Wire.to(node) as wire:
+            await log_in(wire)
+            await create_topic(wire, "t")
+        async with await connect(node) as wire:
+            await log_in(wire, "OAUTHBEARER", token=issuer.token(3))
+            answer = await wire.ask(fetch("t", 0, max_wait_ms=300_000), 12)
+        assert not answer.responses[0].partitions[0].records
+
+
+async def test_only_the_owner_reads_the_metadata_once_it_has_credentials(tmp_path):
+    async with running_node(tmp_path) as node:
+        os.chmod(tmp_path / "metadata", 0o755)
+        await give(node, "bob", "secret", SHA_256)
+        assert stat.S_IMODE((tmp_path / "metadata").stat().st_mode) == 0o700
+
+
+async def test_only_the_owner_reads_the_snapshots_in_a_folder_store(tmp_path):
+    store = {"remote_storage_url": f"file://{tmp_path}/store", "remote_snapshot_interval_ms": 100}
+    async with node_with_logins(tmp_path / "data", **store):
+        await until(lambda: list(tmp_path.glob("store/*/snapshots/*")))
+    assert [stat.S_IMODE(each.stat().st_mode) for each in tmp_path.glob("store/*/snapshots")] == [0o700]
+
+
+async def test_an_address_with_a_limit_of_0_is_blocked(tmp_path):
+    async with running_node(tmp_path, max_connections_per_ip_overrides="web:5,127.0.0.1:0") as node:
+        async with await Wire.to(node) as wire:
+            assert await wire.is_closed_by_peer()
+        assert node.metrics.connections_refused == {"max.connections.per.ip": 1}
