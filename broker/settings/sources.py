@@ -64,7 +64,9 @@ UNSET = object()
 MEANT_NAMES = {"host": "listen", "listener": "listen", "port": "listen"}
 
 _SECRET_NAME = re.compile(r"(?i)(?:pas+w\w*+|passphrase|secret|jaas.config|[._-]key|certificates|certificate.chain)\Z")
-_SLIPPED_SECRET = re.compile(r"""(?i)(?:passw|passphrase|secret|jaas|user_|[._-]key)[^\s=]*+\s*+=|LoginModule""")
+_SLIPPED_SECRET = re.compile(
+    r"""(?i)(?:passw|passphrase|secret|jaas|user_|store\.cert|[._-]key)[^\s=]*+\s*+=|LoginModule"""
+)
 
 
 class SettingError(Exception):

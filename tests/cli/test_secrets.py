@@ -63,10 +63,9 @@ def command_names(group=commands):
 
 
 def page(address, path):
+    query = "group=g" if path == "/members" else "topic=t"
     login = base64.b64encode(f"admin:{MARK}".encode()).decode()
-    request = urllib.request.Request(
-        f"http://{address}{path}?topic=t&group=g", headers={"Authorization": f"Basic {login}"}
-    )
+    request = urllib.request.Request(f"http://{address}{path}?{query}", headers={"Authorization": f"Basic {login}"})
     try:
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=60) as response:
             return response.status, (response.readline() + response.readline() if path == "/live" else response.read())

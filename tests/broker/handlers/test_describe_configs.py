@@ -56,6 +56,7 @@ CHANGEABLE_IN_KAFKA = frozenset(
         "log.segment.delete.delay.ms",
         "max.connections",
         "max.connections.per.ip",
+        "max.connections.per.ip.overrides",
         "message.max.bytes",
         "min.insync.replicas",
         "producer.id.expiration.ms",

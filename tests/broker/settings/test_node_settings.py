@@ -34,6 +34,7 @@ OTHER_TEXTS = {
     "http.security.protocol": "SSL",
     "internal.listen": "[::1]:19093",
     "cluster.secret": "nobody may see this",
+    "max.connections.per.ip.overrides": "10.0.0.7:0",
     "join": "10.0.0.1:9093,node2.example.com:9093",
     "join.or.found": "true",
     "lease.ms": "5000",
