@@ -138,5 +138,5 @@ class DescribeClusterResponse:
     """Why the node that answers takes no records, or only some."""
     unstored_age_ms: int = field(Int64, "0+", tag=FIRST_OWN_TAG + 9, default=UNKNOWN)
     """The age of the oldest record that it knows not to be in the object store."""
-    entrances: list[Entrance] = field(Array(Entrance), "0+", tag=FIRST_OWN_TAG + 6)
+    entrances: list[Entrance] = field(Array(Entrance), "0+", tag=FIRST_OWN_TAG + 10)
     """The ports of the node that answers."""
