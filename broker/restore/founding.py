@@ -159,11 +159,11 @@ async def _write(plan: _Plan, files: Files, folder: str, thread: Background, now
         if partition.sealed or partition.open.transactions:
             own = PartitionFolder(files, topics, topic.name, topic.id, index)
             log = first_batches(partition.open, pending, changes, now_ms)
-            await thread.run(partial(_write_open_segment, files, own, partition.open, log))
-    await thread.run(partial(_write_metadata, files, os.path.join(folder, METADATA_FOLDER), plan.image))
+            await thread.run(partial(write_open_segment, files, own, partition.open, log))
+    await thread.run(partial(write_metadata, files, os.path.join(folder, METADATA_FOLDER), plan.image))
 
 
-def _write_open_segment(files: Files, folder: PartitionFolder, opened: OpenSegment, log: bytes) -> None:
+def write_open_segment(files: Files, folder: PartitionFolder, opened: OpenSegment, log: bytes) -> None:
     """It knows no producers, and says so: the node would otherwise look for them in the earlier logs."""
     files.mkdir(folder.path)
     write_producers(files, folder, opened.id, opened.first_offset, [])
@@ -172,7 +172,7 @@ def _write_open_segment(files: Files, folder: PartitionFolder, opened: OpenSegme
     folder.sync()
 
 
-def _write_metadata(files: Files, folder: str, image: ClusterImage) -> None:
+def write_metadata(files: Files, folder: str, image: ClusterImage) -> None:
     storage = GroupStorage(folder, files)
     try:
         storage.open()

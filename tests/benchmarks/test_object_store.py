@@ -17,3 +17,10 @@ def test_it_prints_the_cost_of_uploads_and_a_row_for_each_store() -> None:
     rows = [line.split(" | ") for line in done.stdout.splitlines()[-3:]]
     assert [row[0] for row in rows] == ["| a folder", "| S3 on loopback", "| S3 with 50 ms more"]
     assert all(float(row[2]) > 0 for row in rows)
+
+
+@pytest.mark.soak
+def test_the_growth_with_stored_segments_has_a_row_for_each_size() -> None:
+    command = [sys.executable, "-m", "benchmarks.stored_segments", "--segments", "50", "500"]
+    done = subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True, text=True, check=True)
+    assert [line.split(" | ")[0] for line in done.stdout.splitlines()[-3:-1]] == ["| 50", "| 500"]

@@ -484,7 +484,7 @@ STORE_MISTAKES = (
     ),
     StoreMistake(
         "a clone takes another's turn for its own",
-        Plot(("clone", "write", "write", "write")),
+        Plot(("clone", "write", "outage", "write", "outage")),
         KEPT,
         (Edit("broker.object_store.turns:Turns.look", "            if is_own:", "            if True:"),),
     ),
