@@ -6,13 +6,14 @@ import asyncio
 import logging
 from itertools import count
 
-from walrusmq.broker.cluster.errors import RemovedFromCluster
+from walrusmq.broker.cluster.errors import NEEDS_MAJORITY, RemovedFromCluster
 from walrusmq.broker.cluster.replacement import predecessor
 from walrusmq.broker.cluster.voters import next_change
 from walrusmq.broker.data_folder import FORMAT_VERSION
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.raft.configuration import AddLearner, Change, MoveMember
 from walrusmq.consensus.raft.errors import ChangeRefused, NotLeader
+from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse, Member
 from walrusmq.runtime.address import Address
@@ -54,6 +55,8 @@ class Admission:
     async def admit(self, request: JoinClusterRequest) -> JoinClusterResponse:
         """Admit a node as a learner, or update the address of a returning member."""
         log = self._proposer.log
+        if log.leader == NOBODY:
+            return self._answer_join(ErrorCode.NOT_CONTROLLER, f"it knows no controller. {NEEDS_MAJORITY}")
         if not log.core.may_serve:
             return self._answer_join(ErrorCode.NOT_CONTROLLER, "it isn't the controller, or isn't ready yet")
         replaced = predecessor(request, self._image, log.core.configuration, self._running())

@@ -4,6 +4,11 @@ from __future__ import annotations
 
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 
+NEEDS_MAJORITY = (
+    "A majority of the voters must be up: start them. If their disks are lost for good, stop a node that has kept its "
+    "disk, and run `walrusmq node recover` on its folder"
+)
+
 
 class JoinRefused(Exception):
     """The cluster has permanently refused this node. The message says why, and what to do."""

@@ -9,6 +9,7 @@ import logging
 from collections.abc import Callable
 from math import inf
 
+from walrusmq.broker.cluster.errors import NEEDS_MAJORITY
 from walrusmq.broker.cluster.liveness import Heartbeat
 from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.cluster.registration import Registration
@@ -25,6 +26,8 @@ logger = logging.getLogger("walrusmq.cluster")
 
 HEARTBEAT_S = 0.1
 MAX_OUTSTANDING_HEARTBEATS = 10
+NO_CONTROLLER_BEATS = 100
+"""After ten seconds without a controller, this is no election any more."""
 SESSION_ENDED = (ErrorCode.STALE_BROKER_EPOCH, ErrorCode.BROKER_ID_NOT_REGISTERED)
 
 
@@ -50,6 +53,7 @@ class Heartbeats:
         self._send_request = send_request
         self._live_until = live_until
         self._is_started = False
+        self._beats_without_controller = 0
         self._schedule = Tasks(logger)
         self._outstanding = Tasks(logger)
         registration.when_session_changes = self._update_lease  # until then, it is endless
@@ -76,6 +80,9 @@ class Heartbeats:
         self._aside.look()
         self._update_lease()
         session, controller = self._registration.session, self._proposer.log.leader
+        self._beats_without_controller = self._beats_without_controller + 1 if controller == NOBODY else 0
+        if self._beats_without_controller == NO_CONTROLLER_BEATS:
+            logger.error("this node finds no controller, and takes no records without one. %s", NEEDS_MAJORITY)
         has_news = session.incarnation >= 0 or self._aside.problem
         if controller == NOBODY or not has_news or len(self._outstanding) >= MAX_OUTSTANDING_HEARTBEATS:
             return

@@ -6,8 +6,9 @@ import asyncio
 import contextlib
 import logging
 
-from walrusmq.broker.metadata.commands import SetFeatureLevel
+from walrusmq.broker.metadata.commands import COPIES_LEVEL, SetFeatureLevel
 from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.members import USUAL_COPIES
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.retention import Retention
@@ -45,6 +46,7 @@ class Monitor:
         self._retention = retention
         self._tasks = Tasks(logger)
         self._last_retention_s = 0.0
+        self._has_checked_copies = False
 
     def start(self) -> None:
         """Start the periodic checks. Retention may wait for other nodes, so it has a task of its own."""
@@ -60,6 +62,25 @@ class Monitor:
         await self._check_rollovers()
         if self._proposer.log.is_disk_failing:
             await self._try_metadata_log()
+        image = self._image
+        if not self._has_checked_copies and len(image.nodes) >= USUAL_COPIES and image.feature_level >= COPIES_LEVEL:
+            self._has_checked_copies = True
+            await self._warn_of_single_copies()
+
+    async def _warn_of_single_copies(self) -> None:
+        """Topics from before an upgrade keep one copy, and nothing else would show that until a disk is lost."""
+        names = []
+        for count, topic in enumerate(list(self._image.topics.values()), 1):
+            names += [topic.name] if topic.partitions[0].copies == 1 else []
+            if count % PARTITIONS_PER_TURN == 0:
+                await asyncio.sleep(0)
+        if names:
+            logger.warning(
+                "one lost disk would lose records of the topics that have only one copy (%d, such as %s). To give all "
+                "topics three, run `walrusmq topics alter --all --replicas auto`",
+                len(names),
+                names[0],
+            )
 
     async def _check_retention(self) -> None:
         now_s = self._clock.monotonic()

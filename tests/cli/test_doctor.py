@@ -9,7 +9,19 @@ import pytest
 from support.broker_process import BrokerProcess, free_address
 
 from walrusmq.cli import main
-from walrusmq.cli.doctor import GIB, Verdict, clock, copies, disk, feature_level, file_limit, racks, states, versions
+from walrusmq.cli.doctor import (
+    GIB,
+    Verdict,
+    clock,
+    copies,
+    disk,
+    feature_level,
+    file_limit,
+    majority,
+    racks,
+    states,
+    versions,
+)
 from walrusmq.protocol.messages.describe_cluster import CopyDetails, DescribeClusterResponse, NodeDetails
 from walrusmq.testing import Broker
 
@@ -124,3 +136,29 @@ def test_a_node_that_has_long_been_dead_should_be_removed():
     (dead,) = states(cluster)
     assert dead.what == "node 3 is dead, and has been silent for 60 minutes"
     assert "`walrusmq node remove 3`" in dead.advice
+
+
+def three_voters(*states: str, controller_id: int = 1) -> DescribeClusterResponse:
+    details = [NodeDetails(node_id=number, state=state, is_voter=True) for number, state in enumerate(states, 1)]
+    return DescribeClusterResponse(controller_id=controller_id, details=details, copies=CopyDetails(feature_level=4))
+
+
+def test_what_keeps_records_out_is_a_problem() -> None:
+    assert majority(three_voters("live", "live", "dead")) == []
+    lost = three_voters("live", "silent", "silent", controller_id=-1)
+    (finding,) = majority(lost)
+    assert finding.verdict is Verdict.BAD
+    assert "walrusmq node recover" in finding.advice
+    assert copies(lost) == []
+    assert not any("remove" in each.advice for each in states(lost))
+    (finding,) = majority(three_voters("live", "live", "live", controller_id=-1))
+    assert finding.verdict is Verdict.BAD
+    assert disk(1, "/data", free_bytes=60 << 20, total_bytes=GIB).verdict is Verdict.BAD
+
+
+def test_with_two_nodes_the_voter_is_named() -> None:
+    cluster = three_voters("live", "live", controller_id=2)
+    cluster.details[0].is_voter = False
+    (finding,) = majority(cluster)
+    assert finding.verdict is Verdict.WARNING
+    assert finding.what.startswith("node 2 must not fail")

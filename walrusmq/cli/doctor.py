@@ -149,7 +149,8 @@ async def _findings(bootstrap: str) -> AsyncIterator[Finding]:
         yield Finding(
             Verdict.BAD,
             explained(error),
-            "start a broker with `walrusmq serve`, or pass another address with --bootstrap",
+            "start a broker with `walrusmq serve`, or pass another address with --bootstrap. If one runs there, its "
+            "log says why it doesn't serve: it may lack a majority, or have a sick disk",
         )
 
 

@@ -1,0 +1,89 @@
+"""A sector that can't be read."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import os
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+from support.copied_topic import Nodes, copied_topic
+from support.embedded import Wire, fetch
+from support.embedded_clusters import roll
+from support.reading import found_in, only_partition
+from support.waiting import PATIENCE_S, until
+
+VALUE = bytes(100_000)
+
+
+class BadSector:
+    """One byte of a file that can't be read until it is written."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, path: Path, position: int) -> None:
+        self._inode, self._position = path.stat().st_ino, position
+        self.is_bad = True
+        pread, pwrite, sendfile = os.pread, os.pwrite, os.sendfile
+
+        def write(fd: int, data: bytes, at: int) -> int:
+            self.is_bad &= not self._covers(fd, at, len(data))
+            return pwrite(fd, data, at)
+
+        monkeypatch.setattr(os, "pread", lambda fd, size, at: self._check(fd, at, size) or pread(fd, size, at))
+        monkeypatch.setattr(os, "sendfile", lambda to, *part: self._check(*part) or sendfile(to, *part))
+        monkeypatch.setattr(os, "pwrite", write)
+
+    def _covers(self, fd: int, at: int, size: int) -> bool:
+        return os.fstat(fd).st_ino == self._inode and at <= self._position < at + size
+
+    def _check(self, fd: int, at: int, size: int) -> None:
+        if self.is_bad and self._covers(fd, at, size):
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+
+async def fetch_once(nodes: Nodes) -> list[int]:
+    async with await Wire.to(nodes.leader) as wire:
+        with suppress(asyncio.IncompleteReadError, ConnectionError):
+            part = only_partition(await wire.ask(fetch("t", 0, max_wait_ms=100), 12))
+            return [offset for offset, _ in found_in(part)]
+    return []
+
+
+@pytest.mark.parametrize(("is_sealed", "position"), [(False, 150_000), (True, 0)])
+async def test_a_bad_sector_is_served_from_another_copy_and_written_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_sealed: bool, position: int
+) -> None:
+    async with copied_topic(tmp_path) as nodes:
+        await nodes.create(2, 3, 1, walrus_rotation="off")
+        for _ in range(3):
+            await nodes.put(VALUE)
+        if is_sealed:
+            await roll(list(nodes.values()), "t", 2)
+        data = nodes.log_path(2).read_bytes()
+        sector = BadSector(monkeypatch, nodes.log_path(2), position)
+        async with asyncio.timeout(PATIENCE_S):
+            while not (found := await fetch_once(nodes)):
+                pass
+        assert found == [0, 1, 2]
+        await until(lambda: not sector.is_bad and len(nodes.partition().sealed[0].members) == 3)
+        assert nodes.log_path(2).read_bytes() == data
+        assert nodes[2].disk.fault is None
+
+
+async def test_an_only_copy_is_named_in_the_log_and_nothing_of_it_is_skipped(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with copied_topic(tmp_path, 1) as nodes:
+        await nodes.create(1)
+        for _ in range(3):
+            await nodes.put(VALUE)
+        sector = BadSector(monkeypatch, nodes.log_path(1), 150_000)
+        async with asyncio.timeout(PATIENCE_S):
+            while f"{nodes.log_path(1)} can't be read" not in caplog.text:
+                assert await fetch_once(nodes) == []
+        sector.is_bad = False
+        async with asyncio.timeout(PATIENCE_S):
+            while not (found := await fetch_once(nodes)):
+                pass
+        assert found == [0, 1, 2]

@@ -1,0 +1,85 @@
+"""When a disk counts as sick. The tests take the looks themselves."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+from support.crash_disk import CrashDisk
+from support.sick_disk import HANGS, SYNCS, WRITES, sick
+from support.waiting import PATIENCE_S, until
+
+from walrusmq.runtime.disk_health import LOOK_S, MAX_UNREADABLE_FILES, DiskHealth
+from walrusmq.runtime.whole_files import read_file, write_durably
+
+TIMEOUT_LOOKS = 8
+
+
+@pytest.fixture
+def disk(tmp_path: Path) -> CrashDisk:
+    return CrashDisk(tmp_path)
+
+
+@pytest.fixture
+async def health(disk: CrashDisk, tmp_path: Path) -> AsyncIterator[DiskHealth]:
+    health = DiskHealth(disk, str(tmp_path), (), lambda: TIMEOUT_LOOKS * LOOK_S)
+    yield health
+    await health.stop()
+
+
+async def look_until_healthy(health: DiskHealth) -> None:
+    async with asyncio.timeout(PATIENCE_S):
+        while health.fault is not None:
+            health.look()
+            await asyncio.sleep(0.001)
+
+
+async def test_a_call_hangs_after_the_timeout_and_until_it_returns(disk: CrashDisk, health: DiskHealth) -> None:
+    with sick(disk, SYNCS, HANGS):
+        syncing = asyncio.create_task(asyncio.to_thread(health.files.sync_folder, health.folder))
+        await until(lambda: health.files.under_way)
+        for _ in range(TIMEOUT_LOOKS):
+            health.look()
+        assert health.fault is None
+        for _ in range(100):
+            health.look()
+            assert health.problem.endswith(f"is sick: fsync of {health.folder} has taken more than 2 s")
+    await syncing
+    await look_until_healthy(health)
+    assert not disk.listdir(health.folder)
+
+
+@pytest.mark.parametrize(
+    ("error", "is_sick"),
+    [(errno.EIO, True), (errno.EROFS, True), (errno.ENOSPC, False), (errno.EDQUOT, False), (errno.EMFILE, False)],
+)
+async def test_a_failed_write_makes_it_sick_unless_a_limit_was_the_reason(
+    disk: CrashDisk, health: DiskHealth, error: int, is_sick: bool
+) -> None:
+    with sick(disk, WRITES, error):
+        with pytest.raises(OSError, match=str(error)):
+            write_durably(health.files, f"{health.folder}/file", b"data")
+        for _ in range(20):  # the probes fail too
+            health.look()
+            assert (health.fault is not None) == is_sick
+            await asyncio.sleep(0.001)
+    await look_until_healthy(health)
+
+
+async def test_read_errors_are_damage_until_many_files_have_them(disk: CrashDisk, health: DiskHealth) -> None:
+    reported = []
+    health.on_unreadable = lambda path, reason: reported.append(path)
+    paths = [f"{health.folder}/{number}.log" for number in range(MAX_UNREADABLE_FILES)]
+    with sick(disk, ("pread",), errno.EIO, ".log"):
+        for path in [paths[0]] * 10 + paths:
+            assert health.fault is None
+            write_durably(health.files, path, b"data")
+            with suppress(OSError):
+                read_file(health.files, path)
+            health.look()
+    assert f"pread of {paths[-1]} has failed" in health.problem
+    assert set(reported) == set(paths[:-1])
