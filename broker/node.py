@@ -16,6 +16,7 @@ from walrusmq.broker.assembly.coordinators import Coordinators
 from walrusmq.broker.cluster.cluster import Cluster
 from walrusmq.broker.cluster.errors import RemovedFromCluster
 from walrusmq.broker.cluster.founding import listening_time_s
+from walrusmq.broker.cluster.lost_metadata import rejoin_if_lost
 from walrusmq.broker.cluster.registration import end_draining
 from walrusmq.broker.cluster.runs import Run
 from walrusmq.broker.data_folder import DataFolder, MetadataMissing, NodeIdentity
@@ -43,6 +44,7 @@ from walrusmq.broker.settings.listeners import GATEWAY
 from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.consensus.raft.config import RaftConfig
 from walrusmq.consensus.raft.configuration import Configuration, Member
+from walrusmq.consensus.sync_mark import MARK_FILE
 from walrusmq.protocol.messages.describe_cluster import Entrance
 from walrusmq.runtime.address import Address
 from walrusmq.runtime.clock import Clock, SystemClock
@@ -248,6 +250,7 @@ class Node:
             self.me.take(identity)
         else:
             self.me.take(identity)
+            await rejoin_if_lost(self.me, self._folder, self.files, settings, self.cluster.wait_for_call)
             await self.cluster.listen()
         if settings.restore is not None and identity.has_joined:
             logger.info("nothing is restored: this node has joined cluster %s", identity.cluster_id)
@@ -427,7 +430,7 @@ class Node:
         if self.log.is_new and self.store.has_folders and not self.me.has_joined:
             raise MetadataMissing(
                 f"{self._folder.path} holds topics but no metadata for them: put its metadata folder back, or move "
-                "its topics folder away to start empty. If its cluster has other nodes, give it an empty data.dir"
+                "its topics folder away to start empty. If its cluster has other nodes, name one in join"
             )
 
     async def _open_logs(self) -> Restored:
@@ -452,6 +455,8 @@ class Node:
             on_change=self.cluster.on_change,
             slicer=self.slicer,
             monotonic=self.clock.monotonic,
+            mark_path=os.path.join(self._folder.path, MARK_FILE),
+            is_copy=restored.metadata,
         )
         self._opened.push_async_callback(self._stop_log)
         self.disk.is_log_failing = lambda: self.log.is_disk_failing

@@ -8,7 +8,7 @@ from walrusmq.protocol.errors import ErrorCode, KafkaError
 class MetadataDamaged(Exception):
     """The metadata folder was changed: something that was synced is lost or different.
 
-    The node must not start: it would have forgotten what it confirmed.
+    The node must not use it: it would have forgotten what it confirmed.
     """
 
     def __init__(self, path: str, finding: str) -> None:
@@ -17,7 +17,7 @@ class MetadataDamaged(Exception):
         super().__init__(
             f"{path}: {finding}. Confirmed metadata is lost or changed, so the node won't start. If it is the only "
             "node, restore the metadata folder from a backup: newer records are kept in topics. In a cluster of "
-            "several nodes, let it join again with a new data folder, and keep the old one for its records"
+            "several nodes, start the others, or name one in join: it then gets the metadata from them"
         )
 
 

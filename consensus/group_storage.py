@@ -5,18 +5,24 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Sequence
+from contextlib import suppress
+from itertools import count
 from typing import NamedTuple
 
 from walrusmq.consensus.entry import ENTRY_HEADER_BYTES, Entry
 from walrusmq.consensus.errors import EntriesRefused, MetadataDamaged
 from walrusmq.consensus.log import LOG_FILE_BYTES, DurableLog
+from walrusmq.consensus.log_file import LOG_SUFFIX
 from walrusmq.consensus.raft.types import NO_SNAPSHOT, HardState, Snapshot
 from walrusmq.consensus.reserve import Reserve
-from walrusmq.consensus.snapshot import SnapshotStore
+from walrusmq.consensus.snapshot import SNAPSHOT_SUFFIX, SnapshotStore
 from walrusmq.consensus.storage import FILE_NAME, load_hard_state, save_hard_state
+from walrusmq.consensus.sync_mark import SyncMark
 from walrusmq.runtime.files import Files
+from walrusmq.runtime.recovery_table import judge
 from walrusmq.runtime.whole_files import remove_unfinished
 
+SET_ASIDE = "set-aside"
 FIRST_TERM = 1
 """The term of a single node, which needs no election."""
 
@@ -33,9 +39,15 @@ class GroupStorage:
     """The folder ``metadata`` of a node. Calls block on the disk; ``log`` and ``snapshots`` may have a thread each."""
 
     def __init__(
-        self, folder: str, files: Files, *, first_term: int = FIRST_TERM, log_file_bytes: int = LOG_FILE_BYTES
-    ) -> None:
-        """``first_term`` is the term that a new folder starts with: 0 for a node that will join others."""
+        self, folder: str, files: Files, *, first_term: int = FIRST_TERM, log_file_bytes: int = LOG_FILE_BYTES,
+        mark_path: str | None = None, is_copy: bool = False,
+    ) -> None:  # fmt: skip
+        """``first_term`` is the term that a new folder starts with: 0 for a node that will join others.
+
+        A folder that ``is_copy`` may be behind the `SyncMark` at ``mark_path``.
+        """
+        self._mark = None if mark_path is None else SyncMark(mark_path, files)
+        self._is_copy = is_copy
         self._folder = folder
         self._first_term = first_term
         self._files = files
@@ -55,14 +67,69 @@ class GroupStorage:
         hard_state = load_hard_state(self._folder, self._files)
         snapshot = self.snapshots.load()
         if hard_state is None:
-            return self._first_start(snapshot)
+            return self._with_mark(self._first_start(snapshot), is_new=True)
         entries = self.log.open(snapshot.last_index, snapshot.last_term, is_installed=self.snapshots.is_installed)
         if self.log.last_term > hard_state.term:
             raise MetadataDamaged(
                 self._path(FILE_NAME),
                 f"it says term {hard_state.term}, and the log has entries of {self.log.last_term}",
             )
-        return Recovered(hard_state, snapshot, entries)
+        return self._with_mark(Recovered(hard_state, snapshot, entries), is_new=False)
+
+    def _with_mark(self, found: Recovered, *, is_new: bool) -> Recovered:
+        """Raise MetadataDamaged if the folder is behind its mark. A new or copied one gets the mark's term and vote."""
+        mark = self._mark
+        if mark is None:
+            return found
+        mark.load()
+        if is_new or self._is_copy:
+            mark.lower(0)
+            if mark.is_ahead_of(found.hard_state):
+                save_hard_state(self._folder, self._files, mark.hard_state)
+                found = found._replace(hard_state=mark.hard_state)
+        elif mark.is_ahead_of(found.hard_state):
+            why = f"it is older than the term or the vote in {mark.path}"
+            raise MetadataDamaged(self._path(FILE_NAME), why)
+        elif judge(self.log.last_index, self.log.last_index, synced_bytes=mark.last_index).is_loss:
+            why = f"its log ends with entry {self.log.last_index}, and {mark.path} proves entry {mark.last_index}"
+            raise MetadataDamaged(self._folder, why)
+        mark.advance(found.hard_state, self.log.last_index)
+        return found
+
+    def has_entries(self) -> bool:
+        """Open the folder if it has been used, and close it again. Raises like `open`."""
+        if not self._files.exists(self._folder) or not self._own_names():
+            return False
+        try:
+            self.open()
+        finally:
+            self.close()
+        return not self.log.is_empty
+
+    def set_aside(self) -> str:
+        """Move all files into a folder below this one, and return its path. Raises OSError.
+
+        The mark keeps the term and the vote. The hard state goes first, so what a crash leaves still counts as damaged.
+        """
+        files = self._files
+        if self._mark is not None:
+            self._mark.load()
+            with suppress(MetadataDamaged):
+                stored = load_hard_state(self._folder, files)
+                if stored is not None and not self._mark.is_ahead_of(stored):
+                    self._mark.advance(stored, self._mark.last_index)
+            self._mark.lower(0)
+        kept = next(path for number in count(1) if not files.exists(path := self._path(f"{SET_ASIDE}-{number}")))
+        files.mkdir(kept)
+        for name in sorted(self._own_names(), key=lambda name: name != FILE_NAME):
+            files.replace(self._path(name), os.path.join(kept, name))
+            files.sync_folder(self._folder)
+        files.sync_folder(kept)
+        return kept
+
+    def _own_names(self) -> list[str]:
+        names = self._files.listdir(self._folder)
+        return [name for name in names if name == FILE_NAME or name.endswith((LOG_SUFFIX, SNAPSHOT_SUFFIX))]
 
     def persist(
         self, hard_state: HardState | None, snapshot: Snapshot | None, entries: Sequence[Entry], previous_term: int
@@ -72,8 +139,11 @@ class GroupStorage:
         ``entries`` replace the log from their first index on. ``previous_term`` is the term of the entry before them.
         Raises OSError, and EntriesRefused or EntriesUncertain like `DurableLog.append`. All of them can be retried.
         """
+        mark = self._mark
         if hard_state is not None:
             save_hard_state(self._folder, self._files, hard_state)
+        if mark is not None and (snapshot is not None or entries):
+            mark.lower(entries[0].index - 1 if snapshot is None else snapshot.last_index)
         if snapshot is not None:
             self.snapshots.install(snapshot)
             self.log.restart(snapshot.last_index, snapshot.last_term)
@@ -82,6 +152,8 @@ class GroupStorage:
             self.log.replace(entries, previous_term)
         elif entries:
             self._append(entries)
+        if mark is not None:
+            mark.advance(hard_state, self.log.last_index)
 
     def close(self) -> None:
         """Close the files."""

@@ -26,6 +26,7 @@ from walrusmq.consensus.log_file import (
     first_indexes,
 )
 from walrusmq.runtime.files import Files
+from walrusmq.runtime.recovery_table import judge
 from walrusmq.runtime.whole_files import create_durably, read_file, write_exactly
 
 logger = logging.getLogger("walrusmq.metadata")
@@ -252,7 +253,7 @@ class DurableLog:
         self.last_index = first_index + len(scan.entries) - 1
         self.last_term = scan.entries[-1].term if scan.entries else header.previous_term
         if following is None:
-            self._check_tail(path, scan, decode_mark(data, header))
+            self._check_tail(path, len(data), scan, decode_mark(data, header))
             self._open_last(path, header, data, scan)
         elif self.last_index + 1 != following:
             raise MetadataDamaged(path, self._describe(scan) + f", and the next file begins with entry {following}")
@@ -262,14 +263,13 @@ class DurableLog:
         where = f"entry {self.last_index + 1} at byte {scan.end}"
         return f"{where} is damaged ({scan.fault})" if scan.fault else f"{where} is missing"
 
-    def _check_tail(self, path: str, scan: Scan, synced_end: int | None) -> None:
-        """Raise MetadataDamaged if a confirmed entry is missing."""
+    def _check_tail(self, path: str, size_bytes: int, scan: Scan, synced_end: int | None) -> None:
+        """Raise MetadataDamaged if a confirmed entry is missing. Without a mark, any entry may have been confirmed."""
+        if judge(size_bytes, scan.end, synced_bytes=size_bytes if synced_end is None else synced_end).is_loss:
+            proof = "so is its sync marker" if synced_end is None else f"the file was synced up to byte {synced_end}"
+            raise MetadataDamaged(path, f"{self._describe(scan)}, and {proof}")
         if synced_end is None:
-            if scan.fault:
-                raise MetadataDamaged(path, self._describe(scan) + ", and so is its sync marker")
             logger.warning("%s: the sync marker is damaged, but the entries are intact", path)
-        elif scan.end < synced_end:
-            raise MetadataDamaged(path, self._describe(scan) + f", and the file was synced up to byte {synced_end}")
 
     def _open_last(self, path: str, header: LogFileHeader, data: bytes, scan: Scan) -> None:
         """Cut off a torn tail, sync what may not have been synced, and append to this file from now on."""

@@ -85,10 +85,13 @@ class MetadataLog:
         slicer: TimeSlicer | None = None,
         snapshot_every_entries: int = SNAPSHOT_EVERY_ENTRIES,
         log_file_bytes: int = LOG_FILE_BYTES,
+        mark_path: str | None = None,
+        is_copy: bool = False,
     ) -> None:
         """``on_failure`` is called once if the state machine can't follow the log any more: the node must stop.
 
         ``on_change`` is called with the time whenever the group's state changes: members, leader, rounds.
+        ``mark_path`` and ``is_copy`` are for `GroupStorage`.
         """
         self.failure: BaseException | None = None
         """The error that keeps the state machine from following the log."""
@@ -99,7 +102,9 @@ class MetadataLog:
         self._config = config or alone()
         self._peers = peers
         first_term = FIRST_TERM if self._config.founders.members else 0
-        self._storage = GroupStorage(folder, files, first_term=first_term, log_file_bytes=log_file_bytes)
+        self._storage = GroupStorage(
+            folder, files, first_term=first_term, log_file_bytes=log_file_bytes, mark_path=mark_path, is_copy=is_copy
+        )
         self._on_failure = on_failure
         self._on_change = on_change
         self._monotonic = monotonic

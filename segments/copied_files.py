@@ -6,22 +6,33 @@ All calls are made on a thread, and may raise OSError.
 from __future__ import annotations
 
 import errno
+import logging
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
-from walrusmq.protocol.records.scan import DamagedLog, Read, scan_verified
+from walrusmq.protocol.records.scan import DamagedLog, Read, scan_headers, scan_verified
 from walrusmq.runtime.background import Pace
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import read_exactly, write_exactly
 from walrusmq.segments.log.abort_files import write_aborts
-from walrusmq.segments.log.damage import scan_in_order
+from walrusmq.segments.log.damage import ByteRange, scan_in_order, take_out
 from walrusmq.segments.log.index_files import IndexFiles
 from walrusmq.segments.log.indexes import SegmentIndexes
-from walrusmq.segments.log.partition_folder import ABORTS, CHECKPOINT, OF_A_LOG, PRODUCERS, UNSYNCED, PartitionFolder
+from walrusmq.segments.log.partition_folder import (
+    ABORTS,
+    CHECKPOINT,
+    LOG,
+    OF_A_LOG,
+    PRODUCERS,
+    UNSYNCED,
+    PartitionFolder,
+)
 from walrusmq.segments.log.transactions import AbortFinder, marker_at
 from walrusmq.segments.segment import SealedSegment
+
+logger = logging.getLogger("walrusmq.segments")
 
 PART_BYTES = 1 << 20
 """What is read, sent or verified at a time."""
@@ -64,6 +75,38 @@ def cut(files: Files, path: str, size_bytes: int) -> None:
     with _opened(files, path) as fd:
         files.ftruncate(fd, size_bytes)
     files.set_modified_ms(path, written_ms)
+
+
+def set_aside_surplus(files: Files, folder: PartitionFolder, segment_id: int, end_offset: int) -> None:
+    """Set aside the batches that a member's log has beyond the segment's seal, with an error. Raises OSError."""
+    path, start = folder.file(segment_id, LOG), None
+    with suppress(FileNotFoundError, DamagedLog), _opened(files, path) as fd:
+        size = files.size(fd)
+        headers = scan_headers(partial(files.pread, fd), 0, size)
+        start = next((at for at, header in headers if header.base_offset >= end_offset), None)
+    if start is not None:
+        kept_path, written_ms = folder.path_aside(path), files.modified_ms(path)
+        take_out(files, path, [ByteRange(start, size)], kept_path)
+        files.set_modified_ms(path, written_ms)
+        logger.error(
+            "%s (%s) has records from offset %d on, where the segment was sealed after an outage without this node's "
+            "answer. They were never acknowledged, unless the other nodes' disks have lost them. They are kept in %s",
+            path, folder.topic, end_offset, kept_path,
+        )  # fmt: skip
+
+
+def intact_bytes(files: Files, path: str, first_offset: int, end: int) -> int:
+    """How much of a log, up to ``end``, consists of intact batches. Raises OSError."""
+    try:
+        with _opened(files, path) as fd:
+            pace, end = Pace(), min(end, files.size(fd))
+            for _ in scan_in_order(partial(files.pread, fd), 0, end, first_offset):
+                pace.step()
+    except FileNotFoundError:
+        return 0
+    except DamagedLog as damage:
+        return damage.position
+    return end
 
 
 @contextmanager

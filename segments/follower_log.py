@@ -33,6 +33,10 @@ from walrusmq.segments.sync_policy import begin_checkpoint, ever_syncs, sync_lat
 logger = logging.getLogger("walrusmq.segments")
 
 
+class GotBadBytes(KafkaStorageError):
+    """The bytes for a copy weren't the intact batches that continue it."""
+
+
 class FollowerLog:
     """Made by `FollowerLogs`. Used on the event loop. What waits for a thread is limited by the sender."""
 
@@ -210,7 +214,7 @@ class FollowerLog:
                 at = end
         except DamagedLog as damage:
             log.undo_write()
-            self._fail(f"got {damage}")
+            self._fail(f"got {damage}", GotBadBytes)
             return
         self._sync_as_configured()
         if log.position - log.checkpoint_position >= CHECKPOINT_INTERVAL_BYTES:
@@ -250,8 +254,8 @@ class FollowerLog:
         self._shared.counters.failed_writes += 1
         self._fail(f"couldn't be written: {error}")
 
-    def _fail(self, why: str) -> None:
+    def _fail(self, why: str, error: type[KafkaError] = KafkaStorageError) -> None:
         if self.failure is None:
             logger.warning("this node's copy %s %s: other nodes continue the segment without it", self, why)
-            self.failure = KafkaStorageError(f"its copy {why}")
+            self.failure = error(f"its copy {why}")
             self._stored.fail(self.failure)

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.runtime.recovery_table import judge
 from walrusmq.runtime.tasks import SharedWork
+from walrusmq.segments.copied_files import intact_bytes
 from walrusmq.segments.follower_log import FollowerLog
 from walrusmq.segments.log.checkpoint import RecoveryPoint
 from walrusmq.segments.log.open_log import OpenLog
@@ -113,6 +114,7 @@ class FollowerLogs:
             if stored.point is not None and await thread.run(partial(log.ends_at, stored.point)):
                 await thread.run(partial(scan.trust, stored.point))
             elif stored.folder.is_made:
+                await thread.run(stored.folder.make_again)
                 is_doubted = await thread.run(scan.scan_prefix)
                 is_doubted |= stored.point is not None and stored.point.is_about(segment)
                 if is_doubted and is_member:  # first, because the cut removes the evidence
@@ -134,6 +136,27 @@ class FollowerLogs:
         if not self._has_reported:  # one report covers all that the last run has left, and each disturbs the cluster
             await self.report_loss()
             self._has_reported = True
+
+    def verify(self, key: PartitionKey, log: OpenLog) -> None:
+        """Compare a log with what this node remembers of it. If it is damaged, only its intact prefix counts."""
+        self._recoveries.task((key, log.segment.id, "verify"), partial(self._verify, key, log))
+
+    async def _verify(self, key: PartitionKey, log: OpenLog) -> None:
+        shared, segment, size = self._shared, log.segment, log.position
+        check = partial(intact_bytes, shared.files, log.file.path, segment.first_offset, size)
+        try:
+            if await shared.searches.run(check) == size:
+                return
+            logger.error("%s (%s) is damaged or missing: other copies replace it", log.file.path, log.folder.topic)
+            await self.report_loss()
+            if (follower := self._logs.get(key)) is not None and follower.log is log:
+                await follower.written()
+                await shared.commit.sync_file(log)  # no replay may write to it once it is cut
+                await shared.file_thread(log.folder).run(partial(log.folder.remove_file, segment.id, CHECKPOINT))
+            if follower is not None and follower.log is log and self._logs.get(key) is follower:
+                self.end(key)
+        except OSError as error:
+            logger.warning("%s (%s) can't be verified: %s", log.file.path, log.folder.topic, error)
 
     def _check_open(self, key: PartitionKey, segment: OpenSegment) -> None:
         if self._recovering.get(key) != segment.id or key in self._logs:

@@ -96,6 +96,9 @@ class Journal:
         found = load_journal(self._turns)
         if not is_outdated and self._set_aside_damage(has_lost_power=has_lost_power):
             note_loss()
+            is_copy = False  # what follows a hole is replayed too
+            for log in found.values():
+                log.topic = log.topic or ""  # the entry that makes its file may be among the lost ones
         replayed: set[bytes] = set()
         if found and not is_outdated:
             for log in () if is_copy else found.values():

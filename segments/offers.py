@@ -66,6 +66,8 @@ class Offers:
         files, path = self._shared.files, folder.file(segment_id, LOG)
         if files.size_of(path):
             raise FileExistsError(f"{path} already has records")
+        if folder.is_durable:
+            folder.make_again()
         parents = folder.create(path)
         write_producers(files, folder, segment_id, first_offset, snapshot)
         for parent in parents if snapshot else parents[1:]:

@@ -325,6 +325,12 @@ class SegmentStore:
         at_stop = point.position if point is not None and point.is_about(segment) else 0
         return max(at_stop, self._expected.synced_bytes(folder.file(segment.id, LOG)) or 0)
 
+    def verify_copy(self, key: PartitionKey, segment_id: int) -> None:
+        """Another node doubts this node's copy of a shared segment, which it leads or follows."""
+        copy = self._partitions.get(key) or self.followed.get(key)
+        if copy is not None and copy.log.segment.id == segment_id and copy.log.segment.is_shared:
+            self.followed.verify(key, copy.log)
+
     def step_down(self, partition: Partition) -> None:
         """The partition's open segment is fenced. This node is one more member of it."""
         key, log, now_ms = (partition.topic_id, partition.index), partition.log, self.shared.clock.now_ms()

@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.cluster.errors import NoClusterYet
-from walrusmq.broker.cluster.founding import listening_time_s, wait_for_cluster
+from walrusmq.broker.cluster.founding import listening_time_s, wait_for_cluster, wait_for_member
 from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.cluster.runs import Run
 from walrusmq.broker.cluster.secrecy import Secrecy
@@ -19,7 +19,7 @@ from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.raft.types import NOBODY, Message
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.protocol.messages.internal import Purpose
-from walrusmq.runtime.address import HostPort, is_loopback
+from walrusmq.runtime.address import Address, HostPort, is_loopback
 from walrusmq.runtime.sockets import bound_socket, naming_setting
 
 if TYPE_CHECKING:
@@ -73,9 +73,14 @@ class Cluster:
         if self._parts.me.has_joined:
             await self._ensure_multi_node()
         else:
-            self._socket = self._bind()
+            self._socket = self._socket or self._bind()
             host, port = self._socket.getsockname()[:2]
             self.internal_address = host, port
+
+    async def wait_for_call(self, wait_s: float) -> Address | None:
+        """Before `listen`: the address of a member of this node's cluster, if one connects in time. Raises OSError."""
+        parts, self._socket = self._parts, self._bind()
+        return await wait_for_member(self._socket, parts.me.cluster_id, parts.encryption.between_nodes, wait_s)
 
     async def join_or_found(self) -> NodeIdentity:
         """Listen, and find an identity for an empty data folder.

@@ -44,20 +44,34 @@ async def wait_for_cluster(
 
     Nothing is believed yet: the secret is checked when this node joins. Other callers are cut off, and retry.
     """
+    caller = await wait_for_member(listening, settings.cluster_id, credentials, listening_time_s(settings))
+    if caller is not None:
+        logger.warning(
+            "the data folder is empty, and the node at %s expects a member of its cluster here: joining that cluster. "
+            "To found a new one instead, stop its nodes, or choose another internal.listen",
+            caller,
+        )
+    return caller
+
+
+async def wait_for_member(
+    listening: socket.socket, cluster_id: str | None, credentials: Credentials | None, wait_s: float
+) -> Address | None:
+    """The address of a node of this cluster, or of any, if one connects in time."""
     loop = asyncio.get_running_loop()
     listening.setblocking(False)
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(listening_time_s(settings)):
+        async with asyncio.timeout(wait_s):
             while True:
                 connection, _ = await loop.sock_accept(listening)
                 with connection:
-                    if (caller := await _member_calling(connection, settings, credentials)) is not None:
+                    if (caller := await _member_calling(connection, cluster_id, credentials)) is not None:
                         return caller
     return None
 
 
 async def _member_calling(
-    connection: socket.socket, settings: Settings, credentials: Credentials | None
+    connection: socket.socket, cluster_id: str | None, credentials: Credentials | None
 ) -> Address | None:
     from walrusmq.consensus.transport.framing import PREFIX_BYTES
     from walrusmq.consensus.transport.hello import read_hello
@@ -73,13 +87,8 @@ async def _member_calling(
         logger.debug("a connection to internal.listen began without a hello: %s", error)
         return None
     caller = Address(hello.listen_host or "", hello.listen_port)
-    if hello.cluster_id is None or settings.cluster_id not in (None, hello.cluster_id) or not caller.is_possible:
+    if hello.cluster_id is None or cluster_id not in (None, hello.cluster_id) or not caller.is_possible:
         return None
-    logger.warning(
-        "the data folder is empty, and node %d at %s expects a member of its cluster here: joining that cluster. To "
-        "found a new one instead, stop its nodes, or choose another internal.listen",
-        hello.node_id, caller,
-    )  # fmt: skip
     return caller
 
 

@@ -76,6 +76,8 @@ class PartitionImage:
     former_assigned: tuple[int, ...] = ()
     former_copies: int = 1
     """What a cancellation restores, during a reassignment. Meanwhile rotation pauses, and sealed segments move too."""
+    unwitnessed_id: int = 0
+    """The last segment whose seal rests on restarted members only. A longer copy of it may hold promised records."""
     _holder_sets: frozenset[tuple[int, ...]] | None = field(default=None, init=False, compare=False, repr=False)
 
     @property

@@ -73,6 +73,10 @@ def _roll_over(image: ImageState, index: int, command: RolloverSegment) -> Rolle
         node_set(image, command.next_assigned, "the assigned nodes")
     if command.next_leader_epoch != DERIVED_EPOCH:
         checked_epoch(command.next_leader_epoch)
+    if command.reason == RolloverReason.LEADER_LOST:
+        witnesses = image.current_members(partition)
+        if not any(each.node_id in witnesses for each in command.confirmed_by):
+            partition.unwitnessed_id = old.id
     before, epoch_floor = len(partition.sealed), image.topics[command.topic_id].epoch_floor
     rolled = partition.roll_over(
         command, image.share(command.members), next_members, incarnations_of(image, next_members), epoch_floor

@@ -108,6 +108,7 @@ class SavedPartition:
     copies: int = field(Int16, "6+", default=1, ignorable=True)
     former_assigned: list[int] = field(Array(Int32), "6+", ignorable=True)
     former_copies: int = field(Int16, "6+", default=1, ignorable=True)
+    unwitnessed_id: int = field(Int32, "6+", tag=0, ignorable=True)
 
 
 @declared_struct
@@ -369,6 +370,7 @@ def _topic(saved: SavedTopic, shared: dict[tuple[int, ...], tuple[int, ...]]) ->
             share(each.assigned), each.log_start_offset, sealed, opened, incarnations, each.copies
         )
         partition.former_assigned, partition.former_copies = share(each.former_assigned), each.former_copies
+        partition.unwitnessed_id = each.unwitnessed_id
         partitions.append(partition)
         yield
     return TopicImage(saved.id, saved.name, _configs(saved.configs), partitions, saved.epoch_floor, saved.offset_floor)

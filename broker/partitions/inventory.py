@@ -205,7 +205,8 @@ class Inventory:
                 if sizes or size != segment.size_bytes:
                     self._mismatched.add(name := SegmentName(topic_id, index, segment.id))
                     self._add(name, sizes, URGENT)
-        is_doubted = self._is_first_listing and self._store.is_restored
+        # with copies, the other members have kept the partition going, and their compaction explains what has left it
+        is_doubted = self._is_first_listing and self._store.is_restored and not topic.partitions[index].open.is_shared
         async for segment_id, sizes in self._parts.slicer.each(found.items()):
             if segment_id < open_id:
                 name = SegmentName(topic_id, index, segment_id)
@@ -246,6 +247,7 @@ class Inventory:
         asked = {*since_s, *([] if current is None else [current.segment.generation])}
         if (thread := self._store.shared.file_thread(folder)).is_busy:
             await thread.drained()  # this node may have followed the segment, and still be writing
+        await transfers.set_aside_surplus(name)
         sizes = await transfers.run(name, partial(self._sizes, folder, name.segment_id, asked))
         if find_sealed(self._image, name) != current or name.topic_id not in self._image.topics:
             return 0.0

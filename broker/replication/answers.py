@@ -30,7 +30,7 @@ from walrusmq.protocol.messages.internal.close_segments import (
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.tasks import SharedWork
-from walrusmq.segments.follower_log import FollowerLog
+from walrusmq.segments.follower_log import FollowerLog, GotBadBytes
 from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.store import SegmentStore
@@ -165,14 +165,17 @@ class Answers:
         while (position := follower.log.position) < size_bytes:
             part = await self._reads.read(source, name, LOG, position + len(pulled), size_bytes)
             if not part:
+                await self._reads.doubt(source, name)
                 raise KafkaStorageError(f"the copy on node {source} is damaged, or ends before byte {size_bytes}")
             pulled += part
             if whole := _whole_batches(pulled):
                 follower.take(position, bytes(pulled[:whole]))
                 del pulled[:whole]
                 await follower.written()
-            if follower.failure is not None:
-                raise KafkaStorageError(str(follower.failure))
+            if isinstance(failure := follower.failure, GotBadBytes):
+                await self._reads.doubt(source, name)
+            if failure is not None:
+                raise KafkaStorageError(str(failure))
 
 
 def _whole_batches(data: bytearray) -> int:

@@ -36,7 +36,7 @@ class Members(NamedTuple):
     trusted: Collection[int] = ()
     """Those that know of no loss of anything that they acknowledged."""
     running: Collection[int] = ()
-    """Those that are live, or starting."""
+    """Those that are live. A node is live from its registration on, before it has scanned its logs."""
 
 
 class End(NamedTuple):

@@ -39,6 +39,10 @@ class CopyReads:
         """The next part of a file on that node, or nothing at its end. Raises KafkaError, TransportError."""
         return (await self._ask(node_id, ReadCopyRequest(**log._asdict(), file=file, position=position, end=end))).data
 
+    async def doubt(self, node_id: int, log: LogName) -> None:
+        """Tell a node that its copy of an open segment seems to be damaged. Raises KafkaError, TransportError."""
+        await self._ask(node_id, ReadCopyRequest(**log._asdict(), file=LOG, end=1, is_doubted=True))
+
     async def written_ms(self, node_id: int, log: LogName) -> int:
         """The time of a log on that node. Raises KafkaError, TransportError."""
         return (await self._ask(node_id, ReadCopyRequest(**log._asdict(), file=LOG, end=0))).written_ms
@@ -54,6 +58,8 @@ class CopyReads:
         if request.file not in COPIED or request.position < 0 or 0 <= request.end < request.position:
             raise InvalidRequest(f"a segment has no file {request.file!r}, or no position {request.position} in it")
         store = self._store
+        if request.is_doubted:
+            store.verify_copy((request.topic_id, request.partition), request.segment_id)
         folder = store.folder_of("", request.topic_id, request.partition)
         path = copied_path(folder, request.segment_id, request.generation, request.file)
         read = partial(read_part, store.files, path, request.position, None if request.end < 0 else request.end)

@@ -30,7 +30,7 @@ from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest,
 from walrusmq.runtime.background import BackgroundPool
 from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.throttle import Throttle
-from walrusmq.segments.copied_files import PART_BYTES, LogCopy
+from walrusmq.segments.copied_files import PART_BYTES, LogCopy, set_aside_surplus
 from walrusmq.segments.local_segments import LocalSegment
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
 from walrusmq.segments.segment import STORE, SealedSegment, place_of
@@ -340,11 +340,25 @@ class Transfers:
                     self._note_folder(held)
         self._parts.metrics.repaired_segments += 1
 
+    async def set_aside_surplus(self, name: SegmentName) -> None:
+        """Before a log is cut or removed: keep what it has beyond a seal that no witness confirmed. Raises OSError."""
+        topic = self._image.topics.get(name.topic_id)
+        if topic is None or name.segment_id > topic.partitions[name.partition].unwitnessed_id:
+            return
+        partition, current = topic.partitions[name.partition], find_sealed(self._image, name)
+        later = next((each for each in partition.sealed if each.id > name.segment_id), partition.open)
+        end_offset = later.first_offset if current is None else current.segment.end_offset
+        folder, files = self._store.folder_of(topic.name, topic.id, name.partition), self._store.files
+        size = await self.run(name, partial(files.size_of, folder.file(name.segment_id, LOG)))
+        if size and (current is None or current.segment.generation or size > current.segment.size_bytes):
+            await self.run(name, partial(set_aside_surplus, files, folder, name.segment_id, end_offset))
+
     async def _begun(self, held: LocalSegment) -> LogCopy:
         """Raises StaleMove, NotLeaderOrFollower, OSError."""
         store = self._store
         # this node may have followed the segment, and still be writing
         await store.shared.file_thread(self.folder_of(held)).drained()
+        await self.set_aside_surplus(name_of(held))
         self._check_wanted(held)
         copy = LogCopy(store.files, self.folder_of(held), held.segment)
 

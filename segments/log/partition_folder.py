@@ -124,6 +124,13 @@ class PartitionFolder:
         self._has_name = True
         return (self.path, self._parent)
 
+    def make_again(self) -> None:
+        """Make the folder if somebody has removed it while the node ran. Raises OSError."""
+        if not self._files.exists(self.path):
+            logger.error("%s (%s) has been removed, and is made again", self.path, self.topic)
+            self._files.mkdir(self.path)
+            self._files.sync_folder(self._parent)
+
     def had_log(self, segment_id: int) -> bool:
         """Whether a segment's log ever existed. Its companion files prove that, since they are written after it."""
         evidence = f"{self.path}/{TOPIC_NAME_FILE}" if segment_id == 1 else self.file(segment_id, PRODUCERS)

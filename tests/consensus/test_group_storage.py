@@ -13,6 +13,7 @@ from walrusmq.consensus.group_storage import FIRST_TERM, GroupStorage
 from walrusmq.consensus.log_file import file_name
 from walrusmq.consensus.raft.types import NO_SNAPSHOT, HardState, Snapshot
 from walrusmq.consensus.storage import FILE_NAME, save_hard_state
+from walrusmq.runtime.files import OsFiles
 
 FOLDER = "/data/metadata"
 HARD_STATE = f"{FOLDER}/{FILE_NAME}"
@@ -228,3 +229,33 @@ def test_a_joining_nodes_folder_begins_in_term_zero() -> None:
     disk = LossyDisk()
     assert GroupStorage(FOLDER, disk, first_term=0).open().hard_state == HardState(0)
     assert GroupStorage(FOLDER, disk).open().hard_state == HardState(0), "once begun, it stays as it is"
+
+
+def marked(tmp_path, **how):
+    return GroupStorage(str(tmp_path / "metadata"), OsFiles(), mark_path=str(tmp_path / "mark"), **how)
+
+
+def test_an_older_vote_is_noticed_and_the_newer_one_outlives_the_folder(tmp_path):
+    storage = marked(tmp_path)
+    storage.open()
+    older = (tmp_path / "metadata" / "hard_state").read_bytes()
+    storage.persist(HardState(7, 3), None, [Entry(1, 1, b"entry")], 0)
+    storage.close()
+    (tmp_path / "metadata" / "hard_state").write_bytes(older)
+    with pytest.raises(MetadataDamaged, match="older than the term or the vote"):
+        marked(tmp_path).has_entries()
+    marked(tmp_path).set_aside()
+    storage = marked(tmp_path, first_term=0)
+    assert storage.open()[::2] == (HardState(7, 3), [])
+    storage.close()
+
+
+def test_a_log_that_a_leader_has_shortened_is_no_loss(tmp_path):
+    storage = marked(tmp_path)
+    storage.open()
+    storage.persist(None, None, [Entry(index, 1, b"old") for index in (1, 2, 3)], 0)
+    storage.log.replace = lambda *arguments, replace=storage.log.replace: replace(*arguments) or 1 / 0
+    with pytest.raises(ZeroDivisionError):  # a crash before the mark is written
+        storage.persist(HardState(2), None, [Entry(2, 2, b"new")], 1)
+    storage.close()
+    assert marked(tmp_path).has_entries()

@@ -373,3 +373,33 @@ async def test_a_follower_reports_a_sync_that_fails_after_the_journal_has_acknow
     with pytest.raises(KafkaStorageError, match="has failed"):
         await follower.finish(len(whole))
     await until(lambda: reports)
+
+
+@pytest.mark.parametrize("flushes", [1, 2], ids=["journal-0 is newer", "journal-1 is newer"])
+async def test_the_older_file_is_replayed_first(node, flushes):
+    for _ in range(flushes - 1):
+        await node.write(0, 1)
+        await node.flush()
+    await node.write(0, 1)
+    node.disk.fail("open", path=".log", times=1)
+    with pytest.raises(OSError, match="Input/output"):
+        await node.flush()  # the files have changed places, and the older one keeps its frames
+    sealed = await node.roll(0)
+    await node.kill()
+    sealed.write_bytes(b"compacted since")
+    node.start()
+    assert sealed.read_bytes() == b"compacted since"
+
+
+async def test_a_bad_last_frame_is_damage_if_the_other_file_has_later_ones(node, caplog):
+    for _ in range(2):
+        await node.write(0, 1)
+    node.disk.fail("open", path=".log", times=1)
+    with pytest.raises(OSError, match="Input/output"):
+        await node.flush()
+    await node.write(0, 1)
+    await node.cut_power()
+    older = node.folder / "topics" / "journal-1"
+    older.write_bytes(older.read_bytes().replace(node.acknowledged[0][1], b"?" * len(node.acknowledged[0][1])))
+    assert node.start().store.has_lost_journal
+    assert "journal-1 is damaged" in caplog.text

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from walrusmq.protocol.primitives import Bytes, ErrorText, Int16, Int32, Int64, String, Uuid
+from walrusmq.protocol.primitives import Bool, Bytes, ErrorText, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import field, message
 
 
@@ -17,6 +17,8 @@ class ReadCopyRequest:
     file: str = field(String, "0+")
     position: int = field(Int64, "0+")
     end: int = field(Int64, "0+", default=-1)
+    is_doubted: bool = field(Bool, "0+", tag=0)
+    """Whether the sender has got bad bytes of this open segment, so that the receiver should verify its copy."""
 
 
 @message(api_key=10021, kind="response", versions="0", flexible="0+")

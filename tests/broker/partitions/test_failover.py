@@ -13,10 +13,13 @@ from support.embedded import Wire
 from support.reading import only_partition
 from support.waiting import until
 
+from walrusmq.broker.handlers.copy_counts import count_copies
 from walrusmq.broker.metadata.commands import EndSession, NamedValue, ResourceType, SetConfigs
+from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.protocol.errors import ErrorCode, NotCoordinator
 from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from walrusmq.protocol.records.batch import Producer
+from walrusmq.runtime.time_slicer import run_to_end
 
 
 def wipe_topics(nodes: Nodes, node_id: int) -> None:
@@ -229,3 +232,58 @@ async def test_a_follower_stops_as_it_applies_the_fence_before_anybody_asks_it(t
         await nodes[1].proposer.propose(EndSession(node_id=2, incarnation=nodes[2].me.incarnation))
         await until(lambda: EndSession in dict(seen))
         assert dict(seen)[EndSession]
+
+
+async def test_one_restarted_member_seals_nothing_and_the_way_out_is_named(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with copied_topic(tmp_path, min_insync_replicas=2) as nodes:
+        await nodes.create(2, 3)
+        await nodes.put(b"first")
+        await nodes.kill(1, 2, 3)
+        nodes.log_path(3).write_bytes(b"")
+        (tmp_path / "3" / "segments.expected").unlink(missing_ok=True)
+        await nodes.start(1, 3)
+        await waits(nodes, caplog)
+        assert "walrusmq node remove" in caplog.text
+        assert run_to_end(count_copies(nodes[1].image, nodes[1].led.log_config)).awaited_nodes == {2}
+        await nodes.start(2)
+        await until(lambda: all(node.image.topics_by_name["t"].partitions[0].open.id > 1 for node in nodes.values()))
+        assert await nodes.read() == {0: b"first"}
+
+
+@pytest.mark.parametrize("kept", [0, 1], ids=["an empty seal", "a short seal"])
+async def test_a_longer_copy_is_set_aside_if_no_witness_confirmed_the_seal(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, kept: int
+) -> None:
+    async with copied_topic(tmp_path) as nodes:
+        await nodes.create(2, 3, 1)
+        for value in (b"one", b"two"):
+            await nodes.put(value)
+        await nodes.kill(1, 2, 3)
+        whole = nodes.log_path(2).read_bytes()
+        for node_id in (1, 3):  # two disks lose records, and nothing shows it
+            nodes.log_path(node_id).write_bytes(whole[: kept * len(whole) // 2])
+            (tmp_path / str(node_id) / "segments.expected").unlink(missing_ok=True)
+        await nodes.start(1, 3)
+        await nodes.has_members(1, 3)
+        assert ClusterImage.restore(nodes[1].image.snapshot()).topics_by_name["t"].partitions[0].unwitnessed_id == 1
+        await nodes.start(2)
+        await until(lambda: "sealed after an outage without this node's answer" in caplog.text)
+        (name,) = nodes[2].store.names_set_aside()
+        assert (tmp_path / "2" / name).read_bytes() == whole[kept * len(whole) // 2 :]
+
+
+async def test_a_witness_whose_file_has_lost_what_it_remembers_does_not_block_the_failover(tmp_path: Path) -> None:
+    async with copied_topic(tmp_path) as nodes:
+        await nodes.create(2, 3, 1)
+        await nodes.put(b"first")
+        nodes.deafen(1)
+        sending = asyncio.create_task(nodes.send(b"unanswered"))
+        await until(lambda: nodes.end_offset(3) == 2)
+        sending.cancel()
+        nodes[1].cluster.streamed = nodes[1].partitions._shared._followers.streamed
+        nodes.log_path(3).write_bytes(nodes.log_path(3).read_bytes().replace(b"unanswered", b"unAnswered"))
+        await nodes.kill(2)
+        await nodes.has_members(1, 3)
+        assert await nodes.read() == {0: b"first"}

@@ -1,0 +1,64 @@
+"""A member of a cluster whose metadata log is damaged, put back or gone gets a new one from the other nodes.
+
+It keeps its id and its records. Not even the intact part of its log is used, since that may name too few members. The
+folder counts as a copy from then on, so the node reports a loss, and `abstention` keeps it out of elections until it
+has caught up. It also keeps its term and its vote, so that no deposed controller can win it over.
+
+A node that finds no cluster changes nothing, and refuses to start.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Awaitable, Callable
+
+from walrusmq.broker.data_folder import DataFolder, NodeIdentity
+from walrusmq.broker.settings import Settings
+from walrusmq.consensus.errors import MetadataDamaged
+from walrusmq.consensus.group_storage import GroupStorage
+from walrusmq.consensus.sync_mark import MARK_FILE
+from walrusmq.runtime.address import Address
+from walrusmq.runtime.files import Files
+from walrusmq.segments.folder_use import METADATA_FOLDER, RUN_FILE, TOPICS_FOLDER
+from walrusmq.segments.stamps import is_copy
+
+logger = logging.getLogger("walrusmq.cluster")
+
+CALL_WAIT_S = 10.0
+"""How long a node without ``join`` listens for its cluster. After an outage, the others may be starting too."""
+
+
+async def rejoin_if_lost(
+    me: NodeIdentity, folder: DataFolder, files: Files, settings: Settings,
+    wait_for_call: Callable[[float], Awaitable[Address | None]],
+) -> None:  # fmt: skip
+    """Check the metadata log before anything uses it. Raises NewerFormat, DataFolderError, OSError."""
+    has_had_peers = me.has_joined or files.exists(os.path.join(folder.path, TOPICS_FOLDER, RUN_FILE))
+    if not has_had_peers and (not settings.join or settings.join_or_found):
+        return
+    metadata = os.path.join(folder.path, METADATA_FOLDER)
+    storage = GroupStorage(
+        metadata, files, first_term=0, mark_path=os.path.join(folder.path, MARK_FILE),
+        is_copy=is_copy(files, metadata) is not False,
+    )  # fmt: skip
+    damage = None
+    try:
+        if storage.has_entries() or (me.has_joined and settings.join) or not has_had_peers:
+            return
+    except MetadataDamaged as error:
+        damage = error
+    what = f"{metadata} is empty" if damage is None else f"{damage.path}: {damage.finding}"
+    if not settings.join:
+        logger.warning("%s. Waiting %g s for another node of this cluster to call", what, CALL_WAIT_S)
+        if (caller := await wait_for_call(CALL_WAIT_S)) is None:
+            return
+        settings.join = (caller,)
+    me.has_joined = True  # so that it never takes itself for the only member of a new log
+    folder.keep(me)
+    files.mkdir(metadata)
+    folder.stamps.mark_as_restored()
+    logger.error(
+        "%s. This node gets the metadata from the other nodes, and doesn't vote until it has caught up%s",
+        what, "" if damage is None else f". Its own files are kept in {storage.set_aside()}",
+    )  # fmt: skip
