@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.node import Node
 
 KEEPS_OFFSET = "a promised record keeps its offset"
+NOT_REUSED = "the offset of a lost record isn't given out again"
 READ_ONCE = "each record is stored once and in order"
 ENOUGH_COPIES = "no record is promised with too few copies"
 HOLDERS = "a holder has the whole segment, synced"
@@ -120,6 +121,8 @@ class Checks:
         other = promised.by_offset.get(offset)
         if other is not None and not other.is_forfeit:
             self.fail(KEEPS_OFFSET, f"{what}, where {other} was promised")
+        if other is not None and other.keeps_offset_spent:
+            self.fail(NOT_REUSED, f"{what}, where {other} was promised")
         if record.offset is not None:
             self.fail(READ_ONCE, f"{what}, and was promised at {record.offset}")
         if record.refusal:
@@ -299,6 +302,7 @@ class Checks:
 
     def _check_copy(self, machine: Machine, path: str, segment: SealedSegment) -> None:
         is_excused = path in self.damaged.get(machine.number, ()) or machine.number in self._unregistered
+        is_excused |= self._world.damage.has_harmed(machine, path)
         if not is_excused and not machine.is_retired and not self.has_copy(machine, path, segment):
             size = len(machine.disk.content(path) or b"")
             self.fail(HOLDERS, f"{machine} has {size} bytes of {path}, or other bytes, for {segment}")
@@ -361,7 +365,7 @@ class Checks:
                     damaged.add(path)
                 elif self.has_copy(machine, path, new) or not self._world.faults.has_rotted(machine, path):
                     damaged.discard(path)
-                if path not in damaged:
+                if path not in damaged and not self._world.damage.has_harmed(machine, path):
                     self._check_copy(machine, path, new)
                     self._check_content(machine, (topic.name, index), path, new)
 

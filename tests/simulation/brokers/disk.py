@@ -24,6 +24,7 @@ DATA = "/simulated/data"
 TOPICS = f"{DATA}/topics"
 METADATA = f"{DATA}/metadata"
 SIZE_BYTES = 1 << 40
+SLOW_READ_US = 300_000
 FIRST_FD = 1 << 20
 """No real descriptor is this high, so a call that bypasses the simulation fails."""
 
@@ -65,6 +66,9 @@ class Disk:
         self.root.entries = self.root.stable = {"simulated": Folder(next(self.numbers))}
         self.unsynced: list[Change] = []
         self.is_full = False
+        self.reads_slowly_until_us = 0
+        self.written_back: set[str] = set()
+        """Files that are never synced, and that the kernel is taken to have written before any power loss."""
         self.stalled_until_us = 0
         self.syncs = SyncQueue()
         self.fails_sync: Callable[[str], bool] | None = None
@@ -122,6 +126,9 @@ class Disk:
 
     def lose_power(self) -> None:
         """Keep what was synced, and a random part of the rest."""
+        for file in filter(None, map(self.find, sorted(self.written_back))):
+            file.sync(file.cached)
+            self.persist(lambda change, file=file: any(entry is file for _, _, entry in change))
         likelihood = self.chance.choice([0.0, 0.5, 1.0])
         self.persist(lambda _: self.chance.random() < likelihood)
         self.unsynced.clear()
@@ -212,6 +219,9 @@ class DiskFiles:
 
     def pread(self, fd: int, size: int, position: int, /) -> bytes:
         self._call()
+        is_slow = self._world.events.now_us < self._disk.reads_slowly_until_us
+        if is_slow and on_thread() and TOPICS in self._file(fd).path:
+            pause(SLOW_READ_US)
         return bytes(self._file(fd).cached[position : position + size])
 
     def pwrite(self, fd: int, data: Buffer, position: int, /) -> int:

@@ -8,6 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from simulation.brokers.checks import log_path
+from simulation.brokers.damage import ROT
 from simulation.brokers.disk import DATA, TOPICS
 from simulation.brokers.machine import Machine
 from simulation.brokers.tcp import Way
@@ -22,7 +23,6 @@ if TYPE_CHECKING:
 DURATIONS_MS = (5, 5, 100, 100, 400, 1_000, 2_500, 4_500)
 APPEND, COMMAND = "append", "command"
 MAX_DELIVERED = 8
-ROT = b"<rot>"
 USUAL_DELAY_S = 0.01
 """That of the object store."""
 
@@ -59,7 +59,7 @@ class Faults:
         return (machine.number, path) in self._rotted
 
     def is_rotten(self, data: bytes) -> bool:
-        return ROT in data
+        return ROT in data or self._world.damage.is_garbled(data)
 
     def begin(self) -> None:
         """Inject faults until the world is calm. Each run has only some of the kinds, so that those meet more often."""
@@ -69,11 +69,15 @@ class Faults:
             self.fill_disk: 1, self.fail_sync: 2, self.drain: 1, self.reassign: 2, self.remove: 1, self.deafen: 3,
             self.delay_proposals: 3, self._world.sick_disks.sicken_disk: 3,
         }  # fmt: skip
-        if self._world.plan.copies > 1:
+        damage = self._world.damage.weights() if self._world.plan.has_damage else {}
+        if damage:
+            del weights[self.remove]  # with two voters left, one that has lost its metadata would stop the cluster
+        elif self._world.plan.copies > 1:
             weights |= {self.wipe: 3, self.rot: 1, self.replace: 1, self.lose_for_good: 1}
         if self._world.plan.local_retention_bytes is not None:
             weights |= {self.slow_store: 3, self.lose_store_answers: 3, self.lose_store: 3, self.fill_store: 1}
         self._kinds = {kind: weight for kind, weight in weights.items() if self._chance.random() < 0.6} or weights
+        self._kinds |= damage
         self._plan_next()
 
     def _plan_next(self) -> None:

@@ -386,4 +386,25 @@ ROTATIONS = tuple(
     )
 )
 
-MISTAKES = OPEN_SEGMENTS + SEALED_SEGMENTS + ONE_COPY + TRANSACTIONS + SICK_DISKS + ROTATIONS
+DAMAGE = (
+    Mistake(
+        "one restarted member's answer is enough",
+        scenarios.a_member_comes_back_with_an_older_log,
+        checks.KEEPS_OFFSET,
+        (ONE_DISKS_WORD,),
+    ),
+    Mistake(
+        "a bad frame is the end of the journal",
+        scenarios.the_journal_rots_in_a_power_loss,
+        checks.NOT_REUSED,
+        (
+            Edit(
+                "segments.log.journal_files:_scan",
+                "frames.append(entries)",
+                "if at > end: break\n        frames.append(entries)",
+            ),
+        ),
+    ),
+)
+
+MISTAKES = OPEN_SEGMENTS + DAMAGE + SEALED_SEGMENTS + ONE_COPY + TRANSACTIONS + SICK_DISKS + ROTATIONS

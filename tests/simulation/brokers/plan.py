@@ -50,6 +50,8 @@ class Plan:
     sync_us: int = 0
     """How much longer than usual each sync takes. A disk serves ``sync_lanes`` at once, and the others wait."""
     sync_lanes: int = 1
+    has_damage: bool = False
+    """Whether a disk lies (see `damage`)."""
     crowd: int = 0
     """The partitions of a crowded seed, which has a turmoil of its own (see `crowd`)."""
     is_healthy: bool = False
@@ -85,6 +87,7 @@ def draw_plan(chance: Random) -> Plan:
         has_transactions=chance.random() < 0.5,
         local_retention_bytes=chance.choice([None, None, None, None, 0, 1_000]),
         is_healthy=chance.random() < HEALTHY_SHARE,
+        has_damage=chance.random() < 0.5,
     )
 
 

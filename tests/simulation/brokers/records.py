@@ -53,6 +53,8 @@ class Sent:
     lost: set[int] = field(default_factory=set)
     is_forfeit: bool = False
     """Whether so many disks have lost it that nothing is promised about it."""
+    keeps_offset_spent: bool = False
+    """Whether its loss has left a proof, so that its offset must not be given out again even so."""
 
     @property
     def mark(self) -> str:

@@ -16,7 +16,7 @@ from simulation.brokers.clients import IdempotentProducer, Producer
 from simulation.brokers.crowd import crowded_turmoil
 from simulation.brokers.disk import TOPICS
 from simulation.brokers.machine import Machine
-from simulation.brokers.plan import COMPACTED, ROTATING, Plan
+from simulation.brokers.plan import COMPACTED, EXPIRING, ROTATING, Plan
 from simulation.brokers.sick_files import HANGS, SYNCS, Sickness
 from simulation.brokers.transactions import FIRST_PROTOCOL, CommittedReader, TransactionalProducer
 from simulation.brokers.world import BrokerWorld
@@ -278,6 +278,20 @@ def the_last_copy_moves_between_two_answers(scene: Scene) -> None:
     scene.deliver(scene.held(RolloverSegment, end_offset=0))
 
 
+@scenario()
+def a_member_comes_back_with_an_older_log(scene: Scene) -> None:
+    """It notices nothing, and is the only member that is up."""
+    scene.produce()
+    older = {path: bytes(file.cached) for path, file in scene.leader.disk.files(TOPICS)}
+    scene.produce()
+    for machine in (scene.leader, *scene.followers):
+        machine.kill()
+    scene.damage.put_back(scene.leader, TOPICS, older)
+    scene.restart(scene.leader)
+    scene.until(lambda: len(scene.checks.image.live_nodes) == 3)
+    scene.wait(500)
+
+
 # Sealed segments
 
 
@@ -369,6 +383,23 @@ def a_producer_retries_after_a_rollover(scene: Scene) -> None:
     scene.cut(scene.leader, scene.clients)
     second = scene.spawn(producer.produce(1))
     scene.until(second.done)
+
+
+@scenario(**SINGLE | {"topics": (ROTATING, EXPIRING)})
+def the_journal_rots_in_a_power_loss(scene: Scene) -> None:
+    """Only the journal has synced the records, and its first frame is damaged."""
+    other = Producer(scene, "other", scene.partitions[1])
+    for _ in range(5):
+        scene.spawn(other.produce(3))
+        scene.produce(3)
+    journal, records = f"{TOPICS}/journal-1", scene.checks.records
+    scene.cut_power(scene.leader)
+    for record in records.all:
+        record.keeps_offset_spent = True
+    records.lose(scene.leader, records.all)
+    scene.damage.rot(scene.leader, journal, 40)
+    scene.restart(scene.leader)
+    scene.produce(15)
 
 
 @scenario(**SINGLE, segment_entries=2, has_transactions=True)

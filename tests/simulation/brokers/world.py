@@ -22,6 +22,7 @@ from simulation.brokers.careless import healthy_turmoil
 from simulation.brokers.checks import Checks, log_path
 from simulation.brokers.clients import Committer, Consumer, IdempotentProducer, Producer
 from simulation.brokers.crowd import crowded_turmoil
+from simulation.brokers.damage import Damage
 from simulation.brokers.faults import APPEND, COMMAND, USUAL_DELAY_S, Faults
 from simulation.brokers.machine import INTERNAL_PORT, Machine
 from simulation.brokers.plan import Plan, draw_plan
@@ -95,6 +96,7 @@ class BrokerWorld:
         self.bucket.delay_s = USUAL_DELAY_S
         self.checks = Checks(self)
         self.faults = Faults(self)
+        self.damage = Damage(self)
         self.sick_disks = SickDisks(self)
         self.queue = shares.Queue(self)
         self.operator = Operator(self)
@@ -301,6 +303,8 @@ class BrokerWorld:
             for segment in partition.sealed:
                 path = log_path(topic, index, segment)
                 holders = [each for each in segment.members if self.checks.has_copy(machines[each], path, segment)]
+                if self.plan.copies == 1 and any(self.damage.has_harmed(each, path) for each in machines.values()):
+                    continue  # it was lost while its seal was on the way
                 needed = 0 if segment.stored_key and not topic.name.startswith("__") else self.plan.copies
                 if segment.size_bytes and self.plan.local_retention_bytes is not None and not segment.stored_key:
                     return f"{topic.name}/{index} {segment} isn't stored"

@@ -1,0 +1,223 @@
+"""Disks that lie: any file may be damaged, shortened, removed or put back to an older state, at any moment.
+
+With copies, one machine of a seed has such a disk, so fewer than ``min.insync.replicas`` disks lose a record. With one
+copy, records do get lost. Then only losses that leave a proof are injected, and no offset may be given out again.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING
+
+from simulation.brokers.checks import log_path
+from simulation.brokers.disk import DATA, METADATA, TOPICS, File, Folder
+from simulation.brokers.machine import Machine
+from simulation.brokers.records import MARK
+from simulation.events import US_PER_S
+
+from walrusmq.consensus.sync_mark import MARK_FILE
+from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.records.batch import decode_batches
+from walrusmq.protocol.records.scan import DamagedLog, scan_headers
+from walrusmq.segments.log.expected_files import EXPECTED_FILE
+
+if TYPE_CHECKING:
+    from simulation.brokers.world import BrokerWorld
+
+ROT = b"<rot>"
+IDENTITY = f"{DATA}/node.json"
+FRAME = re.compile(rb"WQj1.{16}", re.DOTALL)
+"""How each frame of the journal begins."""
+
+
+class Damage:
+    """The faults take a machine and a duration, like those of `Faults`."""
+
+    def __init__(self, world: BrokerWorld) -> None:
+        self._world = world
+        self._chance = world.random("damage")
+        self._victim: Machine | None = None
+        self._harmed: set[tuple[int, str]] = set()
+        self._past: list[dict[str, bytes]] = []
+        """What the victim's files have held."""
+
+    def weights(self) -> dict[Callable[[Machine, int], object], int]:
+        """The faults for this seed. They replace all others that lose a disk."""
+        if self._world.plan.copies == 1:
+            return {self.lose_with_proof: 12} if self._world.plan.fsync == "batch" else {}
+        self._victim = self._chance.choice(self._world.in_service)
+        self._victim.disk.written_back.add(f"{DATA}/{MARK_FILE}")
+        self._remember()
+        return {self.damage_files: 8, self.damage_in_a_crash: 6, self.damage_in_an_outage: 8}
+
+    def has_harmed(self, machine: Machine, path: str) -> bool:
+        """Whether the file, or a folder above it, has ever been harmed. Its node needn't have noticed."""
+        return any(number == machine.number and f"{path}/".startswith(f"{each}/") for number, each in self._harmed)
+
+    def is_garbled(self, data: bytes) -> bool:
+        """Whether a consumer would notice damage in these batches."""
+        try:
+            list(decode_batches(data if self._harmed else b""))
+        except KafkaError:
+            return True
+        return False
+
+    def _remember(self) -> None:
+        if not self._world.is_ending:
+            self._past.append({path: bytes(file.cached) for path, file in self._victim.disk.files(DATA)})
+            self._world.events.after(US_PER_S // 2, self._remember)
+
+    # With copies
+
+    def damage_files(self, *_: object) -> None:
+        """Whether or not its node runs."""
+        for _ in range(self._chance.choice([1, 1, 3])):
+            self._harm_something(self._victim)
+
+    def damage_in_a_crash(self, _: Machine, duration_us: int) -> None:
+        faults = self._world.faults
+        self._chance.choice([faults.kill, faults.cut_power])(self._victim, duration_us)
+        self.damage_files()
+
+    def damage_in_an_outage(self, _: Machine, duration_us: int) -> None:
+        """The victim has less to scan than the others, so it is the first to answer."""
+        world, chance = self._world, self._chance
+        end = chance.choice([world.faults.kill, world.faults.cut_power])
+        for machine in world.in_service:
+            down_us = chance.randint(0, duration_us // 4)
+            end(machine, down_us)
+            if machine is not self._victim and chance.random() < 0.7:
+                machine.disk.reads_slowly_until_us = world.events.now_us + down_us + 4 * US_PER_S
+        if chance.random() < 0.6:
+            self.put_back(self._victim, TOPICS + "/", chance.choice(self._past[-4:]), only=self._is_of_a_log)
+        else:
+            self.damage_files()
+
+    @staticmethod
+    def _is_of_a_log(path: str) -> bool:
+        return path.count("/") > TOPICS.count("/") + 1 or "/journal" in path
+
+    def _harm_something(self, machine: Machine) -> None:
+        chance, image = self._chance, self._world.checks.image
+        files = [path for path, _ in machine.disk.files(DATA) if "set-aside" not in path]
+        opened = [log_path(topic, index, partition.open) for topic, index, partition in image.partitions()]
+        folders = sorted({path.rpartition("/")[0] for path in files} - {DATA})
+        kinds = [
+            [path for path in opened if machine.disk.content(path)],
+            [path for path in files if "/journal" in path],
+            [path for path in files if path.startswith(f"{METADATA}/")],
+            [path for path in files if path.endswith((".index", ".times", ".checkpoint", ".producers", ".aborts"))],
+            files,
+            folders,
+        ]
+        path = chance.choice(chance.choice([kind for kind in kinds if kind] or [[TOPICS]]))
+        older = partial(self.put_back, past=chance.choice(self._past))
+        ways = [self.remove, older] if path not in files else [self.remove, older, self.rot, self.zero, self.shorten]
+        chance.choice(ways)(machine, path)
+
+    def _note(self, machine: Machine, path: str, what: str) -> None:
+        machine.note(f"has {what} {path}")
+        self._harmed.add((machine.number, path))
+        checks = self._world.checks
+        checks.losers.add(machine)
+        if path.startswith(TOPICS) and self._victim is not None:
+            checks.records.lose(machine, checks.records.all)
+        if path == IDENTITY:  # the node says that it must be restored
+            restore = partial(_overwrite, machine, path, self._past[0][path])
+            self._world.faults.ends_us = max(self._world.faults.ends_us, self._world.events.now_us + US_PER_S)
+            self._world.events.after(US_PER_S, restore)
+
+    def remove(self, machine: Machine, path: str) -> None:
+        self._note(machine, path, "lost")
+        machine.disk.wipe(path)
+
+    def shorten(self, machine: Machine, path: str) -> None:
+        content = machine.disk.content(path)
+        size = self._chance.choice([self._chance.randint(0, len(content)), *_batch_starts(path, content)[-3:]])
+        self._note(machine, path, f"only {size} of {len(content)} bytes left of")
+        _overwrite(machine, path, content[:size])
+
+    def rot(self, machine: Machine, path: str, at: int | None = None) -> None:
+        content = bytearray(machine.disk.content(path))
+        at = self._place(path, content) if at is None else at
+        self._note(machine, path, f"rot at byte {at} of")
+        content[at : at + len(ROT)] = ROT[: len(content) - at]
+        _overwrite(machine, path, content)
+
+    def zero(self, machine: Machine, path: str) -> None:
+        content = bytearray(machine.disk.content(path))
+        end = min(len(content), self._place(path, content) + 20)
+        start = max(0, end - self._chance.choice([30, 512]))
+        self._note(machine, path, f"zeros in bytes {start} to {end} of")
+        content[start:end] = bytes(end - start)
+        _overwrite(machine, path, content)
+
+    def _place(self, path: str, content: bytearray) -> int:
+        """In a log, a batch's length or its records. No checksum covers its offset and its epoch."""
+        if starts := _batch_starts(path, content):
+            return min(self._chance.choice(starts) + self._chance.choice([7, 30, 63]), len(content) - len(ROT))
+        return self._chance.randint(0, max(0, len(content.rstrip(b"\0")) - len(ROT)))
+
+    def put_back(
+        self, machine: Machine, path: str, past: dict[str, bytes], only: Callable[[str], bool] = lambda _: True
+    ) -> None:
+        """Give a file, or all files in a folder, their older content. Those that are newer go."""
+        path = path.rstrip("/")
+        present = [each for each, _ in machine.disk.files(path)] or [path]
+        for each in sorted({*present, *(each for each in past if each.startswith(f"{path}/"))}):
+            content, parent = machine.disk.content(each), machine.disk.find(each.rpartition("/")[0])
+            if only(each) and content != past.get(each) and isinstance(parent, Folder):
+                self._note(machine, each, "an older state of")
+                _overwrite(machine, each, past[each]) if each in past else machine.disk.wipe(each)
+
+    # With one copy
+
+    def lose_with_proof(self, machine: Machine, duration_us: int) -> bool:
+        """After a power loss, the journal or an open log is damaged or gone. So are the records that only they had."""
+        world, checks = self._world, self._world.checks
+        if not machine.is_serving:
+            return False
+        machine.disk.written_back.add(f"{DATA}/{EXPECTED_FILE}")
+        listed = machine.disk.content(f"{DATA}/{EXPECTED_FILE}") or b""
+        world.faults.cut_power(machine, duration_us)
+        led = checks.image.partitions_led_by(machine.node_id)
+        logs = [log_path(topic, index, partition.open) for topic, index, partition in led]
+        harms = []
+        for path, file in machine.disk.files(TOPICS):
+            if path.startswith(f"{TOPICS}/journal"):
+                frames = [each.start() for each in FRAME.finditer(file.cached) if file.cached.startswith(each[0])]
+                harms += [partial(self.rot, machine, path, at + self._chance.randrange(40)) for at in frames[:-2]] * 3
+                harms += [partial(self.remove, machine, path)] if path.rpartition("/")[2].encode() in listed else []
+            elif path in logs and (path.removeprefix(f"{TOPICS}/").encode() in listed or not path.endswith("01.log")):
+                harms.append(partial(self.remove, machine, path))
+        if not harms:
+            return False
+        at_stake = (file.cached for path, file in machine.disk.files(TOPICS) if path in logs or "/journal" in path)
+        records = [checks.records.all[int(number)] for number in MARK.findall(b"".join(at_stake))]
+        for record in records:
+            record.keeps_offset_spent |= not record.is_forfeit
+        checks.records.lose(machine, records)
+        self._chance.choice(harms)()
+        return True
+
+
+def _batch_starts(path: str, content: bytearray) -> list[int]:
+    starts = []
+    if path.startswith(TOPICS) and path.endswith(".log"):
+        try:
+            for at, _ in scan_headers(lambda size, at: bytes(content[at : at + size]), 0, len(content)):
+                starts.append(at)
+        except DamagedLog:
+            return starts
+    return starts
+
+
+def _overwrite(machine: Machine, path: str, content: bytes | bytearray) -> None:
+    """Change a file in place, on the medium too."""
+    disk, file = machine.disk, machine.disk.find(path)
+    if not isinstance(file, File):
+        disk.change((path, file := File(next(disk.numbers), path)))
+        disk.persist(lambda _: True)
+    file.cached, file.stable, file.dirty = bytearray(content), bytearray(content), set()
