@@ -177,6 +177,8 @@ class Damage:
     def lose_with_proof(self, machine: Machine, duration_us: int) -> bool:
         """After a power loss, the journal or an open log is damaged or gone. So are the records that only they had."""
         world, checks = self._world, self._world.checks
+        if self._chance.random() < 0.7:
+            machine = world.machine_of(checks.partition(world.partitions[0]).open.leader)
         if not machine.is_serving:
             return False
         machine.disk.written_back.add(f"{DATA}/{EXPECTED_FILE}")

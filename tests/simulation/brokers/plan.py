@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 
 from simulation.events import US_PER_S
@@ -14,6 +14,8 @@ TOPICS = {
     EXPIRING: (1, {"retention.ms": "4000"}),
 }
 """The number of partitions and the configs, by name."""
+ONE_DISK_SHARE = 0.25
+"""Of the seeds with damage, so many have their only copies on one busy disk, so that they share its journal."""
 CROWDED_SHARE = 0.02
 """A crowded seed costs as much as ten others."""
 HEALTHY_SHARE = 0.1
@@ -68,7 +70,7 @@ class Plan:
 def draw_plan(chance: Random) -> Plan:
     if chance.random() < CROWDED_SHARE:
         return draw_crowded_plan(chance)
-    return Plan(
+    plan = Plan(
         sync_us=chance.choice([0, 0, 1_000, 5_000]),
         sync_lanes=chance.choice([1, 4]),
         nodes=chance.choice([3, 3, 3, 3, 4, 4, 5]),
@@ -89,6 +91,10 @@ def draw_plan(chance: Random) -> Plan:
         is_healthy=chance.random() < HEALTHY_SHARE,
         has_damage=chance.random() < 0.5,
     )
+    if plan.has_damage and chance.random() < ONE_DISK_SHARE:
+        busy = {"think_s": 0.15, "sync_us": 5_000, "segment_entries": 30, "turmoil_us": 3 * US_PER_S}
+        return replace(plan, nodes=3, copies=1, fsync="batch", assigned=(2,), has_transactions=False, **busy)
+    return plan
 
 
 def draw_crowded_plan(chance: Random) -> Plan:

@@ -385,11 +385,11 @@ def a_producer_retries_after_a_rollover(scene: Scene) -> None:
     scene.until(second.done)
 
 
-@scenario(**SINGLE | {"topics": (ROTATING, EXPIRING)})
+@scenario(**SINGLE | {"topics": (ROTATING, EXPIRING)}, sync_us=5_000)
 def the_journal_rots_in_a_power_loss(scene: Scene) -> None:
-    """Only the journal has synced the records, and its first frame is damaged."""
+    """Only the journal has synced the records, and its second frame is damaged."""
     other = Producer(scene, "other", scene.partitions[1])
-    for _ in range(5):
+    for _ in range(2):
         scene.spawn(other.produce(3))
         scene.produce(3)
     journal, records = f"{TOPICS}/journal-1", scene.checks.records
@@ -397,7 +397,7 @@ def the_journal_rots_in_a_power_loss(scene: Scene) -> None:
     for record in records.all:
         record.keeps_offset_spent = True
     records.lose(scene.leader, records.all)
-    scene.damage.rot(scene.leader, journal, 40)
+    scene.damage.rot(scene.leader, journal, scene.leader.disk.content(journal).index(b"WQj1", 1) + 40)
     scene.restart(scene.leader)
     scene.produce(15)
 
