@@ -8,6 +8,7 @@ import os
 import socket
 from collections import deque
 from collections.abc import Callable, Iterable
+from contextlib import nullcontext
 from enum import Enum
 from functools import partial
 from itertools import count
@@ -129,6 +130,10 @@ class Socket:
     def listen(self, backlog: int = 0) -> None:
         if not self.process.is_dead:
             self._network.listening[self._address] = self
+
+    def dup(self) -> nullcontext[Socket]:
+        """For a ``with`` block, whose end leaves the original open."""
+        return nullcontext(self)
 
     def watch(self, reader: Callable[[], None] | None) -> None:
         """Call back while connections wait to be accepted."""
