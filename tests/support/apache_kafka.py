@@ -17,6 +17,9 @@ JAVA_OPTIONS = ("-Xmx512M", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
 PROPERTIES = """
 log.cleaner.dedupe.buffer.size=4194304
 offsets.topic.num.partitions=3
+share.coordinator.state.topic.num.partitions=3
+share.coordinator.state.topic.replication.factor=1
+share.coordinator.state.topic.min.isr=1
 log.retention.ms=-1
 group.initial.rebalance.delay.ms=0
 """

@@ -195,7 +195,7 @@ class Worker:
         self._is_alone = False
         while self._queued and not self._is_alone:
             record, hold = self._queued.pop(0)
-            if hold.lost is None:
+            if hold.lost is None and hold.answer is None:  # closing puts it back
                 self._start(record, hold)
 
     def _start(self, record: Record, hold: Hold) -> None:
