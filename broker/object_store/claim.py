@@ -7,6 +7,7 @@ random name. A marker in the folder shows that the URL leads to the right place,
 from __future__ import annotations
 
 import logging
+from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING
 
@@ -29,6 +30,8 @@ logger = logging.getLogger("walrusmq.store")
 OWNER = "owner"
 MARKER = "cluster"
 MAX_OWNER_BYTES = 200
+MAX_MADE = 200_000
+"""How many keys a node remembers as its own cluster's, in a store that can't tell. Older objects stay."""
 MAX_FAILED_DELETES = 20
 """After that many in a row, the store is taken to be down. Refusals don't count."""
 
@@ -65,7 +68,7 @@ class Claim:
         self._checked = ""
         self._confirmed = "", -1
         """The folder of this node's last turn, and the index of the metadata log that the turn came after."""
-        self._made: set[str] = set()
+        self._made: OrderedDict[str, None] = OrderedDict()
         """The keys that were stored since this node started, unless turns are exclusive."""
         self.on_emptied: Callable[[], None] = lambda: None
         """Called when the folder has lost its marker, and so perhaps more."""
@@ -87,6 +90,8 @@ class Claim:
         """Like `check`, and leave the folder if a clone has taken it."""
         await self.check()
         folder = await self.folder()
+        if self._turns.is_exclusive is None and self._image.feature_level >= TURNS_LEVEL:  # it has risen since
+            folder = await self.confirm(self._image.applied_index)
         try:
             await self._turns.look(folder)
         except OtherWriter:
@@ -103,7 +108,9 @@ class Claim:
     def note_made(self, key: str) -> None:
         """This cluster is storing an object, or has just done so."""
         if not self._turns.is_exclusive:
-            self._made.add(key)
+            self._made[key] = None
+            if len(self._made) > MAX_MADE:
+                self._made.popitem(last=False)
 
     def may_delete(self, key: str) -> bool:
         return is_in_folder(key, self._image.store.folder) and (bool(self._turns.is_exclusive) or key in self._made)
@@ -123,7 +130,7 @@ class Claim:
                     break
             else:
                 in_a_row = 0
-                self._made.discard(key)
+                self._made.pop(key, None)
                 on_deleted()
         if failure is not None:
             raise failure

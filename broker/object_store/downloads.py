@@ -66,7 +66,7 @@ class Downloads:
 
     async def parts(self, segment: SealedSegment) -> AsyncGenerator[Buffer]:
         """The whole object as it is now, verified."""
-        table = await self._get_table(segment)
+        table = await self.read_table(segment)
         asked: deque[asyncio.Task[Buffer]] = deque()
         try:
             for block in table.blocks:
@@ -115,13 +115,14 @@ class Downloads:
 
     async def _keep(self, segment: SealedSegment) -> Table:
         async with self._table_slots:
-            table = self._tables[segment.stored_key] = await self._get_table(segment)
+            table = self._tables[segment.stored_key] = await self.read_table(segment)
         self._table_bytes += table.size_bytes
         while self._table_bytes > MAX_TABLE_BYTES and len(self._tables) > 1:
             self._table_bytes -= self._tables.popitem(last=False)[1].size_bytes
         return table
 
-    async def _get_table(self, segment: SealedSegment) -> Table:
+    async def read_table(self, segment: SealedSegment) -> Table:
+        """Like `table`, but as it is now."""
         with self._watching(segment):
             return Table.decode(await self._get(segment, segment.size_bytes, None), segment)
 

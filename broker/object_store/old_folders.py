@@ -1,22 +1,26 @@
-"""Decides whether the folder that a cluster was restored from can be deleted. Every doubt says no."""
+"""The folder that a cluster was restored from: what it still has, and whether it can go. Every doubt says no."""
 
 from __future__ import annotations
 
 import logging
 from collections.abc import Collection
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.store_claim import is_in_folder
+from walrusmq.broker.metadata.store_claim import SEGMENTS, is_in_folder
 from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.broker.object_store.claim import sealed_segments
 from walrusmq.broker.object_store.lineage import Origin, decode_origins
 from walrusmq.broker.object_store.snapshot_objects import read_snapshot, snapshots_by_folder
+from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.runtime.work_queue import WorkQueue
 
 if TYPE_CHECKING:
+    from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.downloads import Downloads
     from walrusmq.runtime.time_slicer import TimeSlicer
+    from walrusmq.segments.segment import SealedSegment
 
 logger = logging.getLogger("walrusmq.store")
 
@@ -65,15 +69,10 @@ class OldFolders:
             return
         old = origins[-1].folder
         try:
-            async for each in slicer.each(sealed_segments(image)) if origins[-1].is_whole else slicer.each(()):
-                if each is None or not each.segment.size_bytes:
-                    continue
-                if each.segment.stored_key:
-                    await self._downloads.verify(each.segment)
-                elif each.segment.version and each.segment.leader_epoch < image.topics[each.topic_id].epoch_floor:
-                    raise StoreError(f"segment {each.segment.id} of {each.topic}-{each.index} isn't stored")
+            if origins[-1].is_whole:
+                await self._verify_copies()
             reason = await why_needed(origins[-1], self._downloads, slicer)
-        except (StoreError, KeyError) as error:  # a topic may be deleted meanwhile
+        except StoreError as error:
             logger.info("the copies of the segments in %s are verified after the next snapshot: %s", old, error)
             self._is_due = True
             return
@@ -81,3 +80,33 @@ class OldFolders:
             logger.info("this cluster no longer needs another folder: all of %s is in %s, and verified", old, folder)
         else:
             logger.warning("all stored segments are in %s now. But keep the folder %s: %s", folder, old, reason)
+
+    async def _verify_copies(self) -> None:
+        """Read the objects of the segments from before the restore, which raised the epochs. Raises StoreError."""
+        image = self._parts.image
+        async for each in self._parts.slicer.each(sealed_segments(image)):
+            if each is None or (topic := image.topics.get(each.topic_id)) is None:
+                continue
+            if each.segment.size_bytes and each.segment.leader_epoch < topic.epoch_floor:
+                if not each.segment.stored_key:
+                    raise StoreError(f"segment {each.segment.id} of {each.topic}-{each.index} isn't stored")
+                await self._downloads.verify(each.segment)
+
+
+async def original_of(image: ClusterImage, segment: SealedSegment, downloads: Downloads) -> SealedSegment | None:
+    """The segment with an intact object in the folder that it was restored from, if any. Raises StoreError.
+
+    The old cluster may have gone on, and used the id for other records. Those have another leader epoch.
+    """
+    if not (origins := decode_origins(image.store_line.origins)):
+        return None
+    url, (*_, partition, name) = origins[-1].other_url, segment.stored_key.split("/")
+    bucket, start = downloads.bucket_at(url), f"{origins[-1].folder}/{SEGMENTS}/{partition}"
+    alike = f"{start}/{name.rsplit('-', 2)[0]}-"
+    for key in [each.key async for some in bucket.list(start) for each in some if each.key.startswith(alike)]:
+        original = replace(segment, stored_key=f"{url}/{key}" if url else key)
+        if original == segment or not await downloads.is_intact(original):
+            continue
+        if parse_header(await bucket.get(key, 0, HEADER_BYTES)).partition_leader_epoch == segment.leader_epoch:
+            return original
+    return None

@@ -1,8 +1,8 @@
 """What happens to an object that is missing or damaged, whoever has noticed: a read, a copy, the sweeper, the scrubber.
 
 If a node has the segment, the metadata forgets the object, and so the segment is stored again. A file that only waits
-for its removal will do. If no node has it, a missing object may still come back, and nothing changes. What is left of a
-damaged one is salvaged like a damaged file, once every node has been asked.
+for its removal will do, or the object that a restore has copied. Otherwise a missing object may still come back, and
+nothing changes. What is left of a damaged one is salvaged, once every node has been asked.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from walrusmq.broker.metadata.store_claim import segment_in
 from walrusmq.broker.object_store.bucket import ObjectMissing, StoreError
 from walrusmq.broker.object_store.claim import sealed_segments
 from walrusmq.broker.object_store.objects import DamagedObject
+from walrusmq.broker.object_store.old_folders import original_of
 from walrusmq.broker.partitions.holder_changes import refusals
 from walrusmq.broker.replication.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
@@ -128,8 +129,10 @@ class Repairs:
             return
         if current.segment.members:
             await self._store_again(current, fault)
+        elif (original := await original_of(self._image, current.segment, self._downloads)) is not None:
+            await self._take_back(current, fault, replace(current, segment=original))
         elif isinstance(fault, DamagedObject) or await self._local_bytes(current):
-            await self._take_back(current, fault)
+            await self._take_back(current, fault, current)
 
     async def _store_again(self, current: LocalSegment, fault: StoreError) -> None:
         """A damaged holder first mends its copy, with what the object still has."""
@@ -140,11 +143,11 @@ class Repairs:
         await self._changes.record(current, current.segment.members, stored_key="")
         _report(current, fault)
 
-    async def _take_back(self, current: LocalSegment, fault: StoreError) -> None:
-        """Make this node the holder of a segment that has none."""
+    async def _take_back(self, current: LocalSegment, fault: StoreError, source: LocalSegment) -> None:
+        """Make this node the holder of a segment that has none. What no node has comes from the source's object."""
         image, me, confirmed = self._image, self._parts.me.node_id, self._changes.own_confirmation()
         try:
-            await self._transfers.complete(current, [node.id for node in image.live_nodes if node.id != me])
+            await self._transfers.complete(source, [node.id for node in image.live_nodes if node.id != me])
         except CorruptMessage:
             if dead := sorted(image.nodes.keys() - {node.id for node in image.live_nodes}):
                 raise ReplicaNotAvailable(f"{fault}, and node {dead[0]} may have a copy: start or remove it") from None

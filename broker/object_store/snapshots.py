@@ -192,7 +192,11 @@ class Snapshots:
                 name.key,
                 await slicer.run(encode_snapshot(keys, await slicer.run(image.snapshot_in_steps()), description)),
             )
-            await read_snapshot(self._bucket, name)
+            try:
+                await read_snapshot(self._bucket, name)
+            except DamagedObject:  # it would count as recent
+                await self._claim.delete([name.key], name.log_index)
+                raise
         finally:
             self._chains = {}
         await self._old_folders.follow(folder, keys, is_first=not kept)

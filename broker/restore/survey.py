@@ -18,7 +18,6 @@ from walrusmq.broker.object_store.snapshot_objects import in_words
 from walrusmq.broker.restore import later_segments, new_image
 from walrusmq.broker.restore.first_batches import StoredGroups
 from walrusmq.broker.restore.source import Source, Sources, utc
-from walrusmq.runtime.time_slicer import batches
 from walrusmq.segments.segment import place_of
 
 if TYPE_CHECKING:
@@ -69,14 +68,7 @@ class Survey:
         image, name = self._image, self.source.name
         self._dropped = new_image.drop_transactions(image)
         named = [(topic, each) for topic, _, chain in image.partitions() for each in chain.sealed if each.stored_key]
-        faults: dict[str, StoreError] = {}
-        for some in batches(named, OBJECTS_AT_ONCE if self._reads_all else TABLES_AT_ONCE):
-            found = await asyncio.gather(*(self._fault_of(*each) for each in some), return_exceptions=True)
-            for (_, segment), fault in zip(some, found, strict=True):
-                if isinstance(fault, BaseException):
-                    raise fault
-                if fault:
-                    faults[segment.stored_key] = fault[0]
+        faults = await self._faults_among(named)
         if self.source.passed == sources.by_folder[name.folder][-1]:
             is_shared = any(each.former_folder == name.folder for each in sources.folders.values())
             await self._add_later({each.stored_key for _, each in named}, faults, is_shared=is_shared)
@@ -88,14 +80,25 @@ class Survey:
             self.groups.append(StoredGroups())
             await self.groups[-1].load(partition, self._downloads, self._slicer)
 
-    async def _fault_of(self, topic: TopicImage, segment: SealedSegment) -> list[StoreError]:
-        """Empty for an intact object. Raises StoreError if the whole store fails."""
-        is_read_whole = self._reads_all or topic.name == OFFSETS_TOPIC
+    async def _faults_among(self, named: Iterable[tuple[TopicImage, SealedSegment]]) -> dict[str, StoreError]:
+        """By key. Raises StoreError if the whole store fails."""
+        faults, left = {}, iter(named)
+
+        async def read_some() -> None:
+            for topic, segment in left:
+                is_read_whole = self._reads_all or topic.name == OFFSETS_TOPIC
+                try:
+                    await (self._downloads.verify(segment) if is_read_whole else self._downloads.read_table(segment))
+                except StoreError as error:
+                    faults[segment.stored_key] = await self._own_fault(error)
+
         try:
-            await (self._downloads.verify(segment) if is_read_whole else self._downloads.table(segment))
-        except StoreError as error:
-            return [await self._own_fault(error)]
-        return []
+            async with asyncio.TaskGroup() as readers:
+                for _ in range(OBJECTS_AT_ONCE if self._reads_all else TABLES_AT_ONCE):
+                    readers.create_task(read_some())
+        except ExceptionGroup as failures:
+            raise failures.exceptions[0] from None
+        return faults
 
     async def _own_fault(self, error: StoreError) -> StoreError:
         """Raise the error unless it concerns only one object."""

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 from support.buckets import MemoryBucket
 from support.embedded import running_node
 from support.embedded_clusters import three_nodes
-from support.sealed_copies import VALUES, consume, create, holders, logs_of, sealed, write_segment
+from support.restores import next_snapshot, old_node, restored_node, values
+from support.sealed_copies import VALUES, consume, create, flip, holders, logs_of, sealed, write_segment
 from support.tiered import configure, in_memory, only_stored, stored, warnings
 from support.waiting import until
 
@@ -93,6 +96,18 @@ async def test_a_missing_last_copy_is_awaited_until_an_empty_object_gives_it_up(
         bucket.objects[key] = b""
         await node.object_store.sweeper.sweep()
         assert await consume(node, 10) == VALUES
+
+
+@pytest.mark.parametrize("harm", [lambda path: flip(path, 70), Path.unlink])
+async def test_a_restored_cluster_mends_its_copy_from_the_old_folder(tmp_path, harm):
+    async with old_node(tmp_path) as old:
+        await next_snapshot(old)
+    async with restored_node(tmp_path) as new:
+        await until(lambda: sealed(new)[0].stored_key.startswith(new.cluster_id))
+        harm(tmp_path / "bucket" / sealed(new)[0].stored_key)
+        await new.object_store._repairs.repair(sealed(new)[0].stored_key)
+        await until(lambda: holders(new) == [{1}])
+        assert await values(new) == [b"a", b"b"]
 
 
 @pytest.mark.parametrize("is_all_lost", [False, True])

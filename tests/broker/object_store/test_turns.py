@@ -8,7 +8,7 @@ import shutil
 import pytest
 from support.buckets import MemoryBucket
 from support.embedded import running_node
-from support.embedded_clusters import three_nodes
+from support.embedded_clusters import again, three_nodes
 from support.sealed_copies import VALUES, consume, create, sealed, write_segment
 from support.tiered import in_folder, in_memory, only_stored, stored, warnings
 from support.waiting import until
@@ -59,6 +59,18 @@ async def test_the_nodes_of_one_cluster_take_turns_without_alarm(tmp_path):
         for _ in range(5):
             turns = [node.object_store.claim.confirm(node.image.applied_index) for node in nodes]
             assert await asyncio.gather(*turns) == [folder] * 3
+
+
+async def test_a_node_that_moves_to_another_disk_leaves_its_cluster_in_its_folder(tmp_path, caplog):
+    given = in_memory(MemoryBucket())
+    async with three_nodes(tmp_path, **given) as (one, _, three):
+        folder = await one.object_store.claim.folder()
+        await three.stop()
+        (tmp_path / "3").rename(tmp_path / "old disk")
+        shutil.copytree(tmp_path / "old disk", tmp_path / "3")
+        async with again(three, **given) as moved:
+            assert "the data folder was restored or copied" in caplog.text
+            assert await moved.object_store.claim.folder() == folder
 
 
 class Careless(MemoryBucket):
