@@ -61,7 +61,9 @@ def test_an_edit_that_looks_for_kafkas_lines_stops_the_start(sample: Path) -> No
         started(f"{start_line.WITH_VARIABLES} {sample}")
 
 
-@pytest.mark.parametrize("line", ["", "'", "/missing", "/ --override", "/ --override secret", "/ a=secret", "/"])
+@pytest.mark.parametrize(
+    "line", ["", "'", "/missing", "/ --override", "/ --override secret", "/ a=secret", "/dev/null"]
+)
 def test_a_start_line_that_can_not_be_read_is_refused(line: str) -> None:
     with pytest.raises(SettingError) as refusal:
         started(line)

@@ -82,7 +82,8 @@ def read_start(setup: KafkaSetup, start: StartLine, environ: Mapping[str, str], 
             f"service's `command:` and {USE_VARIABLES}"
         )
     has_file = os.path.exists(start.file)
-    if start.reads_variables or read_file(KafkaSetup(setup.own, setup.is_known), start.file):
+    reads_variables = start.reads_variables or read_file(KafkaSetup(setup.own, setup.is_known), start.file)
+    if reads_variables:
         if mounted is not None:
             read_file(setup, mounted)
         setup.read_variables(environ)
@@ -92,3 +93,5 @@ def read_start(setup: KafkaSetup, start: StartLine, environ: Mapping[str, str], 
         read_file(setup, start.file)
     for name, text in start.overrides:
         setup.add(dotted(name), Entry(text, name, "flag --override", Source.FILE))
+    if not reads_variables and not any(map(setup.is_known, setup.entries)):  # the line that wrote it may have failed
+        raise SettingError(f"kafka-server-start names {start.file}, which has no setting of a broker")
