@@ -111,6 +111,8 @@ class SegmentStore:
         """Any log may be older than it was, as in a copy. The mark stays until the node has dealt with that."""
         self.has_lost_journal = True
         mark_as_copy(self.files, self._topics_folder)
+        for key in sorted(self.partitions_on_disk()):  # a checkpoint may vouch for bytes that only the journal had
+            self.folder_of("", *key).remove_checkpoints()
 
     def treat_as_restored(self) -> None:
         """Trust nothing that the last stop has recorded. No partition may be open yet. Raises OSError."""

@@ -44,7 +44,7 @@ async def rejoin_if_lost(
     )  # fmt: skip
     damage = None
     try:
-        if storage.has_entries() or (me.has_joined and settings.join) or not has_had_peers:
+        if storage.has_entries() or (me.has_joined and settings.join):
             return
     except MetadataDamaged as error:
         damage = error

@@ -243,6 +243,8 @@ class JournaledLog:
                 if is_copy and position > files.size(fd):  # a backup may have copied the log long before the journal
                     logger.warning("%s ends before byte %d, where the journal continues it", path, position)
                     break
+                if position > files.size(fd):  # its recovery must not begin behind the hole
+                    folder.remove_checkpoints()
                 write_exactly(files, fd, data, position)
             files.fdatasync(fd)
         finally:

@@ -229,6 +229,13 @@ class PartitionFolder:
         for suffix in OF_A_LOG:
             self.remove_file(segment_id, suffix, generation)
 
+    def remove_checkpoints(self) -> None:
+        """Have the next recovery scan each log from its start. Raises OSError."""
+        for name in self._files.listdir(self.path):
+            if name.endswith(f".{CHECKPOINT}"):
+                self._files.unlink(f"{self.path}/{name}")
+                self._files.sync_folder(self.path)
+
     def remove_file(self, segment_id: int, suffix: str, generation: int = 0) -> None:
         """Remove one file if it is there. Raises OSError."""
         with suppress(FileNotFoundError):

@@ -63,11 +63,14 @@ class Single:
         self.log = self.folder / "topics" / f"{topic_id.hex()}-0" / "0000000001.log"
         self.journal = self.folder / "topics" / "journal-1"
         self.batch_bytes = self.log.stat().st_size // len(VALUES)
-        unsynced = {path: path.read_bytes() for path in (self.folder / EXPECTED_FILE, *self.folder.rglob("*.index"))}
+        unsynced = {
+            path: path.read_bytes() for path in (self.folder / EXPECTED_FILE, *self.folder.rglob("*.checkpoint"))
+        }
         self.disk.power_off()
         await asyncio.gather(node.kill(), return_exceptions=True)
         self.disk.power_on() if loses_power else self.disk.restart_process()
         for path, content in unsynced.items():  # the kernel has written them by itself
+            path.parent.mkdir(exist_ok=True)
             path.write_bytes(content)
         assert self.journal.exists() == through_journal
 
@@ -173,6 +176,15 @@ async def test_damage_in_the_journal_loses_only_its_frames(single, harm, lost):
     change(single.journal, harm)
     await single.check(without(*lost), is_loss=True)
     assert "topics/set-aside/journal-1" in single.set_aside
+
+
+async def test_a_checkpoint_does_not_hide_what_the_journal_has_lost(single, monkeypatch):
+    monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", 400)
+    await single.crash(through_journal=True)
+    assert single.log.with_suffix(".checkpoint").exists()
+    flip(single.journal, 1)
+    await single.check(without(1), is_loss=True)
+    assert any(name.endswith(".log") for name in single.set_aside)
 
 
 async def test_a_missing_journal_is_a_loss_after_a_power_loss(single):

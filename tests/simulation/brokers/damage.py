@@ -125,13 +125,17 @@ class Damage:
         if path.startswith(TOPICS) and self._victim is not None:
             checks.records.lose(machine, checks.records.all)
         if path == IDENTITY:  # the node says that it must be restored
-            restore = partial(_overwrite, machine, path, self._past[0][path])
-            self._world.faults.ends_us = max(self._world.faults.ends_us, self._world.events.now_us + US_PER_S)
-            self._world.events.after(US_PER_S, restore)
+            self._later(partial(_overwrite, machine, path, self._past[0][path]))
 
     def remove(self, machine: Machine, path: str) -> None:
         self._note(machine, path, "lost")
         machine.disk.wipe(path)
+        if path in (TOPICS, METADATA):  # only a start makes these again
+            self._later(partial(self._world.faults.kill, machine, 0))
+
+    def _later(self, action: Callable[[], None]) -> None:
+        self._world.faults.ends_us = max(self._world.faults.ends_us, self._world.events.now_us + US_PER_S + 1)
+        self._world.events.after(US_PER_S, action)
 
     def shorten(self, machine: Machine, path: str) -> None:
         content = machine.disk.content(path)

@@ -52,6 +52,9 @@ class Plan:
     sync_us: int = 0
     """How much longer than usual each sync takes. A disk serves ``sync_lanes`` at once, and the others wait."""
     sync_lanes: int = 1
+    journal_bytes: int = 3_072
+    """The size at which the journal is flushed."""
+    checkpoint_bytes: int = 600
     has_damage: bool = False
     """Whether a disk lies (see `damage`)."""
     crowd: int = 0
@@ -92,8 +95,11 @@ def draw_plan(chance: Random) -> Plan:
         has_damage=chance.random() < 0.5,
     )
     if plan.has_damage and chance.random() < ONE_DISK_SHARE:
-        busy = {"think_s": 0.15, "sync_us": 5_000, "segment_entries": 30, "turmoil_us": 3 * US_PER_S}
-        return replace(plan, nodes=3, copies=1, fsync="batch", assigned=(2,), has_transactions=False, **busy)
+        return replace(
+            plan, nodes=3, copies=1, fsync="batch", assigned=(2,), has_transactions=False, journal_bytes=1 << 16,
+            think_s=0.15, sync_us=5_000, segment_entries=1_000, turmoil_us=3 * US_PER_S,
+            checkpoint_bytes=chance.choice([600, 1 << 20, 1 << 20]),
+        )  # fmt: skip
     return plan
 
 

@@ -385,13 +385,13 @@ def a_producer_retries_after_a_rollover(scene: Scene) -> None:
     scene.until(second.done)
 
 
-@scenario(**SINGLE | {"topics": (ROTATING, EXPIRING)}, sync_us=5_000)
+@scenario(**SINGLE | {"topics": (ROTATING, EXPIRING)}, sync_us=5_000, journal_bytes=1 << 16, checkpoint_bytes=1 << 20)
 def the_journal_rots_in_a_power_loss(scene: Scene) -> None:
     """Only the journal has synced the records, and its second frame is damaged."""
     other = Producer(scene, "other", scene.partitions[1])
-    for _ in range(2):
-        scene.spawn(other.produce(3))
-        scene.produce(3)
+    for count in (3, 3, 1, 1, 1):
+        scene.spawn(other.produce(count))
+        scene.produce(count)
     journal, records = f"{TOPICS}/journal-1", scene.checks.records
     scene.cut_power(scene.leader)
     for record in records.all:
@@ -399,7 +399,6 @@ def the_journal_rots_in_a_power_loss(scene: Scene) -> None:
     records.lose(scene.leader, records.all)
     scene.damage.rot(scene.leader, journal, scene.leader.disk.content(journal).index(b"WQj1", 1) + 40)
     scene.restart(scene.leader)
-    scene.produce(15)
 
 
 @scenario(**SINGLE, segment_entries=2, has_transactions=True)

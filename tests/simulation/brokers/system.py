@@ -38,7 +38,7 @@ from walrusmq.consensus.transport.limits import TransportTimes
 from walrusmq.metrics import loop_lag
 from walrusmq.protocol.errors import RequestTimedOut
 from walrusmq.runtime import clock
-from walrusmq.segments import commit, follower_log, journal, thresholds
+from walrusmq.segments import commit
 from walrusmq.segments.log import index_files, journal_files
 
 PACKAGES = ("broker", "consensus", "segments", "runtime", "metrics")
@@ -159,8 +159,7 @@ def _economise() -> None:
     loop_lag.TICK_SECONDS = 60.0
     overdue.OVERDUE_MS, overdue.CHECK_S = 1_000, 1.0  # so that live transactions are asked about too
     reserve.RESERVE_BYTES = 2 * reserve.BLOCK_BYTES
-    journal_files.GROWTH_BYTES, journal.FLUSH_BYTES, journal.MAX_FILE_BYTES, commit.FLUSH_S = 1024, 3072, 4096, 2.0
-    thresholds.CHECKPOINT_INTERVAL_BYTES = follower_log.CHECKPOINT_INTERVAL_BYTES = 600
+    journal_files.GROWTH_BYTES, commit.FLUSH_S = 1024, 2.0
     index_files.SMALL_REST_BYTES = 900
     request_memory.RECEIVE_BUFFER_BYTES = 1 << 16
     TransportTimes.__init__.__kwdefaults__["check_ms"] = 200

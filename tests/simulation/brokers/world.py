@@ -45,6 +45,7 @@ from support.buckets import MemoryBucket
 
 from walrusmq.broker.replication.transfers import SegmentName
 from walrusmq.consensus.metadata_log import MetadataLog
+from walrusmq.segments import follower_log, journal, thresholds
 
 STARTS = "a new cluster starts"
 WRITABLE = "once the faults end, every partition takes records"
@@ -180,6 +181,8 @@ class BrokerWorld:
         """Run the seed, and return what happened."""
         system.replace_system()
         random.seed(self.seed)
+        journal.FLUSH_BYTES, journal.MAX_FILE_BYTES = self.plan.journal_bytes, self.plan.journal_bytes + 1024
+        thresholds.CHECKPOINT_INTERVAL_BYTES = follower_log.CHECKPOINT_INTERVAL_BYTES = self.plan.checkpoint_bytes
         MetadataLog.__init__.__kwdefaults__.update(
             snapshot_every_entries=self.plan.snapshot_entries, log_file_bytes=4096
         )
