@@ -386,6 +386,12 @@ class Node:
         self.services.end_waits()
         self._withdrawing = asyncio.get_running_loop().create_task(self._close_ports(), name="withdrawing")
 
+    def hang_up_without_lease(self) -> None:
+        """From another thread, while the event loop is blocked: send clients elsewhere once other nodes may lead."""
+        if not self.store.shared.lease.is_valid:
+            for listener in self._ports.listeners:
+                listener.hang_up_all()
+
     def _turn_clients_away(self, is_aside: bool) -> None:
         for listener in self._ports.listeners:
             listener.turn_all_away(is_aside)

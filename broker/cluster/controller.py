@@ -110,6 +110,8 @@ class Controller:
         answer = await response if refusal is None else self._refused(refusal)
         if request.disk_problem and not request.is_aside and request.node_id != self._me.node_id:
             answer.may_step_aside = bool(self.sick_nodes.healthy_majority())
+        if request.disk_problem and self._image.is_live(request.node_id):
+            answer.live_incarnation = self._image.nodes[request.node_id].incarnation
         return answer
 
     def _refused(self, refusal: Refusal) -> NodeHeartbeatResponse:

@@ -100,8 +100,7 @@ class Heartbeats:
         except TransportError as error:
             logger.debug("a heartbeat to node %d wasn't answered: %s", controller, error)
             return
-        if response.may_step_aside:
-            self._aside.allow()
+        self._aside.answered(response)
         session = self._registration.session
         if response.error_code == ErrorCode.NONE:
             session.answered(heartbeat)

@@ -60,6 +60,7 @@ class Registration:
         self._is_stopped = False
         self._may_register = asyncio.Event()
         self._may_register.set()
+        self._pause_count = 0
         self._stores_run = False
         self._me = parts.me
         self._settings = parts.settings
@@ -92,12 +93,14 @@ class Registration:
         reported = ""
         while True:
             await self._may_register.wait()
+            pause_count = self._pause_count
             addresses, asked_s, report_count = self._addresses(), self._clock.monotonic(), len(self._reports)
             try:
                 self._me.incarnation = await self._lifecycle.unless_failed(
                     self._proposer.propose(self._command(addresses))
                 )
-                break
+                if pause_count == self._pause_count:
+                    break
             except FeatureLevelRefused as error:
                 raise FeatureLevelTooLow(self._settings.feature_level_max, self._image.feature_level) from error
             except NodeRemoved:
@@ -147,13 +150,12 @@ class Registration:
         """Whether the node is between `pause` and `resume`."""
         return not self._may_register.is_set()
 
-    def pause(self) -> int:
-        """Give up the session, and begin no other until `resume`. Returns its incarnation, or -1 if there was none."""
+    def pause(self) -> None:
+        """Give up the session, and begin no other until `resume`. A registration that is under way won't count."""
         self._may_register.clear()
-        incarnation = self.session.incarnation
-        self.session.ended(incarnation)
+        self._pause_count += 1
+        self.session.ended(self.session.incarnation)
         self.when_session_changes()
-        return incarnation
 
     def resume(self) -> None:
         """Register again."""

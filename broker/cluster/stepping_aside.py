@@ -17,6 +17,7 @@ from walrusmq.broker.cluster.sick_nodes import SickNodes
 from walrusmq.broker.metadata.commands import EndSession
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatResponse
 from walrusmq.runtime.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.cluster")
@@ -43,6 +44,7 @@ class SteppingAside:
         self._turn_clients_away = turn_clients_away
         self._tasks = Tasks(logger)
         self._rest_s = 0.0
+        self._ended_incarnation = -1
         self._last_sick_s = self._returned_s = -inf
 
     async def stop(self) -> None:
@@ -65,7 +67,7 @@ class SteppingAside:
         if not self._lifecycle.is_aside:
             return
         if now_s <= self._last_sick_s + self._rest_s or self._disk.fault is not None:
-            self._end_session()  # a registration may have been under way
+            self._registration.pause()  # the disk may have relapsed during a return
         elif self._registration.is_paused:
             self._registration.resume()
         elif self._registration.session.is_valid(now_s):
@@ -73,7 +75,15 @@ class SteppingAside:
             self._lifecycle.is_aside, self._returned_s = False, now_s
             self._turn_clients_away(False)
 
-    def allow(self) -> None:
+    def answered(self, response: NodeHeartbeatResponse) -> None:
+        """Act on the controller's answer to a heartbeat."""
+        if response.may_step_aside:
+            self._step_aside()
+        if self._registration.is_paused and response.live_incarnation > self._ended_incarnation:
+            self._ended_incarnation = response.live_incarnation
+            self._tasks.run(self._propose_end(response.live_incarnation), "ending this node's session")
+
+    def _step_aside(self) -> None:
         """The controller has found a healthy majority without this node."""
         lifecycle = self._lifecycle
         if self._disk.fault is None or lifecycle.is_aside or lifecycle.is_stopping or not lifecycle.is_serving:
@@ -86,7 +96,7 @@ class SteppingAside:
             self._disk.problem,
         )
         lifecycle.is_aside = True
-        self._end_session()
+        self._registration.pause()
         self._turn_clients_away(True)
 
     def _hand_over(self) -> None:
@@ -94,10 +104,6 @@ class SteppingAside:
         if log.core.leadership is not None:
             self._sick_nodes.heard(self._parts.me.node_id, self._disk.problem)
             log.give_way(self._sick_nodes.healthy_majority())
-
-    def _end_session(self) -> None:
-        if (incarnation := self._registration.pause()) >= 0:
-            self._tasks.run(self._propose_end(incarnation), "ending this node's session")
 
     async def _propose_end(self, incarnation: int) -> None:
         """The node may never learn the outcome. If the command is lost, the session expires."""

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
+import socket
 
 from walrusmq.broker.server.ports import Port
 from walrusmq.runtime.address import address_text, is_loopback
@@ -101,6 +103,12 @@ class ClientSocket(asyncio.BufferedProtocol):
         if self._is_reading or self._transport is None:
             return False
         return has_hung_up(self._transport.get_extra_info("socket"))
+
+    def hang_up(self) -> None:
+        """On any thread: end the connection for the client. The event loop closes it when it runs again."""
+        if (transport := self._transport) is not None and (own := transport.get_extra_info("socket")) is not None:
+            with contextlib.suppress(OSError):  # it has ended already
+                own.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
         """Close the connection once everything handed to the socket has been sent."""

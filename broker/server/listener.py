@@ -142,6 +142,13 @@ class Listener:
         for connection in list(self.connections) if is_on else ():
             connection.abort()
 
+    def hang_up_all(self) -> None:
+        """Like `turn_all_away`, once, from another thread while the event loop is blocked."""
+        for connection in self.connections.copy():
+            connection.hang_up()
+        for port in self.ports:
+            port.drop_waiting()
+
     async def stop(self, grace_s: float) -> None:
         """Close every connection, after waiting up to ``grace_s`` for answers to be sent."""
         self.stop_accepting()

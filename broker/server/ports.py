@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import socket
 from collections.abc import Callable
 from typing import TYPE_CHECKING
@@ -81,6 +82,13 @@ class Port:
         )
         await self._server.start_serving()
         self._socket.listen(ACCEPT_BACKLOG)
+
+    def drop_waiting(self) -> None:
+        """On any thread: close the connections that the kernel has queued."""
+        if self._socket is not None and self._server is not None:
+            with contextlib.suppress(OSError):  # none is left, or the port is closed
+                for _ in range(ACCEPT_BACKLOG):
+                    self._socket.accept()[0].close()
 
     def stop_accepting(self) -> None:
         """Close the address, and end the handshakes in progress."""

@@ -1,4 +1,7 @@
-"""Says in the log what blocks a node's event loop. Nothing on the loop can. To other nodes, it is frozen."""
+"""Acts for a node whose event loop is blocked, as by a write that hangs. To the other nodes, it is frozen.
+
+It says in the log what blocks the loop, and hangs up on clients, who would otherwise wait for their own timeouts.
+"""
 
 from __future__ import annotations
 
@@ -7,6 +10,7 @@ import sys
 import threading
 import time
 import traceback
+from collections.abc import Callable
 
 from walrusmq.runtime.disk_health import DiskHealth
 
@@ -15,21 +19,24 @@ logger = logging.getLogger("walrusmq.disk")
 PAUSE_S = 0.5
 
 
-def watch_loop(disk: DiskHealth) -> None:
+def watch_loop(disk: DiskHealth, hang_up: Callable[[], None]) -> None:
     """Watch the calling thread's event loop, on which ``disk`` takes its looks, until the process ends."""
-    threading.Thread(target=_watch, args=(disk, threading.get_ident()), name="blocked loop", daemon=True).start()
+    arguments = disk, hang_up, threading.get_ident()
+    threading.Thread(target=_watch, args=arguments, name="blocked loop", daemon=True).start()
 
 
-def _watch(disk: DiskHealth, loop_thread: int) -> None:
+def _watch(disk: DiskHealth, hang_up: Callable[[], None], loop_thread: int) -> None:
     """It counts its own pauses, so that a process that was frozen as a whole reports nothing."""
     seen, blocked_s, is_reported = 0, 0.0, False
     while True:
         time.sleep(PAUSE_S)
         if disk.look_count != seen or not disk.is_watching:
             seen, blocked_s, is_reported = disk.look_count, 0.0, False
-        elif (blocked_s := blocked_s + PAUSE_S) >= disk.timeout_s() and not is_reported:
-            is_reported = True
-            logger.error("this node answers nobody: %s", what_blocks(disk, loop_thread, blocked_s))
+        elif (blocked_s := blocked_s + PAUSE_S) >= disk.timeout_s():
+            hang_up()  # first, since the log may be on the same disk
+            if not is_reported:
+                is_reported = True
+                logger.error("this node answers nobody: %s", what_blocks(disk, loop_thread, blocked_s))
 
 
 def what_blocks(disk: DiskHealth, loop_thread: int, blocked_s: float) -> str:

@@ -95,7 +95,7 @@ async def _serve(settings: Settings, as_json: bool, wait_for_owner: Callable[[],
         threading.Thread(target=_stop_after, args=(wait_for_owner,), name="owner", daemon=True).start()
     try:
         node = Node(settings)
-        watch_loop(node.disk)
+        watch_loop(node.disk, node.hang_up_without_lease)
         await node.start()
     except asyncio.CancelledError:
         return 0

@@ -32,3 +32,5 @@ class NodeHeartbeatResponse:
     term: int = field(Int64, "0+")
     may_step_aside: bool = field(Bool, "0+", tag=0)
     """For a sick node, with or without an error: a majority is healthy without it."""
+    live_incarnation: int = field(Int64, "0+", tag=1, default=-1)
+    """For a sick node: its live incarnation, if any. It can't learn that from a log that it can't store."""
