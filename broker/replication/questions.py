@@ -59,7 +59,7 @@ class Questions:
                 continue  # the deadline may have moved
             except TransportError as error:
                 return Answer(error_code=ErrorCode.BROKER_NOT_AVAILABLE, error_message=str(error))
-            if answer.error_code != ErrorCode.REQUEST_TIMED_OUT:
+            if answer.error_code != ErrorCode.REQUEST_TIMED_OUT or not self._image.is_live(node_id):
                 return answer
             await asyncio.sleep(ASK_AGAIN_S)
         return Answer(error_code=ErrorCode.REQUEST_TIMED_OUT, error_message="it didn't answer in time")
