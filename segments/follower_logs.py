@@ -15,6 +15,7 @@ from walrusmq.segments.follower_log import FollowerLog
 from walrusmq.segments.log.checkpoint import RecoveryPoint
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import CHECKPOINT, PartitionFolder
+from walrusmq.segments.log.producer_files import read_producers
 from walrusmq.segments.log.producer_snapshots import decode_snapshot
 from walrusmq.segments.log.producers import Producers, ProducerTotals, Snapshot
 from walrusmq.segments.log.recovery import LogRecovery
@@ -57,6 +58,8 @@ class FollowerLogs:
         """How long producers are remembered."""
         self.report_loss: Callable[[], Awaitable[None]]
         """Returns once the cluster knows that this node may have lost what it acknowledged. Set by the node."""
+        self.borrow_producers: Callable[[PartitionKey, OpenSegment], Awaitable[Snapshot | None]] | None = None
+        """Gets a segment's first producer state from another member. Set by the node."""
         self.on_failed_sync: Callable[[], object] | None = None
 
     def __iter__(self) -> Iterator[tuple[PartitionKey, FollowerLog]]:
@@ -111,6 +114,11 @@ class FollowerLogs:
                 has_lost_power=stored.has_lost_power,
                 synced_bytes=stored.synced_bytes,
             )
+            if is_member and stored.point is None and self.borrow_producers is not None:
+                own = partial(read_producers, shared.files, stored.folder, segment.id, segment.first_offset)
+                if segment.first_offset and await thread.run(own) is None:
+                    scan.borrowed_producers = await self.borrow_producers(key, segment)
+                    producers.restore(scan.borrowed_producers or [])
             if stored.point is not None and await thread.run(partial(log.ends_at, stored.point)):
                 await thread.run(partial(scan.trust, stored.point))
             elif stored.folder.is_made:

@@ -70,6 +70,7 @@ class SharedSegments:
         self._member_changes = MemberChanges(parts, led, rollovers, self._rejoins)
         cluster.streamed = self._followers.streamed
         store.followed.report_loss = cluster.report_loss
+        store.followed.borrow_producers = self._answers.borrow_producers
         store.followed.on_failed_sync = self._report_loss
 
     def peer_handlers(self) -> dict[type, PeerHandler]:

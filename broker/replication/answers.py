@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import struct
 from collections.abc import Callable
 from functools import partial
@@ -31,10 +32,17 @@ from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.tasks import SharedWork
 from walrusmq.segments.follower_log import FollowerLog, GotBadBytes
-from walrusmq.segments.log.partition_folder import LOG
+from walrusmq.segments.log.partition_folder import LOG, PRODUCERS
+from walrusmq.segments.log.producer_files import parse_producers
+from walrusmq.segments.log.producers import Snapshot
 from walrusmq.segments.log_config import Durability, LogConfig
+from walrusmq.segments.segment import OpenSegment, PartitionKey
 from walrusmq.segments.store import SegmentStore
 
+logger = logging.getLogger("walrusmq.replication")
+
+BORROW_S = 1.0
+"""How long another member has to send its producer state."""
 MAX_QUESTIONS = 500
 LONGEST_MS = 60_000
 """The limit on the wait for an answer."""
@@ -152,6 +160,24 @@ class Answers:
         follower.stop()
         await follower.written()
         return follower
+
+    async def borrow_producers(self, key: PartitionKey, segment: OpenSegment) -> Snapshot | None:
+        """The producer state at a segment's first offset, from a live member that still has its file.
+
+        This node may close the segment. Without that state, a retry of an earlier batch would be stored twice.
+        """
+        name, me = LogName(*key, segment.id), self._parts.me.node_id
+        for node_id in (each for each in segment.members if each != me and self._image.is_live(each)):
+            data = b""
+            try:
+                async with asyncio.timeout(BORROW_S):
+                    while part := await self._reads.read(node_id, name, PRODUCERS, len(data)):
+                        data += part
+            except (KafkaError, TransportError, TimeoutError) as error:
+                logger.debug("node %d doesn't give its producer state of segment %d: %s", node_id, segment.id, error)
+            if (snapshot := parse_producers(data, segment.first_offset)) is not None:
+                return snapshot
+        return None
 
     async def complete(self, follower: FollowerLog, question: Question, source: int) -> None:
         """Pull what the copy lacks of ``size_bytes`` from a node that has it. Raises KafkaError, TransportError."""

@@ -50,7 +50,11 @@ def save_producers(files: Files, log: OpenLog, snapshot: Snapshot) -> None:
 
 def read_producers(files: Files, folder: PartitionFolder, segment_id: int, first_offset: int) -> Snapshot | None:
     """The state at the segment's first offset, or None if the file is missing or invalid. Raises OSError."""
-    data = read_whole(files, folder.file(segment_id, PRODUCERS))
+    return parse_producers(read_whole(files, folder.file(segment_id, PRODUCERS)), first_offset)
+
+
+def parse_producers(data: bytes | None, first_offset: int) -> Snapshot | None:
+    """Like `read_producers`, for the file's content."""
     payload = unwrap(_KIND, _VERSION, data) if data else None
     if payload is None or _FIRST_OFFSET.unpack_from(payload) != (first_offset,):
         return None

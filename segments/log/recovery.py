@@ -35,7 +35,7 @@ from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import ABORTS, CHECKPOINT, INDEXES, LOG, UNSYNCED
 from walrusmq.segments.log.producer_files import load_producers
 from walrusmq.segments.log.producer_snapshots import decode_snapshot
-from walrusmq.segments.log.producers import Producers
+from walrusmq.segments.log.producers import Producers, Snapshot
 from walrusmq.segments.log.transactions import marker_at
 from walrusmq.segments.segment import NO_TIMESTAMP, SealedSegment
 
@@ -97,6 +97,8 @@ class LogRecovery:
         `synced_bytes` is what files outside the partition's folder prove about the log.
         """
         self._synced_bytes = synced_bytes
+        self.borrowed_producers: Snapshot | None = None
+        """Another member's state at the segment's first offset, if this node's file of that is lost."""
         self._files = files
         self._has_lost_power = has_lost_power
         self._folder = log.folder
@@ -327,7 +329,9 @@ class LogRecovery:
         logger.error("%s (%s) %s. If there is a copy of the file, keep it", self._path, self._folder.topic, what)
 
     def _load_producers(self) -> None:
-        if load_producers(self._files, self._log, self._sealed, self._producers, self._now_ms):
+        if self.borrowed_producers is not None:
+            self._producers.restore(self.borrowed_producers)
+        elif load_producers(self._files, self._log, self._sealed, self._producers, self._now_ms):
             self.recovery.rebuilt.append("producers")
 
     def _begin_at(self, point: RecoveryPoint, read: Read) -> None:

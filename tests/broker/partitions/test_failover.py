@@ -287,3 +287,42 @@ async def test_a_witness_whose_file_has_lost_what_it_remembers_does_not_block_th
         await nodes.kill(2)
         await nodes.has_members(1, 3)
         assert await nodes.read() == {0: b"first"}
+
+
+async def test_members_that_have_lost_their_producer_state_get_it_from_another(tmp_path: Path) -> None:
+    async with copied_topic(tmp_path) as nodes:
+        await nodes.create(2, 3, 1)
+        await nodes.put(b"first", producer=Producer(7, 0, 0))
+        await nodes[2].rollovers.begin(nodes[2].led.get("t", 0), "manual", 2)
+        await nodes.put(b"second")
+        await nodes.kill(1, 2, 3)
+        (tmp_path / "2" / "topics" / "run").unlink()  # so that it doesn't close the segment
+        for node_id in (1, 3):
+            nodes.log_path(node_id, 2).with_suffix(".producers").unlink()
+            nodes.log_path(node_id, 1).unlink()
+        nodes.disks |= {node_id: CrashDisk(tmp_path / str(node_id)) for node_id in (1, 2, 3)}
+        await nodes.start(1, 2, 3)
+        await until(lambda: all(node.image.topics_by_name["t"].partitions[0].open.id > 2 for node in nodes.values()))
+        assert await nodes.put(b"first", producer=Producer(7, 0, 0)) == 0
+
+
+async def test_a_node_that_returns_with_an_older_folder_drops_what_was_compacted_since(tmp_path: Path) -> None:
+    async with copied_topic(tmp_path, log_cleaner_backoff_ms=50, log_segment_delete_delay_ms=0) as nodes:
+        await nodes.create(2, 3, 1, cleanup_policy="compact", min_cleanable_dirty_ratio="0.01")
+
+        async def seal(value: bytes) -> None:
+            await nodes.put(value, key=b"key")
+            await nodes[2].rollovers.begin(nodes[2].led.get("t", 0), "manual", 2)
+
+        await seal(b"old")
+        await nodes.kill(3)
+        shutil.copytree(tmp_path / "3", tmp_path / "older")
+        await nodes.has_members(1, 2)
+        await seal(b"new")
+        await until(lambda: nodes.partition().sealed[0].id > 1)
+        shutil.rmtree(tmp_path / "3")
+        (tmp_path / "older").rename(tmp_path / "3")
+        nodes.disks[3] = CrashDisk(tmp_path / "3")
+        await nodes.start(3)
+        await until(lambda: not list(tmp_path.glob("3/topics/*-0/0000000001*.log")))
+        assert not nodes[3].store.names_set_aside()

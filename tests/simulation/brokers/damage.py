@@ -50,7 +50,7 @@ class Damage:
         self._victim = self._chance.choice(self._world.in_service)
         self._victim.disk.written_back.add(f"{DATA}/{MARK_FILE}")
         self._remember()
-        return {self.damage_files: 8, self.damage_in_a_crash: 6, self.damage_in_an_outage: 8}
+        return {self.damage_files: 6, self.damage_in_a_crash: 5, self.damage_in_an_outage: 10}
 
     def has_harmed(self, machine: Machine, path: str) -> bool:
         """Whether the file, or a folder above it, has ever been harmed. Its node needn't have noticed."""
@@ -84,20 +84,22 @@ class Damage:
     def damage_in_an_outage(self, _: Machine, duration_us: int) -> None:
         """The victim has less to scan than the others, so it is the first to answer."""
         world, chance = self._world, self._chance
-        end = chance.choice([world.faults.kill, world.faults.cut_power])
+        end = chance.choice([world.faults.kill, world.faults.kill, world.faults.cut_power])
+        are_slow = chance.random() < 0.8
         for machine in world.in_service:
             down_us = chance.randint(0, duration_us // 4)
             end(machine, down_us)
-            if machine is not self._victim and chance.random() < 0.7:
+            if machine is not self._victim and are_slow:
                 machine.disk.reads_slowly_until_us = world.events.now_us + down_us + 4 * US_PER_S
         if chance.random() < 0.6:
-            self.put_back(self._victim, TOPICS + "/", chance.choice(self._past[-4:]), only=self._is_of_a_log)
+            self.put_back(self._victim, DATA, chance.choice(self._past[-5:][:3]), only=self._is_about_logs)
         else:
             self.damage_files()
 
     @staticmethod
-    def _is_of_a_log(path: str) -> bool:
-        return path.count("/") > TOPICS.count("/") + 1 or "/journal" in path
+    def _is_about_logs(path: str) -> bool:
+        """If all of these go back together, nothing is left that shows it."""
+        return bool(re.match(rf"{TOPICS}/(\w+-\d+/|journal)|{DATA}/{EXPECTED_FILE}", path))
 
     def _harm_something(self, machine: Machine) -> None:
         chance, image = self._chance, self._world.checks.image
@@ -168,7 +170,6 @@ class Damage:
         self, machine: Machine, path: str, past: dict[str, bytes], only: Callable[[str], bool] = lambda _: True
     ) -> None:
         """Give a file, or all files in a folder, their older content. Those that are newer go."""
-        path = path.rstrip("/")
         present = [each for each, _ in machine.disk.files(path)] or [path]
         for each in sorted({*present, *(each for each in past if each.startswith(f"{path}/"))}):
             content, parent = machine.disk.content(each), machine.disk.find(each.rpartition("/")[0])
