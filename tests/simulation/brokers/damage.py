@@ -27,6 +27,8 @@ if TYPE_CHECKING:
     from simulation.brokers.world import BrokerWorld
 
 ROT = b"<rot>"
+OUTAGE_SHARE = 0.7
+"""Of the seeds with damage and copies, so many begin with an outage."""
 IDENTITY = f"{DATA}/node.json"
 FRAME = re.compile(rb"WQj1.{16}", re.DOTALL)
 """How each frame of the journal begins."""
@@ -43,14 +45,24 @@ class Damage:
         self._past: list[dict[str, bytes]] = []
         """What the victim's files have held."""
 
-    def weights(self) -> dict[Callable[[Machine, int], object], int]:
-        """The faults for this seed. They replace all others that lose a disk."""
+    def begin(self) -> dict[Callable[[Machine, int], object], int]:
+        """Begin the damage, and return its faults for this seed. They replace all others that lose a disk."""
         if self._world.plan.copies == 1:
             return {self.lose_with_proof: 12} if self._world.plan.fsync == "batch" else {}
         self._victim = self._chance.choice(self._world.in_service)
         self._victim.disk.written_back.add(f"{DATA}/{MARK_FILE}")
         self._remember()
+        if self._chance.random() < OUTAGE_SHARE:
+            self._begin_with_an_outage()
         return {self.damage_files: 6, self.damage_in_a_crash: 5, self.damage_in_an_outage: 10}
+
+    def _begin_with_an_outage(self) -> None:
+        """In the turmoil, the victim has mostly reported a loss already, and then nobody relies on it."""
+        world = self._world
+        world.run_for(US_PER_S)
+        self.damage_in_an_outage(self._victim, US_PER_S // 2)
+        world.statistics.faults["damage in an outage"] += 1
+        world.run_for(5 * US_PER_S // 2)
 
     def has_harmed(self, machine: Machine, path: str) -> bool:
         """Whether the file, or a folder above it, has ever been harmed. Its node needn't have noticed."""
@@ -91,7 +103,7 @@ class Damage:
             end(machine, down_us)
             if machine is not self._victim and are_slow:
                 machine.disk.reads_slowly_until_us = world.events.now_us + down_us + 4 * US_PER_S
-        if chance.random() < 0.6:
+        if chance.random() < 0.8:
             self.put_back(self._victim, DATA, chance.choice(self._past[-5:][:3]), only=self._is_about_logs)
         else:
             self.damage_files()

@@ -24,7 +24,7 @@ DATA = "/simulated/data"
 TOPICS = f"{DATA}/topics"
 METADATA = f"{DATA}/metadata"
 SIZE_BYTES = 1 << 40
-SLOW_READ_US = 300_000
+SLOW_READ_US = 130_000
 FIRST_FD = 1 << 20
 """No real descriptor is this high, so a call that bypasses the simulation fails."""
 
