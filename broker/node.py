@@ -293,7 +293,7 @@ class Node:
             await listener.accept()
         self.monitoring.catching_up.start()
         self._opened.push_async_callback(self.monitoring.catching_up.stop)
-        entrances.report_open_ports(self._entrances())
+        entrances.report_open_ports([each for each in self._entrances() if each.name != settings.hosts_listener])
         admittance.report_unused_settings(settings, self.image)
         self.lifecycle.is_serving = True
 

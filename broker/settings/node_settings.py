@@ -61,6 +61,8 @@ class Settings(DeclaredSettings):
     advertised_by_others: dict[str, Address | None] = dataclasses.field(default_factory=dict)
     #: The port that each listener has got, by name. The node sets this in its own copy.
     real_ports: dict[str, int] = dataclasses.field(default_factory=dict)
+    #: A listener that the program around the node has opened for itself. The log doesn't warn that it is open.
+    hosts_listener: str | None = None
     #: The file that was read, if any.
     file: str | None = None
     #: The run-time values for all nodes and for this one, by dotted name.

@@ -199,6 +199,7 @@ class Host:
         self._starting = asyncio.current_task()
         self._disk = TemporaryDisk()
         settings = Settings.load(self.security.settings({**self.settings, **self.addresses, "data.dir": folder}))
+        settings.hosts_listener = OWN_LISTENER
         is_founder = self.last_node is None and not settings.join
         if is_founder:
             self._found(settings)

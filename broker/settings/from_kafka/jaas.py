@@ -57,6 +57,8 @@ def read_sections(text: str) -> dict[str, list[Module]]:
         if not _take(tokens, "}"):
             raise UnreadableText("has a section that doesn't end with };")
         _take(tokens, ";")
+    if not sections:  # taking it for an empty list would remove all listed users
+        raise UnreadableText("is empty")
     return sections
 
 

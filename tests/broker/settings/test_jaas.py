@@ -17,6 +17,7 @@ OF_LISTENER = "KAFKA_LISTENER_NAME_SASL__PLAINTEXT_OAUTHBEARER_SASL_"
 @pytest.mark.parametrize(
     ("text", "reason"),
     [
+        ("", "is empty"),
         (SECTION + SECTION, "two sections"),
         (SECTION + SECTION.replace("KafkaServer", "kafkaserver"), "two sections"),
         (SECTION.replace("};", ""), "doesn't end with"),
