@@ -18,7 +18,7 @@ from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
 
 from walrusmq import client
 from walrusmq.client.client_thread import Call, ClientThread
-from walrusmq.client.exit_hook import ExitHook, Open
+from walrusmq.client.exit_hook import Exit, Open
 from walrusmq.client.listeners import Partitions, inside_a_listener
 from walrusmq.client.progress import THREAD
 from walrusmq.client.records import K, Record, V
@@ -30,7 +30,7 @@ from walrusmq.client.user_threads import call_in_thread, iterate, process_in_thr
 
 LISTENERS = ("on_assigned", "on_revoked", "on_lost")
 
-_exit = ExitHook()
+_exit = Exit()
 
 
 class AsyncClient(Protocol):

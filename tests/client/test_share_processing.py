@@ -13,7 +13,7 @@ import pytest
 from support.waiting import PROCESS_PATIENCE_S, eventually, until
 
 from walrusmq import Admin, Producer, ShareConsumer, blocking
-from walrusmq.client import share_processing, share_records, share_session
+from walrusmq.client import share_processing, share_session
 from walrusmq.client.share_processing import Rules
 from walrusmq.client.share_session import ShareSession
 
@@ -309,16 +309,3 @@ worker.accept(worker.getone())
 """
     subprocess.run([sys.executable, "-c", program], check=True, timeout=PROCESS_PATIENCE_S)
     assert walrus.lag("g") == 0
-
-
-async def test_a_large_batch_is_unpacked_once(walrus, monkeypatch):
-    async with Producer(walrus.bootstrap_servers, linger_ms=60_000) as producer:
-        for number in range(1500):
-            producer.send_nowait("jobs", b"%d" % number)
-    calls, unpack = [], share_records.unpack
-    monkeypatch.setattr(share_records, "unpack", lambda *arguments: calls.append(1) or unpack(*arguments))
-    async with worker(walrus) as consumer:
-        jobs = [job for _ in range(15) for job in await anext(consumer.batches(100))]
-        assert ([int(job.value) for job in jobs], len(calls)) == (list(range(1500)), 1)
-        consumer.release(jobs[3])
-        assert (await consumer.getone()).value == b"3"

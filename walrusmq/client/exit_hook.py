@@ -22,7 +22,7 @@ class Open(NamedTuple):
     loss: str
 
 
-class ExitHook:
+class Exit:
     """Flushes the clients that are still open. They stay open for later hooks."""
 
     def __init__(self) -> None:

@@ -26,7 +26,7 @@ from walrusmq.client.outages import Outages
 from walrusmq.client.reconciliation import Assigned
 from walrusmq.client.records import Record
 from walrusmq.client.share_member import HEARTBEATS, ShareMember
-from walrusmq.client.share_records import Answer, Hold, Limit, Unpacker
+from walrusmq.client.share_records import Answer, Hold, Limit, acquired_in
 from walrusmq.client.share_session import OPEN, Report, Sent, ShareSession
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.errors import KafkaError
@@ -88,7 +88,6 @@ class ShareFetcher:
         self._member = member
         self._report = report
         self._limit = limit
-        self._unpacker = Unpacker()
         self._is_closed = False
         self._unassigned_s = 0.0
         """For how long callers have waited while the group gave this member no partition."""
@@ -323,7 +322,7 @@ class ShareFetcher:
         holds = session.acquire(assigned, where, counts, limit, link.fetched_at, self._arrived_at)
         rest = Answer.GAP
         try:
-            for record in self._unpacker.acquired_in(memoryview(part.records or b""), where, holds):
+            for record in acquired_in(memoryview(part.records or b""), where, holds):
                 self._arrived.append((record, holds.pop(record.offset)))
         except KafkaError as error:  # another worker may be able to read them, such as one that has the codec
             rest = Answer.RELEASE

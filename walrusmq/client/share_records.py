@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from enum import IntEnum
 from typing import Any, NamedTuple, Protocol
 
@@ -19,9 +19,6 @@ from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.protocol.records.legacy import CURRENT_MAGIC
 from walrusmq.protocol.records.record_bytes import unpack
 from walrusmq.runtime.clock import perf_counter
-
-MAX_KEPT_BYTES = 16 << 20
-"""The limit on the unpacked batches that a consumer keeps between two fetches."""
 
 
 class Answer(IntEnum):
@@ -134,54 +131,21 @@ def held(record: Record[Any, Any], hold: Hold) -> ShareRecord[Any, Any]:
     return result
 
 
-@dataclass(slots=True)
-class _Rest:
-    """What is left of an unpacked batch."""
-
-    header: bytes
-    size_bytes: int
-    chunks: Iterator[list[Record]]
-    records: list[Record] = field(default_factory=list)
-    """The chunk that was decoded last."""
-
-
-class Unpacker:
-    """A leader sends a whole batch for each few of its records. So the rest of a partition's last batch is kept."""
-
-    def __init__(self) -> None:
-        self._rests: dict[TopicPartition, _Rest] = {}
-
-    def acquired_in(self, data: memoryview, where: TopicPartition, offsets: Collection[int]) -> Iterator[Record]:
-        """The records with these offsets. Raises KafkaError."""
-        at, first, last = 0, min(offsets), max(offsets)
-        while at < len(data):
-            header = parse_header(data, at)
-            if header.magic != CURRENT_MAGIC or not HEADER_BYTES <= header.size_bytes <= len(data) - at:
-                raise CorruptMessage("the batch's header is damaged")
-            batch, at = data[at : at + header.size_bytes], at + header.size_bytes
-            if header.last_offset < first:
-                continue
-            rest = self._rest_of(batch, where, first)
-            while rest.records:
-                if rest.records[-1].offset >= first:
-                    yield from (record for record in rest.records if record.offset in offsets)
-                if rest.records[-1].offset >= last:
-                    break
-                rest.records = next(rest.chunks, [])
-            if header.last_offset > last:
-                self._keep(where, rest)
-            if header.last_offset >= last:
-                return
-
-    def _rest_of(self, batch: memoryview, where: TopicPartition, first: int) -> _Rest:
-        rest, mark = self._rests.pop(where, None), bytes(batch[:HEADER_BYTES])  # it has the offset and the checksum
-        if rest is not None and rest.header == mark and rest.records and rest.records[0].offset <= first:
-            return rest
+def acquired_in(data: memoryview, where: TopicPartition, offsets: Collection[int]) -> Iterator[Record]:
+    """The records with these offsets. A leader sends whole batches, which may have others too. Raises KafkaError."""
+    at, first, last = 0, min(offsets), max(offsets)
+    while at < len(data):
+        header = parse_header(data, at)
+        if header.magic != CURRENT_MAGIC or not HEADER_BYTES <= header.size_bytes <= len(data) - at:
+            raise CorruptMessage("the batch's header is damaged")
+        batch, at = data[at : at + header.size_bytes], at + header.size_bytes
+        if header.last_offset < first:
+            continue
         header, body = unpack(batch, MAX_UNPACKED_BYTES)  # the checksum also covers the mark of a control batch
-        chunks = iter(()) if header.is_control else decode_records(*where, header, body)
-        return _Rest(mark, len(body), chunks, next(chunks, []))
-
-    def _keep(self, where: TopicPartition, rest: _Rest) -> None:
-        self._rests[where] = rest
-        while sum(each.size_bytes for each in self._rests.values()) > MAX_KEPT_BYTES:
-            del self._rests[next(iter(self._rests))]
+        for records in () if header.is_control else decode_records(*where, header, body):
+            if records[-1].offset >= first:
+                yield from (record for record in records if record.offset in offsets)
+            if records[-1].offset >= last:
+                return
+        if header.last_offset >= last:
+            return
