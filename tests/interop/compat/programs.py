@@ -64,12 +64,13 @@ TOOLS = {
     "go": ("go",),
     "java": ("java", "javac", "jar", "mvn"),
     "node": ("node", "npm"),
+    "old_python": (),
     "queues": ("java", "javac", "mvn", "go"),
     "tools": ("java", "javac", "mvn"),
 }
 
 
-def _from_file(path: str, pattern: str) -> Callable[[], str]:
+def from_file(path: str, pattern: str) -> Callable[[], str]:
     """The version that a file beside this folder pins."""
 
     def version() -> str:
@@ -96,11 +97,11 @@ CLIENTS = {
         Client("aiokafka", lambda: distribution_version("aiokafka"), "with_aiokafka.py"),
         Client("kafka-python", lambda: distribution_version("kafka-python"), "with_kafka_python.py"),
         Client("kcat", _kcat_version, "with_kcat.py"),
-        Client("Java", _from_file("java/build.sh", r"build 4\.4 (\S+)"), "java-4.4", "java"),
-        Client("Java (2019)", _from_file("java/build.sh", r"build 2\.1 (\S+)"), "java-2.1", "java"),
-        Client("franz-go", _from_file("go/go.mod", r"twmb/franz-go v(\S+)"), "franz-go", "go"),
-        Client("sarama", _from_file("go/go.mod", r"IBM/sarama v(\S+)"), "sarama", "go"),
-        Client("kafkajs", _from_file("node/package.json", r'"kafkajs": "(\S+)"'), "kafkajs", "node"),
+        Client("Java", from_file("java/build.sh", r"build 4\.4 (\S+)"), "java-4.4", "java"),
+        Client("Java (2019)", from_file("java/build.sh", r"build 2\.1 (\S+)"), "java-2.1", "java"),
+        Client("franz-go", from_file("go/go.mod", r"twmb/franz-go v(\S+)"), "franz-go", "go"),
+        Client("sarama", from_file("go/go.mod", r"IBM/sarama v(\S+)"), "sarama", "go"),
+        Client("kafkajs", from_file("node/package.json", r'"kafkajs": "(\S+)"'), "kafkajs", "node"),
     )
 }
 
@@ -139,7 +140,10 @@ class Workshop:
         output = self._folder / toolchain
         output.mkdir()
         command = [str(FOLDER.parent / toolchain / "build.sh"), str(output)]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=BUILD_TIMEOUT_S, check=False)
+        environment = ENVIRONMENT | {"PYTHON": sys.executable}
+        done = subprocess.run(
+            command, env=environment, capture_output=True, text=True, timeout=BUILD_TIMEOUT_S, check=False
+        )
         if done.returncode == NOT_FETCHED:
             return f"the packages for {toolchain} can't be had: {done.stderr.strip()[-300:]}"
         if done.returncode:

@@ -2,7 +2,7 @@
 
 Runs each client's program against the installed ``walrusmq`` (a cluster with ``--nodes N``) and prints the table. The
 exit status is 1 if any result is worse than the page says. ``--write`` updates the page. A client that can't run here
-keeps its old row.
+keeps its old row. The column *rotation* has three nodes of its own, and needs an idle machine: pauses count here.
 """
 
 from __future__ import annotations
@@ -17,10 +17,13 @@ from pathlib import Path
 
 from interop.compat.cells import Cell, Cells
 from interop.compat.programs import CLIENTS, Outcome, Verdict, Workshop
+from interop.compat.rotation import COLUMN, PIPES, measure_rotation
 from interop.compat.scenarios import FEATURES
 from support.clusters import GATEWAY_ONLY, cluster
 
 PAGE = Path(__file__).parents[3] / "docs" / "compatibility.md"
+COLUMNS = (*FEATURES, COLUMN)
+NOT_TRIED = "not tried"
 BLOCK = re.compile(r"(<!-- measured: (clients|remarks) -->\n).*?(<!-- end -->)", re.DOTALL)
 
 
@@ -56,7 +59,8 @@ def documented(page: str) -> Table:
             header = cells(line)
         elif line.startswith("| ") and header and not line.startswith("| ---"):
             name, version, *verdicts = cells(line)
-            table[name] = Row(version, dict(zip(header[2:], verdicts, strict=True)))
+            named = zip(header[2:], verdicts, strict=True)
+            table[name] = Row(version, {column: verdict for column, verdict in named if verdict != NOT_TRIED})
         elif remark := re.fullmatch(r"- (.+), (\w+): (.+)", line):
             table[remark[1]].remarks[remark[2]] = remark[3]
     return table
@@ -64,11 +68,13 @@ def documented(page: str) -> Table:
 
 def rendered(table: Table) -> dict[str, str]:
     """The page's two blocks: the table, and the remarks that say more than their cells."""
-    lines = [["client", "version", *FEATURES], ["---"] * (2 + len(FEATURES))]
-    lines += [[name, row.version, *(row.verdicts[feature] for feature in FEATURES)] for name, row in table.items()]
+    lines = [["client", "version", *COLUMNS], ["---"] * (2 + len(COLUMNS))]
+    lines += [
+        [name, row.version, *(row.verdicts.get(each, NOT_TRIED) for each in COLUMNS)] for name, row in table.items()
+    ]
     remarks = [
         f"- {name}, {feature}: {row.remarks[feature]}\n"
-        for feature in FEATURES
+        for feature in COLUMNS
         for name, row in table.items()
         if feature in row.remarks and row.verdicts[feature] != Verdict.NOT_IN_CLIENT.value
     ]
@@ -85,7 +91,7 @@ def worse(before: Table, now: Table) -> list[str]:
     return [
         f"{name}, {feature}: {row.verdicts[feature]} ({row.remarks.get(feature, 'no remark')})"
         for name, row in now.items()
-        for feature in FEATURES
+        for feature in row.verdicts
         if row.verdicts[feature] != Verdict.PASS.value
         and name in before
         and before[name].verdicts.get(feature) == Verdict.PASS.value
@@ -106,7 +112,7 @@ def measure_all(addresses: Sequence[str], workshop: Workshop) -> tuple[Table, di
 
 def with_absent_rows(table: Table, before: Table) -> Table:
     """All rows, in client order. Clients that weren't measured keep their old rows."""
-    return {name: row for name in CLIENTS if (row := table.get(name) or before.get(name)) is not None}
+    return {name: row for name in PIPES if (row := table.get(name) or before.get(name)) is not None}
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -123,7 +129,15 @@ def main(arguments: Sequence[str]) -> int:
         cluster(Path(folder) / "nodes", options.nodes, settings=settings) as nodes,
     ):
         addresses = [node.gateway or node.bootstrap for node in nodes.nodes.values()]
-        table, absent = measure_all(addresses, Workshop(Path(folder) / "workshop"))
+        workshop = Workshop(Path(folder) / "workshop")
+        table, absent = measure_all(addresses, workshop)
+        nodes.stop()
+        outcomes, without_pipe = measure_rotation(
+            PIPES, workshop, Path(folder) / "rotating", at_once=1, judges_pauses=True
+        )
+    absent |= without_pipe
+    for name, outcome in outcomes.items():
+        table.setdefault(name, Row(PIPES[name].version())).add(COLUMN, outcome)
     print(*rendered(with_absent_rows(table, before)).values(), sep="\n", end="")
     for name, reason in absent.items():
         print(f"not run here, its row is as it was: {name}: {reason}")

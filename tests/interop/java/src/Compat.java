@@ -45,6 +45,14 @@ public final class Compat {
     private Compat() {}
 
     public static void main(String[] arguments) {
+        if (arguments.length == 4 && List.of("produce", "consume").contains(arguments[1])) {
+            if (arguments[1].equals("produce")) {
+                Pipe.produce(arguments[0], arguments[2]);
+            } else {
+                Pipe.consume(arguments[0], arguments[2]);
+            }
+            return;
+        }
         boolean reads = arguments.length == 4 && arguments[1].equals("read");
         if (!reads && (arguments.length != 2 || !FEATURES.containsKey(arguments[1]))) {
             System.err.println("usage: PROGRAM BOOTSTRAP " + FEATURES.keySet());

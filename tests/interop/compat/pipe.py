@@ -1,0 +1,89 @@
+"""Lines into a topic, or a topic into lines, with a client's own defaults: ``BOOTSTRAP produce|consume TOPIC CLIENT``.
+
+See ``rotation.py``.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+from collections.abc import Iterator
+
+bootstrap, mode, topic, client = sys.argv[1:]
+
+
+def lines() -> Iterator[bytes]:
+    return (line.rstrip() for line in sys.stdin.buffer)
+
+
+def show(value: bytes) -> None:
+    print(value.decode(), flush=True)
+
+
+def produce_with_confluent_kafka() -> None:
+    from confluent_kafka import Producer
+
+    producer = Producer({"bootstrap.servers": bootstrap})
+    for line in lines():
+        producer.produce(topic, line, on_delivery=lambda error, _: error and sys.exit(str(error)))
+        producer.poll(0)
+    producer.flush()
+
+
+def consume_with_confluent_kafka() -> None:
+    from confluent_kafka import Consumer
+
+    consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": topic, "auto.offset.reset": "earliest"})
+    consumer.subscribe([topic])
+    while True:
+        message = consumer.poll()
+        if message.error():
+            sys.exit(str(message.error()))
+        show(message.value())
+
+
+def produce_with_kafka_python() -> None:
+    from kafka import KafkaProducer
+
+    producer = KafkaProducer(bootstrap_servers=bootstrap)
+    for sent in [producer.send(topic, line) for line in lines()]:
+        sent.get()
+
+
+def consume_with_kafka_python() -> None:
+    from kafka import KafkaConsumer
+
+    for record in KafkaConsumer(topic, bootstrap_servers=bootstrap, group_id=topic, auto_offset_reset="earliest"):
+        show(record.value)
+
+
+async def produce_with_aiokafka() -> None:
+    from aiokafka import AIOKafkaProducer
+
+    reader = asyncio.StreamReader()
+    await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)
+    async with AIOKafkaProducer(bootstrap_servers=bootstrap) as producer:
+        await asyncio.gather(*[await producer.send(topic, line.rstrip()) async for line in reader])
+
+
+async def consume_with_aiokafka() -> None:
+    from aiokafka import AIOKafkaConsumer
+
+    async with AIOKafkaConsumer(
+        topic, bootstrap_servers=bootstrap, group_id=topic, auto_offset_reset="earliest"
+    ) as consumer:
+        async for record in consumer:
+            show(record.value)
+
+
+def produce_with_kcat() -> None:
+    os.execlp("kcat", "kcat", "-b", bootstrap, "-P", "-t", topic)
+
+
+def consume_with_kcat() -> None:
+    os.execlp("kcat", "kcat", "-b", bootstrap, "-u", "-q", "-Xauto.offset.reset=earliest", "-G", topic, topic)
+
+
+if (running := globals()[f"{mode}_with_{client.replace('-', '_')}"]()) is not None:
+    asyncio.run(running)

@@ -1,0 +1,38 @@
+import java.io.BufferedReader;
+import java.io.InputStreamReader;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.producer.KafkaProducer;
+import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.serialization.StringDeserializer;
+import org.apache.kafka.common.serialization.StringSerializer;
+
+/** Lines into a topic, or a topic into lines, with the client's own defaults. See {@code compat/rotation.py}. */
+final class Pipe {
+    private Pipe() {}
+
+    static void produce(String bootstrap, String topic) {
+        Map<String, Object> settings = Map.of("bootstrap.servers", bootstrap);
+        try (var producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer())) {
+            new BufferedReader(new InputStreamReader(System.in)).lines()
+                    .forEach(line -> producer.send(new ProducerRecord<>(topic, line), (stored, error) -> {
+                        if (error != null) {
+                            System.err.println(error);
+                            Runtime.getRuntime().halt(1);
+                        }
+                    }));
+        }
+    }
+
+    static void consume(String bootstrap, String topic) {
+        Map<String, Object> settings =
+                Map.of("bootstrap.servers", bootstrap, "group.id", topic, "auto.offset.reset", "earliest");
+        var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
+        consumer.subscribe(List.of(topic));
+        while (true) {
+            consumer.poll(Duration.ofSeconds(1)).forEach(record -> System.out.println(record.value()));
+        }
+    }
+}

@@ -1,0 +1,56 @@
+// Lines into a topic, or a topic into lines, with a client's own defaults: pipe BOOTSTRAP produce|consume TOPIC CLIENT.
+// See compat/rotation.py.
+
+const [bootstrap, mode, topic, client] = process.argv.slice(2)
+
+/** The whole lines of each piece of the input. */
+async function* lines() {
+  let rest = ''
+  for await (const piece of process.stdin.setEncoding('utf8')) {
+    const found = (rest + piece).split('\n')
+    rest = found.pop()
+    if (found.length) yield found
+  }
+}
+
+async function kafkajs() {
+  const { Kafka, logLevel } = (await import('kafkajs')).default
+  // Its default logger writes to stdout.
+  const logCreator = () => (entry) => console.error(entry.log.message, entry.log.error ?? '')
+  return new Kafka({ brokers: [bootstrap], logLevel: logLevel.ERROR, logCreator })
+}
+
+const PROGRAMS = {
+  async 'produce kafkajs'() {
+    const producer = (await kafkajs()).producer()
+    await producer.connect()
+    for await (const values of lines()) await producer.send({ topic, messages: values.map((value) => ({ value })) })
+    await producer.disconnect()
+  },
+
+  async 'consume kafkajs'() {
+    const consumer = (await kafkajs()).consumer({ groupId: topic })
+    await consumer.connect()
+    await consumer.subscribe({ topic, fromBeginning: true })
+    await consumer.run({ eachMessage: async ({ message }) => console.log(String(message.value)) })
+  },
+
+  async 'produce @platformatic/kafka'() {
+    const { Producer } = await import('@platformatic/kafka')
+    const producer = new Producer({ clientId: 'pipe', bootstrapBrokers: [bootstrap] })
+    for await (const values of lines()) {
+      await producer.send({ messages: values.map((value) => ({ topic, value: Buffer.from(value) })) })
+    }
+    await producer.close()
+  },
+
+  async 'consume @platformatic/kafka'() {
+    const { Consumer } = await import('@platformatic/kafka')
+    const consumer = new Consumer({ clientId: 'pipe', groupId: topic, bootstrapBrokers: [bootstrap] })
+    for await (const message of await consumer.consume({ topics: [topic], mode: 'earliest' })) {
+      console.log(String(message.value))
+    }
+  },
+}
+
+await PROGRAMS[`${mode} ${client}`]()
