@@ -114,7 +114,7 @@ class Coordinators:
         """Start what hands out the records of share groups."""
         from walrusmq.broker.shares.deliveries import Deliveries
 
-        deliveries = Deliveries(self._parts, self._services.led, self.share_store(), self._services.cluster.request)
+        deliveries = Deliveries(self._parts, self._services.led, self.share_store())
         self._opened.push_async_callback(deliveries.stop)
         return deliveries
 

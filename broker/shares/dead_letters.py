@@ -7,7 +7,6 @@ import logging
 from collections.abc import Sequence
 from functools import partial
 
-from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.topic_ids import new_topic_id
 from walrusmq.broker.metadata.topics import DEFAULT_COUNT, TopicPlanner
@@ -18,7 +17,6 @@ from walrusmq.broker.security.dead_letter_rights import would_gain_copies
 from walrusmq.broker.security.denials import new_authorizer
 from walrusmq.broker.settings.group_configs import takes_dead_letters
 from walrusmq.broker.shares.share_partition import Counts, Rules, State
-from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import (
     InvalidConfig,
     KafkaError,
@@ -29,14 +27,16 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig
-from walrusmq.protocol.messages.internal.hand_over_batches import BatchOutcome, HandedOverBatch, HandOverBatchesRequest
+from walrusmq.protocol.messages.internal.hand_over_batches import BatchOutcome, HandedOverBatch
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.protocol.records.header import HEADER_BYTES
 from walrusmq.protocol.records.record_bytes import unpack, walk
 from walrusmq.protocol.records.scan import DamagedLog, scan_headers
 from walrusmq.runtime.log_budget import LogBudget
+from walrusmq.runtime.waits import Deferred
 from walrusmq.segments.log.producers import UNKNOWN_SENDER
 from walrusmq.segments.partition import Partition
+from walrusmq.segments.queued_batches import QueuedBatch
 
 logger = logging.getLogger("walrusmq.shares")
 
@@ -47,7 +47,6 @@ READ_BYTES = 1 << 18
 READ_PAUSE_S = 0.02
 READ_TRIES = 500
 """How long another node, or the object store, has to send the records."""
-APPEND_TIMEOUT_MS = 10_000
 RECORD_BYTES = 80
 """More than a letter needs besides its key, its value and the text of its headers."""
 TOPIC_CONFIGS = {"errors.deadletterqueue.group.enable": "true", "message.timestamp.type": "LogAppendTime"}
@@ -64,10 +63,9 @@ Contents = dict[int, tuple[bytes | None, bytes | None]]
 class DeadLetters:
     """One per node. A letter is written at least once: again if its outcome is unknown, or the leader changes."""
 
-    def __init__(self, node: NodeParts, led: LedPartitions, send_request: SendRequest, counts: Counts) -> None:
+    def __init__(self, node: NodeParts, led: LedPartitions, counts: Counts) -> None:
         self._node = node
         self._led = led
-        self._send_request = send_request
         self._counts = counts
         self._authorizer = new_authorizer(node.settings, node.image, node.metrics, node.clock)
         self._lines = LogBudget(1)
@@ -137,20 +135,19 @@ class DeadLetters:
 
     async def _append(self, topic: TopicImage, index: int, batch: bytes) -> None:
         """Return once the batch is acknowledged."""
-        sent, partition = HandedOverBatch(sender=UNKNOWN_SENDER, records=batch), self._led.get(topic.id, index)
-        if partition is not None:
-            appended: asyncio.Future[BatchOutcome] = asyncio.get_running_loop().create_future()
-            append_handed_over(self._led.appends, partition, sent, appended)
-            outcome = await appended
-        else:
-            leader = topic.partitions[index].open.leader
-            request = HandOverBatchesRequest(topic_id=topic.id, partition=index, batches=[sent])
-            try:
-                response = await self._send_request(leader, request, APPEND_TIMEOUT_MS)
-            except TransportError as error:
-                raise RequestTimedOut(f"node {leader} leads {topic.name}-{index}: {error}") from error
-            outcome = response if response.error_code else response.outcomes[0]
-        if outcome.error_code:
+        partition = self._led.get(topic.id, index)
+        if partition is None:
+            forwarded = Deferred()
+            letters = QueuedBatch(memoryview(batch), forwarded.resolve, UNKNOWN_SENDER, None)
+            self._led.hand_overs.forward((topic.id, index), letters)
+            if isinstance(error := await forwarded.wait(), KafkaError):
+                raise error_for(error.code, str(error))
+            return
+        appended: asyncio.Future[BatchOutcome] = asyncio.get_running_loop().create_future()
+        append_handed_over(
+            self._led.appends, partition, HandedOverBatch(sender=UNKNOWN_SENDER, records=batch), appended
+        )
+        if (outcome := await appended).error_code:
             raise error_for(outcome.error_code, outcome.error_message or "")
 
 

@@ -7,7 +7,6 @@ from collections.abc import Hashable, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
-from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.groups.share_state import ShareKey
 from walrusmq.broker.groups.share_store import ShareStore
 from walrusmq.broker.node_parts import NodeParts
@@ -63,14 +62,14 @@ class QueueStatus(NamedTuple):
 class Deliveries:
     """One per node, made for its first ShareFetch. Used on the event loop."""
 
-    def __init__(self, node: NodeParts, led: LedPartitions, store: ShareStore, send_request: SendRequest) -> None:
+    def __init__(self, node: NodeParts, led: LedPartitions, store: ShareStore) -> None:
         self.sessions = Sessions(lambda: node.settings.group_share_max_share_sessions, Member)
         self.rules = GroupRules(node)
         self.counts = Counts()
         self._led = led
         self._slicer = node.slicer
         self._queues: dict[ShareKey, LedQueue] = {}
-        letters = DeadLetters(node, led, send_request, self.counts)
+        letters = DeadLetters(node, led, self.counts)
         self._parts = QueueParts(
             node, store, self.rules, Reader(), letters, self.counts, Tasks(logger), LogBudget(LINES_PER_S), self._closed
         )

@@ -21,11 +21,15 @@ from walrusmq.protocol.records.batch import Record, encode_batch
 
 
 def settings(folder: Path, **given: Any) -> Settings:
-    """Settings for a node on free ports that deletes files immediately. ``given`` uses underscores for dots."""
+    """Settings for a node on free ports that deletes files immediately. ``given`` uses underscores for dots.
+
+    With ``listen=None``, it has only the ports in ``listeners``.
+    """
     usual = {"listen": "127.0.0.1:0", "internal.listen": "127.0.0.1:0", "http.listen": "127.0.0.1:0"}
     usual["log.segment.delete.delay.ms"] = "0"
-    named = {name.replace("_", "."): str(value) for name, value in given.items()}
-    return Settings.load({**usual, "data.dir": str(folder), **named})
+    named = {name.replace("_", "."): value for name, value in given.items()}
+    chosen = {**usual, "data.dir": folder, **named}
+    return Settings.load({name: str(value) for name, value in chosen.items() if (name, value) != ("listen", None)})
 
 
 @asynccontextmanager

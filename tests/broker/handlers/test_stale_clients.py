@@ -12,13 +12,16 @@ import pytest
 import pytest_asyncio
 from support.embedded import Wire, batch_of, create_topic, fetch, produce
 from support.embedded_clusters import leading, put, roll, three_nodes
+from support.logins import ADA, PASSWORD, log_in
 from support.reading import found_in, only_partition
 from support.waiting import until
 
+from walrusmq import Admin
 from walrusmq.broker.handlers import stale_clients
 from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import hand_overs
 from walrusmq.broker.server.dispatcher import LARGEST_POOLED_BYTES
+from walrusmq.client.access import Acl, AclFilter
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import offset_for_leader_epoch as epochs
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
@@ -312,3 +315,34 @@ async def test_a_client_is_redirected_if_the_leaders_client_port_cannot_be_reach
         nodes[1].listener.stop_accepting()
         assert only_partition(await wire.ask(fetch(topic, 0), 11)).error_code == NOT_LEADER
         assert only_partition(await wire.ask(produce(topic, batch_of(b"x")), 9)).error_code == 0
+
+
+async def test_a_former_leader_applies_the_rights_and_quotas_of_whoever_has_logged_in(tmp_path: Path) -> None:
+    given: dict[str, Any] = {
+        "listen": None,
+        "listeners": "SASL_PLAINTEXT://127.0.0.1:0",
+        "first_user": "ada",
+        "first_password": PASSWORD,
+    }
+    given |= {"authorizer": "standard", "super_users": "User:ada", "cluster_secret": "the same on all nodes"}
+    async with (
+        three_nodes(tmp_path, **SETTINGS, **given) as nodes,
+        Admin(nodes[0].bootstrap_servers, **ADA) as admin,
+        await Wire.to(nodes[0]) as wire,
+    ):
+        await admin.create_topic("t", partitions=1)
+        await admin.set_user("bob", PASSWORD)
+        await admin.create_acls(Acl.allow("User:bob", each, topic="t") for each in ("read", "write"))
+        await admin.alter_quotas({"producer_byte_rate": 100_000, "consumer_byte_rate": 100_000}, user="bob")
+        await log_in(wire, "PLAIN", "bob")
+        for node_id in (1, 2):
+            await roll(nodes, "t", node_id)
+        writing, reading = produce("t", batch_of(bytes(150_000))), fetch("t", 0)
+        assert only_partition(await wire.ask(writing, 9)).error_code == 0
+        assert found_in(only_partition(await wire.ask(reading, 11))) == [(0, bytes(150_000))]
+        assert [len(node.metrics.throttled_seconds) for node in nodes] == [2, 0, 0]
+        await admin.delete_acls([AclFilter(principal="User:bob")])
+        for asked in ((writing, 9), (reading, 11)):
+            assert only_partition(await wire.ask(*asked)).error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
+        wire.send(produce("t", batch_of(b"a", b"b"), acks=0), 9)
+        await until(lambda: nodes[0].metrics.dropped_records == 2)

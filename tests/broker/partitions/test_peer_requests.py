@@ -1,17 +1,22 @@
-"""Segment requests from other nodes are always validated."""
+"""Requests from other nodes are always validated, and what they store is durable before it is confirmed."""
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 from typing import Any
 
-from support.embedded import Wire, create_topic, running_node
+from support.crash_disk import CrashDisk
+from support.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.waiting import until
 
 from walrusmq.broker.partitions.peer_requests import PeerRequests
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.internal import Purpose
+from walrusmq.protocol.messages.internal.hand_over_batches import HandedOverBatch, HandOverBatchesRequest
 from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentRequest
+from walrusmq.protocol.records.markers import Marker, encode_marker
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
 from walrusmq.segments.log.producers import ProducerSnapshot
 
@@ -38,3 +43,25 @@ async def test_an_invalid_segment_offer_is_rejected_and_leaves_no_files(tmp_path
         producers = encode_snapshot([ProducerSnapshot(7, 0, 0, ())])
         assert await outcome(producers=producers) == ErrorCode.NONE
         assert len(list((tmp_path / "topics").glob("*-0"))) == 1
+
+
+async def test_a_handed_over_marker_is_synced_before_it_is_acknowledged(tmp_path: Path) -> None:
+    disk = CrashDisk(tmp_path)
+    lazy = running_node(tmp_path, files=disk, fsync="interval", fsync_interval_ms=3_600_000)
+    async with lazy as node, await Wire.to(node) as wire:
+        topic_id = await create_topic(wire, "t")
+        await wire.ask(produce("t", batch_of(b"makes the file")), 9)
+        partition, peers = node.led.find("t", 0, -1), node.partitions._peer_handlers()
+
+        def hand_over(records: bytes, *, is_marker: bool) -> Any:
+            batches = [HandedOverBatch(records=records, is_marker=is_marker)]
+            return peers[HandOverBatchesRequest](HandOverBatchesRequest(topic_id=topic_id, batches=batches), PEER)
+
+        with disk.held("fdatasync"):
+            marker = encode_marker(Marker(7, 0, 1, is_commit=True), node.clock.now_ms())
+            ending = asyncio.create_task(hand_over(marker, is_marker=True))
+            await until(lambda: partition.log_end_offset == 2)
+            assert (await hand_over(batch_of(b"needs no sync"), is_marker=False)).outcomes[0].base_offset == 2
+            assert not ending.done()
+        assert (await ending).outcomes[0].base_offset == 1
+        assert partition.log.synced_offset >= 2

@@ -93,8 +93,7 @@ class Trial:
         """Returns the group's generation before the first rotation."""
         await self._until(lambda: bool(self._seen), "a first record")
         await self._catch_up()
-        while not (generation := await self._generation()):  # noqa: ASYNC110
-            await asyncio.sleep(TICK_S)
+        generation = await self._generation()
         self._arrivals_s = [time.monotonic()]
         for _ in range(ROTATIONS):
             refusals = [each.error_message async for each in refused_rollovers(admin, self._topic, [0])]
@@ -120,8 +119,12 @@ class Trial:
         await self._until(lambda: max(self._seen) >= number, "new records")
 
     async def _generation(self) -> float:
-        nodes, labels = self._nodes.nodes.values(), {"consumergroup": self._topic}
-        return await asyncio.to_thread(lambda: max(node.metric(GROUP_GENERATION.name, **labels) for node in nodes))
+        """On a busy machine, a scrape may lack the groups of a node that answers late."""
+        line, until_s = f'{GROUP_GENERATION.name}{{consumergroup="{self._topic}"}}', time.monotonic() + PATIENCE_S
+        while line not in (page := await asyncio.to_thread(self._nodes.nodes[1].page, "/metrics/kafka")):
+            require(time.monotonic() < until_s, "the group's generation isn't among the metrics")
+            await asyncio.sleep(1)
+        return float(page.partition(line)[2].split()[0])
 
     async def _until(self, condition: Callable[[], bool], what: str, patience_s: float = PATIENCE_S) -> None:
         until_s = time.monotonic() + patience_s
