@@ -7,6 +7,8 @@ A client's *pipe* is a program that only produces its input, or prints what it c
 from __future__ import annotations
 
 import asyncio
+import os
+import signal
 import tempfile
 import time
 from collections import Counter
@@ -156,14 +158,14 @@ class Trial:
         with tempfile.TemporaryFile() as errors:
             pipe = asyncio.subprocess.PIPE
             process = await asyncio.create_subprocess_exec(
-                *self._command, *arguments, stdin=pipe, stdout=pipe, stderr=errors, env=ENVIRONMENT
+                *self._command, *arguments, stdin=pipe, stdout=pipe, stderr=errors, env=ENVIRONMENT, process_group=0
             )
             self._running[mode] = process, errors
             try:
                 yield process
             finally:
                 with suppress(ProcessLookupError):
-                    process.kill()
+                    os.killpg(process.pid, signal.SIGKILL)  # a script may have started the program
                 await process.communicate()
 
 
@@ -186,6 +188,7 @@ def measure_rotation(
                 print(f"{name}: the longest pause was {trial.longest_pause_s:.2f} s", flush=True)
                 require(not judges_pauses or trial.longest_pause_s < MAX_PAUSE_S, "a pause of a second or more")
             except Missing as reason:
+                print(f"{name}: {reason}", flush=True)
                 return Outcome(Verdict.MISSING, str(reason))
         return Outcome(Verdict.PASS, "")
 
