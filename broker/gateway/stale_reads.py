@@ -10,8 +10,7 @@ from walrusmq.broker.gateway.context import ForwardingContext
 from walrusmq.broker.gateway.fetch import ForwardedFetch
 from walrusmq.broker.gateway.forwarder import Forwarder, collect
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.fetch import FetchPlan
-from walrusmq.broker.handlers.fetch_sessions import PartitionKey
+from walrusmq.broker.handlers.fetch_sessions import FetchPlan, PartitionKey
 from walrusmq.broker.handlers.stale_clients import Entry, epoch_to_check, read_refusal_here
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.fetch import FetchRequest, FetchResponse

@@ -16,6 +16,7 @@ from walrusmq.broker.handlers.fetch_sessions import (
     FINAL_EPOCH,
     INITIAL_EPOCH,
     NO_SESSION,
+    FetchPlan,
     PartitionKey,
     Session,
     TopicKey,
@@ -57,9 +58,6 @@ READ_COMMITTED = 1
 MAX_WAIT_MS = 300_000
 #: A fetch of more partitions than this is processed in slices.
 SHORT_PARTITIONS = 200
-
-FetchPlan = tuple[list[WantedPartition], Session | None, bool]
-"""The partitions to read, the session, and whether the answer must name all of them."""
 
 
 @dataclass(slots=True)

@@ -77,6 +77,10 @@ class Session:
         return is_news
 
 
+FetchPlan = tuple[list[WantedPartition], Session | None, bool]
+"""The partitions to read, the session, and whether the answer must name all of them."""
+
+
 def has_nothing_new(partition: Partition, requested: WantedPartition, is_committed_only: bool) -> bool:
     """Whether a session's client is at its end of the partition, and has the latest state.
 

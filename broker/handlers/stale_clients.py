@@ -11,12 +11,11 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Protocol
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.fetch_sessions import PartitionKey, TopicKey
+from walrusmq.broker.handlers.fetch_sessions import FetchPlan, PartitionKey, TopicKey
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 
 if TYPE_CHECKING:
-    from walrusmq.broker.handlers.fetch import FetchPlan
     from walrusmq.protocol.messages.fetch import FetchRequest, FetchResponse
 
 Entry = tuple[PartitionKey, Any]
