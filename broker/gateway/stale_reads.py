@@ -11,7 +11,7 @@ from walrusmq.broker.gateway.fetch import ForwardedFetch
 from walrusmq.broker.gateway.forwarder import Forwarder, collect
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.fetch_sessions import FetchPlan, PartitionKey
-from walrusmq.broker.handlers.stale_clients import Entry, epoch_to_check, read_refusal_here
+from walrusmq.broker.handlers.stale_clients import Entry, count_forwarded, epoch_to_check, read_refusal_here
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.fetch import FetchRequest, FetchResponse
 from walrusmq.protocol.messages.list_offsets import ListOffsetsRequest
@@ -38,6 +38,9 @@ class StaleReads(Forwarder):
 
         response: FetchResponse = await self._run(
             lambda forwarding: ForwardedFetch(request, plan, forwarding, refusal, last_fetched_epoch).answer(), context
+        )
+        count_forwarded(
+            context, sum(len(each.records or b"") for topic in response.responses for each in topic.partitions)
         )
         return response
 

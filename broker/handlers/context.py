@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeVar
 
 from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.handlers.failover_waits import FailoverWaits
-from walrusmq.broker.handlers.fetch_sessions import FetchSessions
+from walrusmq.broker.handlers.fetch_sessions import FetchPlan, FetchSessions, PartitionKey
 from walrusmq.broker.handlers.image_cache import MAX_ENCODED_RESPONSES, ImageCache
 from walrusmq.broker.handlers.listed_nodes import ListedNodes
 from walrusmq.broker.metadata.commands import AllocateProducerIds
@@ -34,7 +34,6 @@ if TYPE_CHECKING:
     from walrusmq.broker.cluster.cluster import Cluster
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.groups.share_store import ShareStore
-    from walrusmq.broker.handlers.stale_clients import Reads
     from walrusmq.broker.server.connection import Connection
     from walrusmq.broker.server.handling import EncodedResponse
     from walrusmq.broker.server.logins import Logins
@@ -42,6 +41,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.transactions.coordinator import TransactionCoordinator
     from walrusmq.broker.transactions.traffic import Traffic
     from walrusmq.protocol.messages.describe_cluster import Entrance
+    from walrusmq.protocol.messages.fetch import FetchRequest, FetchResponse
     from walrusmq.protocol.messages.metadata import MetadataResponseTopic
     from walrusmq.runtime.disk_health import DiskHealth
 
@@ -83,6 +83,21 @@ class WaitingFetch(Protocol):
     """A fetch that waits for records."""
 
     def end(self) -> None: ...
+
+
+class Reads(Protocol):
+    """Asks the leaders on behalf of a client of this node (see ``gateway/stale_reads.py``)."""
+
+    def has_room(self, context: Context) -> bool:
+        """Whether there are enough file descriptors for this client's links."""
+
+    async def fetch(self, request: FetchRequest, plan: FetchPlan, context: Context) -> FetchResponse:
+        """Read each partition of the plan from its leader, which may be this node."""
+
+    async def ask_leaders(
+        self, request: Any, entries: list[tuple[PartitionKey, Any]], context: Context
+    ) -> dict[PartitionKey, Any]:
+        """The leaders' answers to these partitions of a ListOffsets or OffsetForLeaderEpoch request."""
 
 
 @dataclass(slots=True, kw_only=True)

@@ -27,6 +27,7 @@ from walrusmq.broker.handlers.needs import in_handler
 from walrusmq.broker.handlers.stale_clients import (
     GATEWAY_CLIENT_ID,
     epoch_to_check,
+    has_only_rotated,
     is_fetch_redirected,
     read_refusal_here,
 )
@@ -53,6 +54,9 @@ FIRST_VERSION_WITH_IDS = 13
 #: The first version that reports the leader's address (KIP-951).
 FIRST_VERSION_WITH_LEADERS = 16
 ERRORS_WITH_LEADER_HINT = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH)
+#: librdkafka takes the leader from any response, but backs off for 500 ms after an error. So after a rotation it gets
+#: neither records nor an error, until it has asked the same so often that its answer is held back for longer than this.
+MAX_HIDING_HOLD_MS = 128
 READ_COMMITTED = 1
 #: The longest that a fetch waits, whatever the client asks for.
 MAX_WAIT_MS = 300_000
@@ -412,7 +416,9 @@ class Fetch:
         response = self._response = FetchResponse(session_id=session.id if session is not None else NO_SESSION)
         topics: dict[TopicKey, FetchableTopicResponse] = {}
         leaders: set[int] = set()
+        may_hide = False
         if self._errors is not None:
+            may_hide = self._context.connection.is_librdkafka and self._errors.hold_ms <= MAX_HIDING_HOLD_MS
             self._errors.answered()
         for requested, data in self._found:
             yield
@@ -427,6 +433,8 @@ class Fetch:
                     leader = leader_hint(self._context, requested.topic, requested.index)
                     data.current_leader = LeaderIdAndEpoch(leader_id=leader.node_id, leader_epoch=leader.epoch)
                     leaders.add(leader.node_id)
+                    if may_hide and has_only_rotated(self._context, requested, leader.epoch):
+                        data.error_code = 0
             if data.records:
                 self._watch_progress(requested)
             if session is not None and not session.must_report(requested, data, self._session_is_new):

@@ -14,7 +14,7 @@ from walrusmq.broker.handlers.needs import WRITE, each_topic, on_transactional_i
 from walrusmq.broker.handlers.produce_fast_path import ProduceFastPath, longest_wait_s, origin_of
 from walrusmq.broker.handlers.stale_clients import (
     FIRST_PRODUCE_WITH_LEADERS,
-    ForwardedRate,
+    count_forwarded,
     is_batch_redirected,
     is_idempotent,
     stands_in,
@@ -300,14 +300,8 @@ class PendingProduce:
             self._refused(part, outcome, log_start_offset)
         else:
             self._stored(outcome, size, part, log_start_offset)
-            self._has_moved |= self._is_busy_after(size) or keeps_order
+            self._has_moved |= count_forwarded(self._context, size) or keeps_order
         self._finish_if_done()
-
-    def _is_busy_after(self, size: int) -> bool:
-        """Count a batch that another node has stored."""
-        rate = self._context.prepared.setdefault(ForwardedRate, ForwardedRate())
-        is_busy: bool = rate.add(size, self._context.node.clock.monotonic())
-        return is_busy
 
     def outcome(self, timeout_ms: int) -> Any:
         """What the handler returns: the response, a Deferred of it, or what acks=0 gets.
@@ -338,7 +332,7 @@ class PendingProduce:
             self._refused(part, outcome, partition.log_start_offset)
         else:
             self._appended(partition, outcome, size, part)
-            self._has_moved |= partition.is_gone and self._is_busy_after(size)
+            self._has_moved |= partition.is_gone and count_forwarded(self._context, size)
             if self._acks == 0:
                 self._stop_waiting_for_syncs()
         self._finish_if_done()

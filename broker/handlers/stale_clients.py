@@ -2,21 +2,18 @@
 
 Kafka's clients are written for leaders that rarely move. Many lose records, leave their group or pause when they are
 told NOT_LEADER_OR_FOLLOWER. A request's version doesn't tell them apart: @platformatic/kafka sends Fetch 17, and
-ignores the leader in the response. So only clients that are known by name are redirected.
+ignores the leader in the response. So only clients that are known by name are redirected, and only if it pays.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.fetch_sessions import FetchPlan, PartitionKey, TopicKey
+from walrusmq.broker.handlers.fetch_sessions import PartitionKey, TopicKey, WantedPartition
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
-
-if TYPE_CHECKING:
-    from walrusmq.protocol.messages.fetch import FetchRequest, FetchResponse
 
 Entry = tuple[PartitionKey, Any]
 """A partition, and what a request or a response says about it."""
@@ -29,23 +26,10 @@ GATEWAY_CLIENT_ID = "walrusmq-gateway"
 FOLLOWERS_OF_HINTS = frozenset({"apache-kafka-java", "kgo", "walrusmq"})
 FIRST_FETCH_WITH_LEADERS = 16
 FIRST_PRODUCE_WITH_LEADERS = 10
-#: A producer is busy once this much was forwarded for it within `BUSY_S`. Only then is a redirect worth its price:
-#: two warnings in a Java producer's log, or a risk to the order of batches that aren't idempotent.
+#: A client is busy once this much was forwarded for it within `BUSY_S`. Only then is a redirect worth its price: a
+#: pause, two warnings in a Java producer's log, or a risk to the order of batches that aren't idempotent.
 BUSY_BYTES = 1 << 23
 BUSY_S = 1.0
-
-
-class Reads(Protocol):
-    """Asks the leaders on behalf of a client of this node (see ``gateway/stale_reads.py``)."""
-
-    def has_room(self, context: Context) -> bool:
-        """Whether there are enough file descriptors for this client's links."""
-
-    async def fetch(self, request: FetchRequest, plan: FetchPlan, context: Context) -> FetchResponse:
-        """Read each partition of the plan from its leader, which may be this node."""
-
-    async def ask_leaders(self, request: Any, entries: list[Entry], context: Context) -> dict[PartitionKey, Any]:
-        """The leaders' answers to these partitions of a ListOffsets or OffsetForLeaderEpoch request."""
 
 
 async def forward_refused(request: Any, refused: Sequence[tuple[Entry, Any]], context: Context) -> None:
@@ -105,8 +89,14 @@ def epoch_to_check(context: Context, topic: TopicKey, index: int, leader_epoch: 
     return NO_EPOCH if leader_epoch < known.partitions[index].open.leader_epoch else leader_epoch
 
 
+def has_only_rotated(context: Context, requested: WantedPartition, leader_epoch: int) -> bool:
+    """Whether ``leader_epoch`` is later than the consumer's, and nothing has failed in between."""
+    known = requested.current_leader_epoch
+    return 0 <= known < leader_epoch and epoch_to_check(context, requested.topic, requested.index, known) == NO_EPOCH
+
+
 def is_fetch_redirected(context: Context, leader_epoch: int) -> bool:
-    """Whether the consumer is better off with an error.
+    """Whether the consumer is better off at the leader.
 
     librdkafka is, as soon as it knows epochs. If it learns of a new one while a fetch moves its position, it sees a
     truncation, and reads records again.
@@ -114,7 +104,7 @@ def is_fetch_redirected(context: Context, leader_epoch: int) -> bool:
     connection = context.connection
     if connection.is_librdkafka:
         return leader_epoch >= 0
-    return context.api_version >= FIRST_FETCH_WITH_LEADERS and connection.software in FOLLOWERS_OF_HINTS
+    return context.api_version >= FIRST_FETCH_WITH_LEADERS and _is_busy_follower(context)
 
 
 def is_idempotent(batch: memoryview | None) -> bool:
@@ -124,14 +114,22 @@ def is_idempotent(batch: memoryview | None) -> bool:
 
 def is_batch_redirected(context: Context, batch: memoryview | None) -> bool:
     """Whether the producer is better off with an error. librdkafka never is: it takes the leader from a success."""
-    rate = context.prepared.get(ForwardedRate)
-    if rate is None or context.node.clock.monotonic() >= rate.busy_until_s:
-        return False
-    takes_hint = context.api_version >= FIRST_PRODUCE_WITH_LEADERS and context.connection.software in FOLLOWERS_OF_HINTS
-    return takes_hint and is_idempotent(batch)
+    return context.api_version >= FIRST_PRODUCE_WITH_LEADERS and _is_busy_follower(context) and is_idempotent(batch)
 
 
-class ForwardedRate:
+def _is_busy_follower(context: Context) -> bool:
+    rate = context.prepared.get(_ForwardedRate)
+    is_busy = rate is not None and context.node.clock.monotonic() < rate.busy_until_s
+    return is_busy and context.connection.software in FOLLOWERS_OF_HINTS
+
+
+def count_forwarded(context: Context, size_bytes: int) -> bool:
+    """Count records that have passed through this node, and return whether their client is busy."""
+    rate: _ForwardedRate = context.prepared.setdefault(_ForwardedRate, _ForwardedRate())
+    return rate.add(size_bytes, context.node.clock.monotonic())
+
+
+class _ForwardedRate:
     """How much is forwarded for one connection."""
 
     __slots__ = ("_bytes", "_since_s", "busy_until_s")
@@ -141,7 +139,7 @@ class ForwardedRate:
         self._since_s = self.busy_until_s = float("-inf")
 
     def add(self, size_bytes: int, now_s: float) -> bool:
-        """Count a forwarded batch, and return whether the producer is busy."""
+        """Returns whether the client is busy."""
         if now_s - self._since_s > BUSY_S:
             self._bytes, self._since_s = 0, now_s
         self._bytes += size_bytes

@@ -14,7 +14,7 @@ from support.embedded import Wire, batch_of, create_topic, fetch, produce
 from support.embedded_clusters import leading, put, roll, three_nodes
 from support.logins import ADA, PASSWORD, log_in
 from support.reading import found_in, only_partition
-from support.waiting import until
+from support.waiting import PATIENCE_S, until
 
 from walrusmq import Admin
 from walrusmq.broker.handlers import stale_clients
@@ -252,24 +252,42 @@ async def test_an_old_epoch_is_good_until_a_rollover_may_have_cut_the_log(nodes:
 
 
 @pytest.mark.parametrize(
-    ("software", "version", "has_epoch", "is_redirected"),
+    ("software", "version", "has_epoch", "codes"),
     [
-        ("apache-kafka-java", 17, True, True),
-        ("apache-kafka-java", 13, True, False),
-        ("kgo", 17, True, True),
-        ("librdkafka", 11, True, True),
-        ("librdkafka", 11, False, False),
-        ("platformatic-kafka", 17, True, False),
+        ("apache-kafka-java", 17, True, [0, NOT_LEADER]),
+        ("apache-kafka-java", 13, True, [0, 0]),
+        ("kgo", 17, True, [0, NOT_LEADER]),
+        ("librdkafka", 11, True, [NOT_LEADER, NOT_LEADER]),
+        ("librdkafka", 11, False, [0, 0]),
+        ("platformatic-kafka", 17, True, [0, 0]),
     ],
 )
-async def test_only_consumers_that_are_known_to_follow_are_redirected(
-    nodes: Nodes, wire: Wire, software: str, version: int, has_epoch: bool, is_redirected: bool
-) -> None:
+async def test_only_consumers_that_are_known_to_follow_are_redirected_and_most_only_once_they_are_busy(
+    nodes: Nodes, wire: Wire, monkeypatch: pytest.MonkeyPatch, software: str, version: int, has_epoch: bool,
+    codes: list[int],
+) -> None:  # fmt: skip
+    monkeypatch.setattr(stale_clients, "BUSY_S", 3600)
+    monkeypatch.setattr(stale_clients, "BUSY_BYTES", 0)
     topic = await led_by_one(nodes, wire)
     request = fetch_with_epoch(nodes, topic, 0, epoch_of(nodes, topic) if has_epoch else -1)
     await roll(nodes, topic, 2)
+    await put(nodes, topic, b"x")
     await introduce(wire, software)
-    assert only_partition(await wire.ask(request, version)).error_code == (NOT_LEADER if is_redirected else 0)
+    assert [only_partition(await wire.ask(request, version)).error_code for _ in codes] == codes
+
+
+async def test_librdkafka_is_told_the_leader_without_an_error_unless_it_keeps_asking(nodes: Nodes, wire: Wire) -> None:
+    topic = await led_by_one(nodes, wire)
+    await put(nodes, topic, b"x")
+    request = fetch_with_epoch(nodes, topic, 0, epoch_of(nodes, topic))
+    await roll(nodes, topic, 2)
+    await introduce(wire, "librdkafka")
+    part = only_partition(await wire.ask(request, 16))
+    assert (part.error_code, part.current_leader.leader_id, found_in(part)) == (0, 2, [])
+    async with asyncio.timeout(PATIENCE_S):
+        while not part.error_code:
+            part = only_partition(await wire.ask(request, 16))
+    assert part.error_code == NOT_LEADER
 
 
 async def test_a_node_that_never_led_refuses_and_so_does_one_without_a_lease(
