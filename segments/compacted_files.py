@@ -79,6 +79,8 @@ def salvage(
                         writer.add(_new_marker(abort, segment))
                 writer.add(kept)
                 intact_bytes += len(kept.data)
+            if not intact_bytes:
+                files.pread(fd, SECTOR_BYTES, 0)  # raises if the disk reads nothing, which may pass, unlike damage
             for abort in waiting if intact_bytes else ():
                 writer.add(_new_marker(abort, segment))
             new = writer.finish()
