@@ -34,17 +34,18 @@ class Unnamed(NamedTuple):
     generation: int
     key: str
     size_bytes: int
+    modified_ms: int
 
 
 async def unnamed_objects(bucket: Bucket, folder: str, named: set[str]) -> dict[PartitionKey, list[Unnamed]]:
     """Raises StoreError."""
     found: dict[PartitionKey, list[Unnamed]] = {}
     async for some in bucket.list(f"{folder}/{SEGMENTS}"):
-        for key, size_bytes, _ in some:
+        for key, size_bytes, modified_ms in some:
             if key not in named and begun_at(key) >= 0:
                 with suppress(ValueError):  # somebody else's file
                     topic_id, index, segment_id = segment_in(key)
-                    unnamed = Unnamed(segment_id, int(key.rsplit("-", 3)[1]), key, size_bytes)
+                    unnamed = Unnamed(segment_id, int(key.rsplit("-", 3)[1]), key, size_bytes, modified_ms)
                     found.setdefault((topic_id, index), []).append(unnamed)
     return {partition: sorted(objects) for partition, objects in found.items()}
 

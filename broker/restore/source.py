@@ -31,6 +31,9 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.restore")
 
+CLOCKS_APART_MS = 60_000
+"""What the store's clock may be ahead of a node's."""
+
 
 class NotRestorable(DataFolderError):
     """The message says why, and what to do."""
@@ -127,6 +130,11 @@ class Sources:
             if named is not None
             and (any(one.command_url == str(url) for one in each.origins) if each.origins else each.continues(named))
         ]
+
+    def shared_until_ms(self, name: SnapshotName) -> int:
+        """Until when a clone may have stored segments in this snapshot's folder. -1 if none has left it."""
+        clones = (folder for folder, each in self.folders.items() if each.former_folder == name.folder)
+        return max((self.by_folder[folder][0].taken_ms + CLOCKS_APART_MS for folder in clones), default=-1)
 
     async def load(self, names: list[SnapshotName], level: int = logging.WARNING) -> Source:
         """The newest of these that is undamaged."""

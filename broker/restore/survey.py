@@ -65,13 +65,11 @@ class Survey:
 
     async def run(self, sources: Sources) -> None:
         """Raises StoreError."""
-        image, name = self._image, self.source.name
+        image = self._image
         self._dropped = new_image.drop_transactions(image)
         named = [(topic, each) for topic, _, chain in image.partitions() for each in chain.sealed if each.stored_key]
         faults = await self._faults_among(named)
-        if self.source.passed == sources.by_folder[name.folder][-1]:
-            is_shared = any(each.former_folder == name.folder for each in sources.folders.values())
-            await self._add_later({each.stored_key for _, each in named}, faults, is_shared=is_shared)
+        await self._add_later({each.stored_key for _, each in named}, faults, sources)
         async for topic, index, partition in self._slicer.each(image.partitions()):
             self._note_missing(topic, index, partition, faults)
             new_image.keep_stored(partition, faults)
@@ -108,21 +106,24 @@ class Survey:
             await self._downloads.bucket_at("").size_of(self.source.name.key)
         return error
 
-    async def _add_later(self, named: set[str], faults: Collection[str], *, is_shared: bool) -> None:
-        """In a folder that a clone has shared, a later object may be the clone's."""
+    async def _add_later(self, named: set[str], faults: Collection[str], sources: Sources) -> None:
+        """An older snapshot that was asked for by name gets only the segments that were sealed by then."""
         image, name = self._image, self.source.name
+        is_newest, shared_ms = self.source.passed == sources.by_folder[name.folder][-1], sources.shared_until_ms(name)
         unnamed = await later_segments.unnamed_objects(self._downloads.bucket_at(""), name.folder, named)
         for (topic_id, index), objects in unnamed.items():
             topic = image.topics.get(topic_id)
             if topic is not None and index < len(topic.partitions):
-                await self._mend(topic.partitions[index], objects, faults)
-                later = [each for each in objects if each.segment_id >= topic.partitions[index].open.id]
-                if later and is_shared:
+                partition = topic.partitions[index]
+                await self._mend(partition, [each for each in objects if each.modified_ms > shared_ms], faults)
+                later = [each for each in objects if is_newest and each.segment_id >= partition.open.id]
+                if any(each.modified_ms <= shared_ms for each in later):
                     why = "they were stored after the snapshot, by this cluster or by a copy of it"
-                    self.missing.append(Missing(f"the last segments of {topic.name}-{index}", why))
-                else:
-                    await self._continue(topic, index, later)
-            elif topic_id not in self._dropped and any(begun_at(each.key) > name.log_index for each in objects):
+                    self.missing.append(Missing(f"later segments of {topic.name}-{index}", why))
+                await self._continue(topic, index, [each for each in later if each.modified_ms > shared_ms])
+                continue
+            is_new = any(begun_at(each.key) > name.log_index for each in objects)
+            if is_newest and is_new and topic_id not in self._dropped:
                 why = "its topic or partition is newer than the snapshot"
                 self.missing.append(Missing(objects[0].key.rpartition("/")[0], why))
 

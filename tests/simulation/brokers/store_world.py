@@ -428,7 +428,8 @@ class StoreWorld(BrokerWorld):
         keys = [each.stored_key for each in line.segments() if self._is_intact(each.stored_key)]
         stored = {mark for key in keys for mark in MARK.findall(self.bucket.objects[key])}
         new = Line([], line.topic, line.owed & stored, set(line.known))
-        if self.statistics.faults["clone"]:  # in a folder that was shared, only a snapshot tells whose an object is
+        # in a folder that was shared, only a snapshot tells whose an object is. And a practice names its snapshot
+        if self.statistics.faults["clone"] or not is_lost:
             self._await_snapshots()
         folders = ",".join(sorted({key.partition("/")[0] for key in self.bucket.objects if "/" in key}))
         new.instead = {"restore": f"{URL}/{self._snapshots(line)[-1]}", "restore.ignore": folders}
