@@ -233,7 +233,7 @@ SLOW_WRITES = Metric("walrus_slow_writes_total", Kind.COUNTER, "Writes of batche
 DISK_FREE = Metric("walrus_disk_free_bytes", Kind.GAUGE, "Free space on the disk that holds the data folder.")
 DISK_SIZE = Metric("walrus_disk_size_bytes", Kind.GAUGE, "The size of the disk that holds the data folder.")
 DISK_SICK = Metric(
-    "walrus_disk_sick", Kind.GAUGE, "1 while the disk hangs or fails, with the call that showed it.", ("folder", "call")
+    "walrus_disk_sick", Kind.GAUGE, "Whether the disk hangs or fails, with the call that showed it.", ("folder", "call")
 )
 
 RETENTION_SEGMENTS = Metric(

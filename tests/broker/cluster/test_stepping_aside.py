@@ -139,18 +139,17 @@ async def test_the_log_names_topics_with_one_copy(tmp_path: Path, caplog: pytest
 async def test_a_slow_stop_blames_the_disk_only_if_a_call_hangs(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, is_disk: bool
 ) -> None:
-    async with copied_topic(tmp_path, 1) as nodes:
-        await nodes.create(1)
-        await nodes.put(b"value")
+    async with copied_topic(tmp_path, 1, **QUICK) as nodes:
         node, may_end = nodes[1], asyncio.Event()
         with ExitStack() as stack:
             if is_disk:
                 stack.enter_context(sick(nodes.disks[1], SYNCS, HANGS))
+                await node.disk.examine()
             else:
                 node._opened.push_async_callback(may_end.wait)
             stack.enter_context(patch("walrusmq.broker.node.MAX_STOP_S", 0.3))
-            async with asyncio.timeout(PATIENCE_S):
-                while ("blocked the shutdown" if is_disk else "no call to the disk hangs") not in caplog.text:
-                    await node.stop()
+            await node.stop()
+            assert node.is_stuck
         may_end.set()
+    assert ("no call to the disk hangs" in caplog.text) != is_disk
     assert ("the disk has blocked the shutdown" in caplog.text) == is_disk
