@@ -177,7 +177,6 @@ class HandOvers:
     def begin(self, partition: Partition, waiting: Iterable[HandedOver]) -> None:
         """Forward the batches that were queued when this node stopped leading the partition."""
         key = partition.topic_id, partition.index
-        self._gaps.pop(key, None)  # they may have been filled here
         self.earlier.note_refusals(partition)
         for each in waiting:
             self.forward(key, QueuedBatch(each.batch, each.done, each.sender, each.origin))
@@ -195,6 +194,10 @@ class HandOvers:
         lane.waiting.append(batch)
         if lane.timer is None:  # more may follow in this turn
             lane.timer = asyncio.get_running_loop().call_soon(self._resume, lane)
+
+    def forget_gaps(self, key: Key) -> None:
+        """This node has led the partition, so producers may have sent their failed batches again without a lane."""
+        self._gaps.pop(key, None)
 
     def moved(self, key: Key) -> None:
         """The image has a new segment for this partition, so its lane needn't wait out a pause."""

@@ -390,6 +390,7 @@ class LedPartitions:
     def _forget(self, partition: Partition) -> None:
         partitions = self.by_id[partition.topic_id]
         del partitions[partition.index]
+        self.hand_overs.forget_gaps((partition.topic_id, partition.index))
         self.traffic.closed(partition)
         if not partitions:
             del self.by_id[partition.topic_id], self.by_name[partition.topic]

@@ -74,7 +74,9 @@ async def test_only_the_client_over_its_quota_is_muted_until_the_quota_is_lifted
         await limit(node, {"producer_byte_rate": None}, user="ANONYMOUS", client_id="test")
         assert (await wire.receive(request, 9)).throttle_time_ms == 0
         await wire.ask(fetch("t", 0), 12)
-    functions = [route.function for route in node._dispatcher._routes.values()]
+    functions = [
+        route.function for each in (node._dispatcher, node.gateway.handling) for route in each._routes.values()
+    ]
     assert {produce_handler.produce, fetch_handler.fetch} <= set(functions), "without quotas, nothing is in front"
 
 

@@ -55,7 +55,7 @@ PIPES = {
             "@platformatic/kafka", from_file("node/package.json", r'"@platformatic/kafka": "(\S+)"'), "pipe", "node"
         ),
         Client(
-            "confluent-kafka (2023)", from_file("old_python/build.sh", r"confluent-kafka==(\S+)"), "pipe", "old_python"
+            "confluent-kafka (2024)", from_file("old_python/build.sh", r"confluent-kafka==(\S+)"), "pipe", "old_python"
         ),
         Client("kafka-python (2020)", from_file("old_python/build.sh", r"kafka-python==(\S+)"), "pipe", "old_python"),
     )
