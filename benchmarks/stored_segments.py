@@ -61,7 +61,7 @@ def fill(node: LocalNode, bucket: Path, segments: int) -> None:
         write_open_segment(
             files, PartitionFolder(files, str(data / "topics"), TOPIC, topic.id, index), partition.open, b""
         )
-    for path in (data / "metadata").iterdir():
+    for path in (*(data / "metadata").iterdir(), data / "metadata.mark"):
         if path.name != "stamp":
             path.unlink()
     write_metadata(files, str(data / "metadata"), image)

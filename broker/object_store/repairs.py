@@ -146,10 +146,11 @@ class Repairs:
     async def _take_back(self, current: LocalSegment, fault: StoreError, source: LocalSegment) -> None:
         """Make this node the holder of a segment that has none. What no node has comes from the source's object."""
         image, me, confirmed = self._image, self._parts.me.node_id, self._changes.own_confirmation()
+        asked = [node.id for node in image.live_nodes if node.id != me]
         try:
-            await self._transfers.complete(source, [node.id for node in image.live_nodes if node.id != me])
+            await self._transfers.complete(source, asked)
         except CorruptMessage:
-            if dead := sorted(image.nodes.keys() - {node.id for node in image.live_nodes}):
+            if dead := sorted(image.nodes.keys() - {me, *asked}):
                 raise ReplicaNotAvailable(f"{fault}, and node {dead[0]} may have a copy: start or remove it") from None
             await self._salvage(current, fault)
         else:

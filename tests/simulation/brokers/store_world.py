@@ -43,7 +43,7 @@ OWN = "a cluster serves no record of another line"
 HEALED = "once the faults end, every segment has an intact object and its copies"
 
 URL = "file:///simulated"
-MARK = re.compile(rb"<\d+>")
+MARK = re.compile(rb"<record \d+>")
 MAX_LINES = 3
 UNREAD_US = US_PER_S
 """An object is only harmed this long after its last read. Nothing helps between a check and the removal of a file."""
@@ -159,7 +159,7 @@ class _User(Client):
 
     async def write(self, records: int) -> None:
         for _ in range(records):
-            self._line.known.add(mark := b"<%d>" % next(self.world.numbers))
+            self._line.known.add(mark := b"<record %d>" % next(self.world.numbers))
             data = encode_batch([Record(0, self.world.clients.now_ms(), None, mark)])
             topic = TopicProduceData(
                 name=self._line.topic, partition_data=[PartitionProduceData(index=0, records=data)]
