@@ -310,19 +310,20 @@ async def test_a_node_that_returns_with_an_older_folder_drops_what_was_compacted
     async with copied_topic(tmp_path, log_cleaner_backoff_ms=50, log_segment_delete_delay_ms=0) as nodes:
         await nodes.create(2, 3, 1, cleanup_policy="compact", min_cleanable_dirty_ratio="0.01")
 
-        async def seal(value: bytes) -> None:
-            await nodes.put(value, key=b"key")
+        async def seal(value: bytes, key: bytes = b"key") -> None:
+            await nodes.put(value, key=key)
             await nodes[2].rollovers.begin(nodes[2].led.get("t", 0), "manual", 2)
 
+        await seal(b"stays", b"other key")
         await seal(b"old")
         await nodes.kill(3)
         shutil.copytree(tmp_path / "3", tmp_path / "older")
         await nodes.has_members(1, 2)
         await seal(b"new")
-        await until(lambda: nodes.partition().sealed[0].id > 1)
+        await until(lambda: all(each.id != 2 for each in nodes.partition().sealed))
         shutil.rmtree(tmp_path / "3")
         (tmp_path / "older").rename(tmp_path / "3")
         nodes.disks[3] = CrashDisk(tmp_path / "3")
         await nodes.start(3)
-        await until(lambda: not list(tmp_path.glob("3/topics/*-0/0000000001*.log")))
+        await until(lambda: not list(tmp_path.glob("3/topics/*-0/0000000002*.log")))
         assert not nodes[3].store.names_set_aside()
