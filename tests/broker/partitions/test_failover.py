@@ -323,7 +323,10 @@ async def test_a_node_that_returns_with_an_older_folder_drops_what_was_compacted
         await until(lambda: all(each.id != 2 for each in nodes.partition().sealed))
         shutil.rmtree(tmp_path / "3")
         (tmp_path / "older").rename(tmp_path / "3")
+        (tmp_path / "3" / "topics" / "stamp").write_bytes(b"")
+        assert list(tmp_path.glob("3/topics/*-0/0000000002*.log"))  # noqa: ASYNC240
         nodes.disks[3] = CrashDisk(tmp_path / "3")
         await nodes.start(3)
+        assert nodes[3].store.is_restored
         await until(lambda: not list(tmp_path.glob("3/topics/*-0/0000000002*.log")))
         assert not nodes[3].store.names_set_aside()
