@@ -18,7 +18,7 @@ from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
 
 from walrusmq import client
 from walrusmq.client.client_thread import Call, ClientThread
-from walrusmq.client.exit_hook import Exit, Open
+from walrusmq.client.exit_hook import Exit
 from walrusmq.client.listeners import Partitions, inside_a_listener
 from walrusmq.client.progress import THREAD
 from walrusmq.client.records import K, Record, V
@@ -104,12 +104,8 @@ class Blocking(Generic[C]):
         context.run(THREAD.set, threading.current_thread())
         return thread.wait_for(Call(work), context, undo)
 
-    def _at_exit(self, flush: Callable[[], None], loss: str) -> None:
-        if self._thread is not None:
-            _exit.add(self, Open(self._thread, flush, loss))
-
     def _stop(self) -> None:
-        _exit.clients.pop(self, None)
+        _exit.producers -= {self}
         thread, self._thread = self._thread, None
         if thread is not None:
             thread.release()
@@ -186,7 +182,9 @@ def passing_on(method: Callable[Concatenate[C, P], R]) -> Callable[Concatenate[B
             return method(self._client, *args, **kwargs)
 
         result = self._run(work())
-        if _exit.has_begun and self in _exit.clients:  # no later exit hook would send a share consumer's answer
+        if _exit.has_begun and isinstance(
+            self, ShareConsumer
+        ):  # no later exit hook would send a share consumer's answer
             _exit.flush()
         return result
 
@@ -210,7 +208,12 @@ class Producer(Blocking[AsyncProducer]):
     def start(self) -> None:
         """Connect. Raises ConnectError if no broker answers."""
         super().start()
-        self._at_exit(self.flush, "records were lost")
+        _exit.add(self)
+
+    _loss = "records were lost"
+
+    def _flush(self) -> None:
+        self.flush()
 
     send = waiting(AsyncProducer.send)
     enqueue = delivering(AsyncProducer.enqueue)
@@ -390,7 +393,12 @@ class ShareConsumer(Blocking[AsyncShareConsumer], Generic[K, V]):
     def start(self) -> None:
         """Connect, and join the group. Raises a ClientError."""
         super().start()
-        self._at_exit(self.commit, "answers were lost")
+        _exit.add(self)
+
+    _loss = "answers were lost"
+
+    def _flush(self) -> None:
+        self.commit()
 
     def _close(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
         """A thread can't be cancelled, so `process` finishes its records first, and returns."""

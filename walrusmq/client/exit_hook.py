@@ -5,8 +5,7 @@ from __future__ import annotations
 import atexit
 import logging
 import sys
-from collections.abc import Callable
-from typing import NamedTuple
+from typing import Protocol
 
 from walrusmq.client.client_thread import ClientThread
 from walrusmq.client.errors import ClientError
@@ -14,39 +13,41 @@ from walrusmq.client.errors import ClientError
 log = logging.getLogger("walrusmq.client")
 
 
-class Open(NamedTuple):
-    """A client that isn't closed. ``loss`` says what it means if ``flush`` raises."""
+class Open(Protocol):
+    """A blocking client that sends in the background. ``_loss`` says what it means if its flush raises."""
 
-    thread: ClientThread
-    flush: Callable[[], None]
-    loss: str
+    _thread: ClientThread | None
+    _loss: str
+
+    def _flush(self) -> None: ...
 
 
 class Exit:
     """Flushes the clients that are still open. They stay open for later hooks."""
 
     def __init__(self) -> None:
-        self.clients: dict[object, Open] = {}
+        self.producers: set[Open] = set()
+        """Of records, or of a share group's answers."""
         self.has_begun = False
         atexit.register(self.flush)
 
-    def add(self, client: object, entry: Open) -> None:
-        """Remember a client until it is removed from `clients`."""
+    def add(self, producer: Open) -> None:
+        """Remember a client until it is removed from `producers`."""
         multiprocessing = sys.modules.get("multiprocessing")
         if multiprocessing is not None and multiprocessing.parent_process() is not None and not self._open():
             from multiprocessing.util import Finalize  # its processes skip the hooks of atexit
 
             Finalize(None, self.flush, exitpriority=0)
-        self.clients[client] = entry
+        self.producers.add(producer)
 
     def flush(self) -> None:
         """Wait for all that the clients have accepted, and log what fails."""
         self.has_begun = True
         for each in self._open():
             try:
-                each.flush()
+                each._flush()
             except ClientError as error:
-                log.error("the program has ended, and %s: %s", each.loss, error)
+                log.error("the program has ended, and %s: %s", each._loss, error)
 
     def _open(self) -> list[Open]:
-        return [each for each in list(self.clients.values()) if not each.thread.is_forked]
+        return [each for each in list(self.producers) if each._thread is not None and not each._thread.is_forked]
