@@ -22,6 +22,7 @@ SECRETS_FOLDER = "/etc/kafka/secrets"
 BITNAMIS_FOLDERS = ("/bitnami/kafka/config", "/opt/bitnami/kafka/config")
 #: Each password is hashed at each start, which takes a few milliseconds.
 MAX_USERS = 200
+CLIENT_AUTH = "ssl.client.auth"
 BETWEEN_NODES = "security.inter.broker.protocol"
 #: With one of these, `BETWEEN_NODES` has our meaning. For Kafka, it names a listener.
 OWN_PORTS = ("listen", "internal.listen", "join")
@@ -55,7 +56,7 @@ RESTRICTING = {
     PROTOCOL_MAP: _CLOSED,
     "authorizer": re.compile(r"(?i)standard|authorizer"),
     "authorizer.class.name": _ANY,
-    "ssl.client.auth": re.compile(r"(?i)req"),
+    CLIENT_AUTH: re.compile(r"(?i)req"),
     "ssl.principal.mapping.rules": _ANY,
     "principal.builder.class": _ANY,
     MECHANISMS: _ANY,
@@ -112,6 +113,9 @@ def refuse_misspelt_protection(setup: KafkaSetup, unknown: dict[str, Entry]) -> 
     missing = [name for name in RESTRICTING if not setup.has(name) and not setup.has(KAFKAS_NAMES.get(name, name))]
     for name, entry in unknown.items():
         meant = difflib.get_close_matches(name, missing, n=1, cutoff=MISSPELT_LIKENESS)
+        if name.count(".") > CLIENT_AUTH.count("."):  # it may be one listener's
+            ending = ".".join(name.split(".")[-3:])
+            meant = meant or difflib.get_close_matches(ending, [CLIENT_AUTH], cutoff=MISSPELT_LIKENESS)
         if meant and RESTRICTING[meant[0]].search(unquoted(entry.text)):
             advice = "it is read as WALRUS_" + name.upper().replace(".", "_") if name == meant[0] else ""
             raise setup.refusal(

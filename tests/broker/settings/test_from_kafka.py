@@ -269,7 +269,7 @@ async def test_a_listed_user_logs_in_with_the_password_that_is_listed_now(caplog
                 assert await admin.list_topics() == []
             with pytest.raises(ClientError, match=r"(?i)password|authentication"):
                 await Admin(node.bootstrap_servers, **login(wrong)).start()
-    assert "can log in too, until `walrusmq users delete`: 'bob'" in caplog.text
+    assert "removed the password of 'bob', whom Kafka's settings no longer list" in caplog.text
     assert "Kafka's settings taken: KAFKA_LISTENERS" in caplog.text
 
 
