@@ -116,7 +116,8 @@ def refuse_misspelt_protection(setup: KafkaSetup, unknown: dict[str, Entry]) -> 
         if name.count(".") > CLIENT_AUTH.count("."):  # it may be one listener's
             ending = ".".join(name.split(".")[-3:])
             meant = meant or difflib.get_close_matches(ending, [CLIENT_AUTH], cutoff=MISSPELT_LIKENESS)
-        if meant and RESTRICTING[meant[0]].search(unquoted(entry.text)):
+        is_mapped = meant == ["listeners"] and maps_to_protection(setup.in_force(PROTOCOL_MAP))
+        if is_mapped or (meant and RESTRICTING[meant[0]].search(unquoted(entry.text))):
             advice = "it is read as WALRUS_" + name.upper().replace(".", "_") if name == meant[0] else ""
             raise setup.refusal(
                 entry, f"would be ignored, and let more clients in: {advice or f'did you mean {meant[0]}?'}"
