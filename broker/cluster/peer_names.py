@@ -39,7 +39,8 @@ LOOKUP_TIMEOUT_S = 2.0
 SESSIONS_TO_FORGET = 2
 """A peer that stays live for this many session timeouts, while its name leads nowhere, has lost that name."""
 FIRST_START_S = 30.0
-"""A folder of an earlier version has no names. For this long, only the addresses that ``join`` leads to are dialed."""
+"""A folder of an earlier version has no names. Until the node has needed a peer for this long, it dials only those
+stored addresses that ``join`` leads to."""
 
 T = TypeVar("T")
 
@@ -144,6 +145,9 @@ class PeerNames:
 
     async def _check(self) -> None:
         now_s, settings, log = self._parts.clock.monotonic(), self._parts.settings, self._parts.proposer.log
+        self._doubted.discard(self._parts.me.node_id)
+        if log.leader != NOBODY and not any(map(self._parts.image.is_live, self._doubted)):
+            self._started_s = now_s  # nothing waits for them, and they call when they are back
         for node_id in self._transport.peers_up:
             if node_id not in self.names and now_s >= self._look_at_s.get(node_id, now_s):
                 self.connected(node_id)
