@@ -6,13 +6,13 @@ import os
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.metadata.store_claim import is_in_folder
-from walrusmq.broker.monitoring.node_metrics import new_metrics
 from walrusmq.broker.object_store.bucket import open_bucket
 from walrusmq.broker.object_store.downloads import Downloads
 from walrusmq.broker.object_store.old_folders import why_needed
 from walrusmq.broker.restore.patience import PatientBucket
 from walrusmq.broker.restore.source import NotRestorable, Sources
 from walrusmq.broker.restore.survey import Survey
+from walrusmq.metrics import Metrics
 from walrusmq.runtime.time_slicer import TimeSlicer
 
 if TYPE_CHECKING:
@@ -37,7 +37,7 @@ async def check_store(url: RestoreUrl, settings: Settings) -> Checked:
         return PatientBucket(open_bucket(root, settings))
 
     bucket, slicer = open_patiently(url.root), TimeSlicer()
-    downloads, sources = Downloads(bucket, open_patiently, new_metrics()), Sources(bucket, slicer)
+    downloads, sources = Downloads(bucket, open_patiently, Metrics("", {}, {})), Sources(bucket, slicer)
     try:
         await sources.read()
         source = await sources.load(sources.choose(url, settings.ignored_folders))
