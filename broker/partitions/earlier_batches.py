@@ -104,7 +104,7 @@ class EarlierBatches:
                 applied_index=self._image.applied_index,
                 early_batch=early,
             )
-            others = [node.id for node in self._image.live_nodes if node.id != partition.log.segment.leader]
+            others = [node_id for node_id in self._image.nodes if node_id != partition.log.segment.leader]
             responses = await asyncio.gather(*(self._has_none(node_id, request) for node_id in others))
         finally:
             self._questions.remove((partition, key, base_sequence))
@@ -113,11 +113,12 @@ class EarlierBatches:
             retry()
 
     async def _has_none(self, node_id: int, request: HandOverBatchesRequest) -> bool:
+        """A node whose session has ended is asked too: it may still run, and have forwarded this very batch."""
         try:
             response: HandOverBatchesResponse = await self._send_request(node_id, request, TIMEOUT_MS)
         except TransportError:
-            return False
-        return response.has_none_earlier
+            return not self._image.is_live(node_id)
+        return not self._image.is_live(node_id) if response.error_code else response.has_none_earlier
 
     def _note(self, key: Key, base_sequence: int) -> None:
         """A note expires with its producer at the latest: a batch that was stored must not hold up a forgotten one."""

@@ -316,6 +316,8 @@ class HandOvers:
             if not response.error_code:
                 return [_outcome(each) for each in response.outcomes]
             error = error_for(response.error_code, response.error_message or "")
+            if error.code == ErrorCode.INVALID_REQUEST:  # it is starting, or doesn't know this node yet
+                error = NotLeaderOrFollower(f"node {leader} leads the partition: nothing was written ({error})")
         return [error] * len(batches)
 
     def _judge(self, lane: _Lane, batch: QueuedBatch, outcome: Outcome) -> None:

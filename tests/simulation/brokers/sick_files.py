@@ -8,6 +8,7 @@ import re
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
+from simulation.brokers.disk import TOPICS
 from simulation.brokers.threads import on_thread, pause
 
 if TYPE_CHECKING:
@@ -87,6 +88,8 @@ class SickFiles:
             machine.note(f"meets {sickness} in {call} of {path}")
         sickness.struck.add(path)
         if sickness.error != HANGS:
+            if call in SYNCS and path.startswith(TOPICS) and machine.world.plan.copies == 1:  # its node rewinds
+                machine.world.checks.sync_failed(machine, path)
             raise OSError(sickness.error, os.strerror(sickness.error))
         while on_thread() and machine.sickness is sickness:
             pause(STEP_US)
