@@ -59,6 +59,17 @@ def is_internal(name: str) -> bool:
     return name in INTERNAL_TOPICS
 
 
+def configs_in_effect(name: str, configs: Mapping[str, str], settings: Settings) -> Mapping[str, str]:
+    """A topic's configs, and those that it has without being given them.
+
+    All copies sync the transactions' state, also with ``fsync=interval``. If a power loss took an epoch, it would be
+    given out again, and the new producer's batches would pass for duplicates.
+    """
+    if name == TRANSACTIONS_TOPIC and settings.fsync == "interval":
+        return {"flush.messages": "1", **configs}
+    return configs
+
+
 def default_copies(settings: Settings, name: str) -> int:
     """The copies that `DEFAULT_FACTOR` or one of `COORDINATORS_FACTORS` asks for."""
     copies: int = settings.value(name)
@@ -162,6 +173,7 @@ class TopicPlanner:
             copies = len(partitions[0].assigned)
         else:
             copies, partitions = self._placed(requested, topic_id)
+        own = configs_in_effect(requested.name, {each.name: each.value or "" for each in configs}, self._settings)
         return CreateTopic(
             topic_id=topic_id,
             name=requested.name,
@@ -169,8 +181,7 @@ class TopicPlanner:
             configs=configs,
             leader_epoch=self._image.first_epochs.of(requested.name),
             copies=copies,
-            is_synced=len(partitions[0].assigned) > 1
-            and syncs_each_batch({each.name: each.value or "" for each in configs}, self._settings),
+            is_synced=len(partitions[0].assigned) > 1 and syncs_each_batch(own, self._settings),
         )
 
     def _check_name(self, name: str) -> None:

@@ -27,7 +27,7 @@ from walrusmq.broker.metadata.commands import (
 from walrusmq.broker.metadata.image import ClusterImage, TopicKey
 from walrusmq.broker.metadata.image_parts import PartitionImage, RolledOver, TopicImage
 from walrusmq.broker.metadata.members import min_insync
-from walrusmq.broker.metadata.topics import is_internal
+from walrusmq.broker.metadata.topics import configs_in_effect, is_internal
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
 from walrusmq.broker.partitions.hand_overs import HandOvers
 from walrusmq.broker.partitions.moves import Moves
@@ -439,10 +439,11 @@ class LedPartitions:
 
     def log_config(self, topic: TopicImage) -> LogConfig:
         """The settings of a topic's partitions, whoever leads them."""
-        own = is_internal(topic.name), frozenset(topic.configs.items())
+        configs = configs_in_effect(topic.name, topic.configs, self._settings)
+        own = is_internal(topic.name), frozenset(configs.items())
         config = self._configs.get(own)
         if config is None:
             if len(self._configs) >= MAX_SHARED_CONFIGS:
                 self._configs.clear()
-            config = self._configs[own] = log_config(topic.configs, self._settings, is_reserved=own[0])
+            config = self._configs[own] = log_config(configs, self._settings, is_reserved=own[0])
         return config

@@ -14,6 +14,7 @@ from support.waiting import until
 from walrusmq.broker.coordination.state_log import state_partition
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.node import Node
+from walrusmq.broker.partitions.member_changes import wanted_change
 
 pytestmark = pytest.mark.slow
 
@@ -57,3 +58,17 @@ async def test_open_decided_and_abandoned_transactions_end_after_their_coordinat
         await loaded(successor := coordinator_of(nodes, OFFSETS_TOPIC, group))
         async with await Wire.to(successor) as wire:
             assert await committed(wire, group) == (5, "")
+
+
+async def test_all_copies_sync_an_epoch_before_it_is_given_out_also_with_fsync_interval(tmp_path: Path) -> None:
+    async with copied_topic(tmp_path, fsync="interval", **SETTINGS) as nodes:
+        await nodes[1].services.transactions().leader_for("x")
+        partition = state_partition(nodes[1].image, TRANSACTIONS_TOPIC, "x")
+        assert (len(partition.open.members), partition.open.is_synced) == (3, True)
+        coordinator = nodes[partition.open.leader]
+        async with await Wire.to(coordinator) as wire:
+            await TransactionalProducer.started(wire, "x")
+        state_log = coordinator.services.transactions().shards.log
+        led = state_log.open(state_log.index_of("x"))
+        assert led.log.synced_offset == led.log_end_offset > 0
+        assert wanted_change(coordinator.image, partition, led.config, frozenset()) is None
