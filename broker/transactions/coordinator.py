@@ -309,14 +309,17 @@ class TransactionCoordinator:
         await self._evictions.outcome(refusal.owner, partial(self._evict, refusal))
 
     async def _evict(self, refusal: NoRoom) -> None:
-        """Forget the ids that have been idle longest. Those of addresses that hold less than this one are safe."""
+        """Forget the ids that have been idle longest. Those of addresses that hold less than this one are safe.
+
+        So are those whose producer has fenced another: that one would get a forgotten id back by asking for it.
+        """
         oldest: list[tuple[int, str, int]] = []
         """A heap whose first id is the newest."""
         count, held_bytes = 0, self.memory.held_by(refusal.owner)
         shards = {shard.index: shard for shard in self.shards.loaded}
         for shard in shards.values():
             async for key in self._slicer.each(shard.ids):
-                if shard.is_idle(key, FOREVER_MS) and (stored := shard.get(key)) is not None:
+                if shard.is_idle(key, FOREVER_MS) and (stored := shard.get(key)) and stored.is_first_instance:
                     owner = shard.owner_of(key)
                     if not owner or self.memory.held_by(owner) >= held_bytes:
                         count += 1

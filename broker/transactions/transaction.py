@@ -85,6 +85,8 @@ class Transaction(NamedTuple):
     """What the producer still calls itself if it has missed the last change: a lost answer, or a timeout."""
     next_producer_id: int = NONE
     """While a transaction that has used up the epochs is ending: the id that replaces ``producer_id``."""
+    is_first_instance: bool = False
+    """Whether it is known that the producer has fenced no other. If not, forgetting the id might let a zombie in."""
 
     @property
     def identity(self) -> Identity:
@@ -130,18 +132,20 @@ def initialized(
     An ongoing transaction is aborted first: the result is then ending, and the request must be repeated.
     """
     if present is None:
-        return Transaction(_given(new_id), 0, timeout_ms, now_ms)
+        return Transaction(_given(new_id), 0, timeout_ms, now_ms, is_first_instance=True)
     if expected not in (NOBODY, present.identity, present.previous):
         raise ProducerFenced(f"a newer producer has replaced epoch {expected.epoch} of producer {expected.producer_id}")
     if present.is_ending:
         raise _still_ending()
+    is_first = present.is_first_instance and expected != NOBODY
     if present.state is State.ONGOING:
-        return fenced(present, now_ms)._replace(previous=expected)
+        return fenced(present, now_ms)._replace(previous=expected, is_first_instance=is_first)
     is_repeated = expected != NOBODY and expected == present.previous
     epoch = present.epoch if is_repeated else present.epoch + 1
+    started = Transaction(present.producer_id, epoch, timeout_ms, now_ms, previous=expected, is_first_instance=is_first)
     if epoch > MAX_EPOCH:
-        return Transaction(_given(new_id), 0, timeout_ms, now_ms, previous=expected)
-    return Transaction(present.producer_id, epoch, timeout_ms, now_ms, number=present.number, previous=expected)
+        return started._replace(producer_id=_given(new_id), epoch=0)
+    return started._replace(number=present.number)
 
 
 def verified(present: Transaction | None, producer: Identity) -> Transaction:
@@ -162,7 +166,8 @@ def with_partitions(
     grown = {topic: indexes for topic, indexes in grown.items() if len(indexes) > len(held.get(topic, ()))}
     if present.state is State.ONGOING:
         return present._replace(partitions={**held, **grown}, updated_ms=now_ms) if grown else present
-    return Transaction(*producer, present.timeout_ms, now_ms, State.ONGOING, grown, now_ms, next_number(present.number))
+    begun = Transaction(*producer, present.timeout_ms, now_ms, State.ONGOING, grown, now_ms)
+    return begun._replace(number=next_number(present.number), is_first_instance=present.is_first_instance)
 
 
 def ended(present: Transaction | None, producer: Identity, now_ms: int, *, is_commit: bool) -> Transaction:
@@ -276,6 +281,7 @@ def transaction_record(transactional_id: str, transaction: Transaction | None) -
         transaction_last_update_timestamp_ms=transaction.updated_ms,
         transaction_start_timestamp_ms=transaction.started_ms,
         transaction_number=transaction.number,
+        is_first_instance=transaction.is_first_instance,
     )
     return StateRecord(key, value)
 
@@ -295,4 +301,5 @@ def transaction_of(value: TransactionLogValue) -> Transaction:
         number=value.transaction_number,
         previous=Identity(value.previous_producer_id, value.previous_producer_epoch),
         next_producer_id=value.next_producer_id,
+        is_first_instance=value.is_first_instance,
     )

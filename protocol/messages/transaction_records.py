@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
-from walrusmq.protocol.primitives import Array, Int8, Int16, Int32, Int64, String
+from walrusmq.protocol.primitives import Array, Bool, Int8, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import field, message, struct
 
 
@@ -41,6 +41,8 @@ class TransactionLogValue:
     """Ours. It counts a producer id's transactions, and is in their markers."""
     previous_producer_epoch: int = field(Int16, "1+", default=-1, tag=FIRST_OWN_TAG + 1)
     """Ours. The epoch that the producer still has if it has missed the last change."""
+    is_first_instance: bool = field(Bool, "1+", tag=FIRST_OWN_TAG + 2)
+    """Ours. Whether it is known that the producer has fenced no other."""
 
 
 RECORD_TYPES: dict[type, int] = {TransactionLogKey: 0}

@@ -380,6 +380,22 @@ async def test_the_ids_that_have_been_idle_longest_make_room_for_new_ones(
         assert [await idle.init(), await idle.write("t", b"a"), await idle.commit()] == [0, 0, 0]
 
 
+async def test_making_room_unfences_no_producer_even_after_a_restart(tmp_path: Path) -> None:
+    async with node_with_topic(tmp_path, fsync="never") as (node, wire):
+        zombie, successor, only = [await started(wire, name) for name in ("pay", "pay", "only")]
+        for producer in (successor, only):
+            assert [await producer.write("t", b"a"), await producer.commit()] == [0, 0]
+        await until(lambda: not any(node.services.transactions().describe(name).is_open for name in ("pay", "only")))
+    async with node_with_topic(tmp_path, fsync="never") as (node, zombie.wire):
+        coordinator = node.services.transactions()
+        await until(lambda: not coordinator.is_loading)
+        coordinator.memory.capacity = 100_000
+        for count in range(100):
+            await coordinator.initialize(f"short-{count}", rules.NOBODY, 60_000, Client("/other", 0))
+        assert await zombie.init(**zombie.identity) == ErrorCode.PRODUCER_FENCED
+        assert "only" not in dict(await node.slicer.run(coordinator.transactions()))
+
+
 async def test_an_address_makes_room_with_its_own_ids_and_never_with_open_transactions(tmp_path: Path) -> None:
     async with node_with_topic(tmp_path, fsync="never") as (node, wire):
         await started(wire, "small")
