@@ -6,7 +6,9 @@ from collections import defaultdict
 import pytest
 from support.waiting import until
 
+from walrusmq import blocking
 from walrusmq.client import Admin, Consumer, Producer, Record
+from walrusmq.client.errors import WrongHandler
 
 
 async def fill(bootstrap: str, topic: str, records: int, keys: int) -> None:
@@ -86,3 +88,16 @@ async def test_a_record_that_failed_is_not_skipped_by_later_successes(bootstrap:
         failing = False
         await consumer.process(handle, until="end")
     assert len(handled) == 40
+
+
+async def test_a_handler_of_the_wrong_kind_makes_no_dead_letters(bootstrap: str, topic: str) -> None:
+    await fill(bootstrap, topic, 3, keys=3)
+
+    async def handle(record: Record) -> None:
+        pass
+
+    def work() -> None:
+        with blocking.Consumer(bootstrap, topic, group=topic) as consumer, pytest.raises(WrongHandler):
+            consumer.process(handle, dead_letter=f"{topic}-dead", until="end")
+
+    await asyncio.to_thread(work)

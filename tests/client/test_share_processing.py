@@ -13,7 +13,8 @@ import pytest
 from support.waiting import PROCESS_PATIENCE_S, eventually, until
 
 from walrusmq import Admin, Producer, ShareConsumer, blocking
-from walrusmq.client import share_processing, share_session
+from walrusmq.client import ClientError, share_processing, share_session
+from walrusmq.client.share_configs import ShareConfigs
 from walrusmq.client.share_processing import Rules
 from walrusmq.client.share_session import ShareSession
 
@@ -188,6 +189,66 @@ async def test_a_graceful_stop_lets_the_handlers_finish_and_takes_no_more(walrus
         may_end.set()
         await processing
         assert (begun, walrus.lag("g"), walrus.delivery_counts("g", "jobs")) == ([0, 1], 3, {})
+
+
+async def test_a_job_that_arrives_after_the_stop_is_put_back(walrus, monkeypatch):
+    fill(walrus, "late")
+    begun, acquire = [], ShareSession.acquire
+
+    def stop_and_acquire(*arguments):
+        consumer.stop_processing()
+        return acquire(*arguments)
+
+    async def handle(job):
+        begun.append(job.offset)
+
+    async with worker(walrus) as consumer:
+        monkeypatch.setattr(ShareSession, "acquire", stop_and_acquire)
+        await consumer.process(handle)
+        assert (begun, walrus.lag("g"), walrus.delivery_counts("g", "jobs")) == ([], 1, {})
+
+
+async def test_a_handler_that_closes_the_consumer_and_exits_ends_process_with_its_exit(walrus):
+    fill(walrus, "last")
+
+    async def handle(job):
+        await consumer.close()
+        raise Fatal
+
+    async with worker(walrus) as consumer:
+        with pytest.raises(Fatal):
+            await consumer.process(handle)
+
+
+async def test_a_handler_that_fails_as_it_is_cancelled_costs_its_job_no_delivery(walrus):
+    await configure(walrus, "share.delivery.count.limit", 2)
+    fill(walrus, "innocent")
+    is_last = asyncio.Event()
+
+    async def handle(job):
+        try:
+            if job.delivery_count == 2:
+                is_last.set()
+                await asyncio.Event().wait()
+        finally:
+            raise OSError("the pool is closed")
+
+    async with worker(walrus) as consumer:
+        processing = asyncio.create_task(consumer.process(handle, retry_delay_ms=0))
+        await is_last.wait()
+        processing.cancel()
+        await asyncio.wait([processing])
+    assert (walrus.lag("g"), walrus.delivery_counts("g", "jobs")) == (1, {0: 1})
+
+
+async def test_a_limit_that_cannot_be_asked_for_is_logged(caplog):
+    class Refusing:
+        async def ask(self, _):
+            raise ClientError("refused")
+
+    with caplog.at_level("INFO", "walrusmq.client"):
+        assert (await ShareConfigs(Refusing(), "g", None, None).limit()).deliveries == 5
+    assert "is taken to allow 5 deliveries" in caplog.text
 
 
 @pytest.mark.parametrize("way", ["stop", "cancel"])

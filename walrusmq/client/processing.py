@@ -7,6 +7,7 @@ import logging
 from collections import deque
 from collections.abc import AsyncIterable, Awaitable, Callable
 
+from walrusmq.client.errors import WrongHandler
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.positions import Position
 from walrusmq.client.producer import Producer
@@ -108,6 +109,8 @@ class Processor:
             try:
                 await self._handle(record)
                 return
+            except WrongHandler:  # each record would become a dead letter
+                raise
             except Exception as error:
                 where = f"{record.topic}-{record.partition} at offset {record.offset}"
                 if attempt < self._retries:

@@ -62,7 +62,8 @@ class ShareConfigs:
                 response = await self._cluster.ask(describe_request(GROUP, self._group))
                 config = configs_in(response, f"the configs of group {self._group}").get(LIMIT)
             except ClientError as error:
-                log.info("share group %s is taken to allow %d deliveries: %s", self._group, self._limit.count, error)
+                deliveries = self._limit.deliveries
+                log.info("share group %s is taken to allow %d deliveries: %s", self._group, deliveries, error)
                 if not error.is_retriable:
                     self._ask_at = math.inf
             else:

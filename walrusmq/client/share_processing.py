@@ -97,6 +97,7 @@ class Worker:
         """When to take the next job, if the last one has failed."""
         self._changes = 0
         self._stop_at = math.inf
+        self._has_cancelled = False
         self._fatal: BaseException | None = None
 
     def stop(self) -> None:
@@ -116,8 +117,8 @@ class Worker:
                     pass
             finally:
                 await self._wind_down()
-        if self._fatal is not None:
-            raise self._fatal
+            if self._fatal is not None:
+                raise self._fatal
 
     @property
     def _is_stopping(self) -> bool:
@@ -181,7 +182,9 @@ class Worker:
         for record, hold in sorted(jobs, key=lambda job: not job[1].is_last):
             hold.is_kept = True
             is_first = not self._running and not self._queued
-            if not (hold.is_last or self._queued or self._fatal):
+            if self._is_stopping and hold.limit.can_put_back:
+                self._put_back([hold])
+            elif not (hold.is_last or self._queued or self._fatal):
                 self._start(record, hold)
             elif is_first or not hold.limit.can_put_back:
                 self._queued.append((record, hold))
@@ -224,6 +227,9 @@ class Worker:
             self._fetcher.answer(hold, Answer.ACCEPT)
 
     def _fail(self, hold: Hold, error: BaseException) -> None:
+        if self._has_cancelled:  # that may be why it has failed, so it is put back
+            log.warning("handling %s failed as the worker stopped: %r", hold, described(error), exc_info=error)
+            return
         is_retried = hold.answer is None and not hold.is_last
         delay_s = self._rules.delay_s(hold.delivery_count, hold.limit.deliveries) if is_retried else 0
         then = f"; it is tried again in {delay_s:.2g} s" if delay_s else ""
@@ -265,6 +271,7 @@ class Worker:
 
     async def _wind_down(self) -> None:
         self._put_back([*self._waiting, *(hold for _, hold in self._queued)])
+        self._has_cancelled = True
         for task in self._running:
             task.cancel()
         self._stop_at = max(self._stop_at, perf_counter() + CANCEL_S)
