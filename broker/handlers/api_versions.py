@@ -40,6 +40,8 @@ UNCHECKED_NODE = -1
 IDENTIFY_TIMEOUT_MS = 2000
 #: The names that the node knows are shorter, and a connection shouldn't hold a megabyte for one.
 MAX_KEPT_SOFTWARE_LENGTH = 64
+#: Most wrappers of librdkafka name it in their version. Confluent's for Go and .NET don't, and neither does ClickHouse.
+BUILT_ON_LIBRDKAFKA = ("confluent-kafka", "ClickHouse")
 
 #: What Kafka accepts as the name or version of a client's software (KIP-511).
 _SOFTWARE = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9.-]*[a-zA-Z0-9])?")
@@ -61,7 +63,7 @@ def api_versions(request: ApiVersionsRequest, context: Context) -> Any:
         name, version = request.client_software_name, request.client_software_version
         if not _SOFTWARE.fullmatch(name) or not _SOFTWARE.fullmatch(version):
             return ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST)
-        context.connection.is_librdkafka = "rdkafka" in name + version  # its wrappers name it in their version
+        context.connection.is_librdkafka = "rdkafka" in name + version or name.startswith(BUILT_ON_LIBRDKAFKA)
         context.connection.software = name[:MAX_KEPT_SOFTWARE_LENGTH]
     if context.api_version >= FIRST_VERSION_WITH_EXPECTATIONS:
         error = _unmet_expectation(request, context)

@@ -259,6 +259,9 @@ async def test_an_old_epoch_is_good_until_a_rollover_may_have_cut_the_log(nodes:
         ("kgo", 17, True, [0, NOT_LEADER]),
         ("librdkafka", 11, True, [NOT_LEADER, NOT_LEADER]),
         ("librdkafka", 11, False, [0, 0]),
+        ("confluent-kafka-go", 11, True, [NOT_LEADER, NOT_LEADER]),
+        ("confluent-kafka-dotnet", 11, True, [NOT_LEADER, NOT_LEADER]),
+        ("ClickHouse", 11, True, [NOT_LEADER, NOT_LEADER]),
         ("platformatic-kafka", 17, True, [0, 0]),
     ],
 )
