@@ -81,6 +81,21 @@ def test_a_script_whose_protection_would_be_lost_is_refused_with_its_line(tmp_pa
     assert f"line 3 of {tmp_path}/rules.sh " in done.stderr
 
 
+def test_a_script_is_searched_although_the_server_has_replaced_its_shell(tmp_path: Path) -> None:
+    server = f"exec {sys.executable} -m walrusmq.cli.kafka_tools kafka-server-start /missing"
+    (tmp_path / "start.sh").write_text(f"(while kill -0 $$; do sleep 0.1; done; : kafka-acls) >&- 2>&- &\n{server}\n")
+    done = subprocess.run(["sh", tmp_path / "start.sh"], capture_output=True, text=True, check=False)
+    assert f"line 1 of {tmp_path}/start.sh " in done.stderr
+
+
+def test_a_command_and_its_folder_of_scripts_are_searched_although_no_process_names_them(tmp_path: Path) -> None:
+    (tmp_path / "rules.sh").write_text("kafka-acls.sh --add --deny-principal User:eve\n")
+    command = f": {tmp_path}/*.sh; exec {sys.executable} -m walrusmq.cli.kafka_tools kafka-server-start /missing"
+    image = "import sys, walrusmq.cli.kafka_start as it; it.STAND_IN = '/bin/sh'; it.run_program(sys.argv[1:])"
+    done = subprocess.run([sys.executable, "-c", image, "sh", "-c", command], capture_output=True, check=False)
+    assert f"line 1 of {tmp_path}/rules.sh " in done.stderr.decode()
+
+
 def test_a_program_that_the_image_lacks_is_named(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import base64
 import binascii
+import glob
 import os
 import re
 import secrets
@@ -15,6 +16,7 @@ import shlex
 import shutil
 import uuid
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -29,6 +31,8 @@ STAND_IN = "/opt/kafka/bin/stand-in"
 #: Scripts are searched for `_LOST` up to these limits.
 MAX_SCRIPTS = 100
 MAX_SCRIPT_BYTES = 1 << 20
+#: Keeps the service's command. A shell replaces itself with its last program, and then no process shows it.
+COMMAND_VARIABLE = "_WALRUS_SERVICE_COMMAND"
 TEMPLATE = "/etc/confluent/docker/kafka.properties.template"
 #: Lines whose protection would be lost, and what to do about them. A line must match all patterns.
 _LOST = {
@@ -117,7 +121,8 @@ def run_program(words: Sequence[str]) -> None:
         for ignored_by_python in (signal.SIGPIPE, signal.SIGXFSZ):
             signal.signal(ignored_by_python, signal.SIG_DFL)
         # through a shell, which also runs a script without #!
-        os.execve("/bin/sh", ["sh", "-c", 'exec "$@"', "sh", *words], BITNAMIS_VARIABLES | dict(os.environ))
+        variables = {**BITNAMIS_VARIABLES, **os.environ, COMMAND_VARIABLE: " ".join(words)}
+        os.execve("/bin/sh", ["sh", "-c", 'exec "$@"', "sh", *words], variables)
     if shutil.which(words[0]) or re.search(r"/|\.sh\Z|kafka", words[0]):
         raise click.UsageError(
             f"this image can't run {words[0]!r}: remove the service's `command:`, and give what it sets up as KAFKA_* "
@@ -147,27 +152,37 @@ def kafka_server_start(words: tuple[str, ...]) -> int:
 def _refuse_lost_protection() -> None:
     if os.path.exists(TEMPLATE):
         raise Failed(f"{TEMPLATE} isn't read: remove the line that writes or mounts it, and set KAFKA_* variables")
-    for where, text in _callers(os.getppid()):
+    for where, text in _callers():
         for number, line in enumerate(text.split("\n"), 1):
             for patterns, why in () if line.lstrip().startswith("#") else _LOST.items():
                 if all(re.search(each, line) for each in patterns):
                     raise Failed(f"line {number} of {where} {why}")
 
 
-def _callers(pid: int) -> Iterator[tuple[str, str]]:
-    """The command lines of a process and its ancestors, and the scripts that these name, each with its place."""
-    texts: list[tuple[str, str]] = []
-    while pid:
-        try:
-            line = Path(f"/proc/{pid}/cmdline").read_text(errors="replace")
-            pid = int(Path(f"/proc/{pid}/stat").read_text(errors="replace").rpartition(")")[2].split()[1])
-        except OSError:  # it has ended
-            break
-        texts.append(("the service's `command:`", line.replace("\0", " ")))
+def _command_lines() -> Iterator[str]:
+    """The service's command, and those of this process's ancestors, and of what a replaced shell has left running."""
+    yield os.environ.get(COMMAND_VARIABLE, "")
+    parents = {}
+    for stat in glob.glob("/proc/[0-9]*/stat"):
+        with suppress(OSError):  # it has ended
+            parents[int(stat.split("/")[2])] = int(Path(stat).read_bytes().rpartition(b")")[2].split()[1])
+    pids, ancestor = [pid for pid, parent in parents.items() if parent == os.getpid()], os.getppid()
+    while ancestor in parents:
+        pids.append(ancestor)
+        ancestor = parents.pop(ancestor)
+    for pid in pids:
+        with suppress(OSError):
+            yield Path(f"/proc/{pid}/cmdline").read_text(errors="replace").replace("\0", " ")
+
+
+def _callers() -> Iterator[tuple[str, str]]:
+    """The command lines that have led here, and the scripts that these name, each with its place."""
+    texts = [("the service's `command:`", line) for line in _command_lines()]
     seen = set[str]()
     for where, text in texts:  # it grows
         yield where, text
-        for path in set(re.findall(r"[\w./-]++", text)) - seen:
+        named = set(re.findall(r"[\w./-]++(?:\*\.sh)?", text))
+        for path in {path for each in named for path in glob.glob(each)} - seen:
             if len(seen) < MAX_SCRIPTS and os.path.isfile(path) and os.access(path, os.R_OK):
                 seen.add(path)
                 with open(path, errors="replace") as file:
