@@ -37,7 +37,7 @@ LINES_PER_TICK = 25
 TICK_S = 0.1
 MAX_PAUSE_S = 1.0
 #: The exception, which the page names: once it has checked its position at a new leader, it may sleep for a second.
-LONGER_PAUSES_S = {"confluent-kafka (2024)": 2.0}
+LONGER_PAUSES_S = {"confluent-kafka (2023)": 2.0}
 PATIENCE_S = 90.0
 #: kcat reads its input in blocks of 1 KB.
 LINE_BYTES = 64
@@ -57,7 +57,7 @@ PIPES = {
             "@platformatic/kafka", from_file("node/package.json", r'"@platformatic/kafka": "(\S+)"'), "pipe", "node"
         ),
         Client(
-            "confluent-kafka (2024)", from_file("old_python/build.sh", r"confluent-kafka==(\S+)"), "pipe", "old_python"
+            "confluent-kafka (2023)", from_file("old_python/build.sh", r"confluent-kafka==(\S+)"), "pipe", "old_python"
         ),
         Client("kafka-python (2020)", from_file("old_python/build.sh", r"kafka-python==(\S+)"), "pipe", "old_python"),
     )

@@ -3,7 +3,7 @@
 set -eu
 cd "$(dirname "$0")"
 "$PYTHON" -m uv pip install --quiet --python "$PYTHON" --only-binary=:all: --target "$1/clients" \
-    kafka-python==2.0.2 confluent-kafka==2.6.0 >&2 || exit 3
+    kafka-python==2.0.2 confluent-kafka==2.3.0 >&2 || exit 3
 PYTHONPATH="$1/clients" "$PYTHON" -c 'import kafka' >&2 || exit 3
 printf '#!/bin/sh\nPYTHONPATH="%s/clients" exec "%s" "%s/../compat/pipe.py" "$@"\n' "$1" "$PYTHON" "$PWD" >"$1/pipe"
 chmod +x "$1/pipe"
