@@ -135,9 +135,9 @@ class Repairs:
             await self._take_back(current, fault, current)
 
     async def _store_again(self, current: LocalSegment, fault: StoreError) -> None:
-        """A damaged holder first mends its copy, with what the object still has."""
+        """A damaged holder first mends its copy, with what the object still has. An archived one may have all."""
         answers = await self._changes.ask(current, live_holders(self._image, current.segment), must_verify=True)
-        enough = (Confirmation, CorruptMessage) if isinstance(fault, ObjectMissing) else Confirmation
+        enough = (Confirmation, CorruptMessage) if type(fault) is ObjectMissing else Confirmation
         if not any(isinstance(answer, enough) for answer in answers.values()):
             raise ReplicaNotAvailable(f"{fault}, and no live node has it intact. {refusals(answers)}")
         await self._changes.record(current, current.segment.members, stored_key="")

@@ -14,7 +14,7 @@ from support.tiered import configure, in_memory, only_stored, stored, warnings
 from support.waiting import until
 
 from walrusmq.broker.object_store import repairs
-from walrusmq.broker.object_store.bucket import StoreError
+from walrusmq.broker.object_store.bucket import ObjectArchived, StoreError
 
 
 def damage(bucket, key):
@@ -81,6 +81,25 @@ async def test_nothing_is_given_up_while_a_node_that_may_have_a_copy_is_down(tmp
         await nodes[0].object_store._repairs.repair(key)
         assert "node 3 may have a copy" in warnings(nodes[0])
         assert sealed(nodes[0])[0].stored_key == key
+
+
+async def test_an_archived_object_is_not_given_up_for_a_damaged_file(tmp_path, monkeypatch):
+    async def get(key, *span):
+        if key == archived:
+            raise ObjectArchived(f"{key} is archived")
+        return await MemoryBucket.get(bucket, key, *span)
+
+    bucket = MemoryBucket()
+    async with running_node(tmp_path, **in_memory(bucket)) as node:
+        await create([node])
+        await write_segment([node])
+        await stored([node])
+        archived = sealed(node)[0].stored_key
+        monkeypatch.setattr(bucket, "get", get)
+        flip(min(logs_of(node)), 70)
+        await node.object_store._repairs.repair(archived)
+        assert sealed(node)[0].stored_key == archived
+        assert "no live node has it intact" in warnings(node)
 
 
 async def test_a_missing_last_copy_is_awaited_until_an_empty_object_gives_it_up(tmp_path):
