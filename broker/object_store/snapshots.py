@@ -281,23 +281,24 @@ class Snapshots:
         names = [name for some in (await snapshots_by_folder(self._bucket)).values() for name in some]
         self._named = {name: self._named[name] for name in names if name in self._named}
         for name in names:
-            if name not in self._named:
-                self._named[name] = await self._keys_in(name, folder)
-            async for some in slicer.each(batches(self._named[name], KEYS_PER_STEP)):
+            if name not in self._named and (found := await self._keys_in(name, folder)) is not None:
+                self._named[name] = found
+            async for some in slicer.each(batches(self._named.get(name, []), KEYS_PER_STEP)):
                 keys.update(some)
         return keys
 
-    async def _keys_in(self, name: SnapshotName, folder: str) -> list[str]:
+    async def _keys_in(self, name: SnapshotName, folder: str) -> list[str] | None:
+        """None if it can't be read. It is then read again before each deletion, since the fault may pass."""
         slicer = self._parts.slicer
         try:
             keys = await slicer.run((await read_snapshot(self._bucket, name)).keys())
         except ObjectArchived:
             raise
         except ObjectMissing:  # it has just expired
-            return []
+            return None
         except DamagedObject as error:
             logger.error("%s. Nothing can be restored from it", error)
-            return []
+            return None
         return [sys.intern(key) async for key in slicer.each(keys) if is_in_folder(key, folder)]
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 import subprocess
 
 from support.broker_process import installed_command
@@ -46,6 +47,20 @@ async def test_objects_stay_until_the_last_snapshot_that_names_them_expires(tmp_
         await until(lambda: not stored.exists())
         assert len(await kept(node)) in (2, 3)  # the oldest goes once the newest is there
         assert min(each.open.id for each in offsets) == 1, "an empty segment isn't sealed"
+
+
+async def test_a_snapshot_that_was_garbled_once_still_protects_its_objects(tmp_path):
+    async with old_node(tmp_path) as node:
+        path = tmp_path / "bucket" / (await next_snapshot(node)).key
+        intact, key = path.read_bytes(), sealed(node)[0].stored_key
+        (other := tmp_path / "bucket" / "other-0123456789ab" / "snapshots" / path.name).parent.mkdir(parents=True)
+        node.settings.remote_snapshot_interval_ms = 0
+        async with node.object_store.snapshots._taking:
+            shutil.rmtree(path.parent)
+            other.write_bytes(intact[:-1])
+            assert key not in await node.object_store.snapshots.protected()
+            other.write_bytes(intact)
+            assert key in await node.object_store.snapshots.protected()
 
 
 async def test_the_old_cluster_keeps_what_a_restored_one_has_not_copied_yet(tmp_path, monkeypatch):
