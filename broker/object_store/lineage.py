@@ -23,6 +23,8 @@ class Origin(NamedTuple):
     """That of the newest one that it took the place of: itself, or a damaged one."""
     is_whole: bool
     """Whether nothing was missing."""
+    last_upload: int
+    """What `old_folders.last_upload_in` gave for the snapshot's folder."""
 
     @property
     def folder(self) -> str:

@@ -7,8 +7,8 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.store_claim import SEGMENTS, is_in_folder
-from walrusmq.broker.object_store.bucket import StoreError
+from walrusmq.broker.metadata.store_claim import SEGMENTS, begun_at, is_in_folder
+from walrusmq.broker.object_store.bucket import Bucket, StoreError
 from walrusmq.broker.object_store.claim import sealed_segments
 from walrusmq.broker.object_store.lineage import Origin, decode_origins
 from walrusmq.broker.object_store.snapshot_objects import read_snapshot, snapshots_by_folder
@@ -25,6 +25,12 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.store")
 
 
+async def last_upload_in(bucket: Bucket, folder: str) -> int:
+    """The index of the metadata log at which its newest segment's upload began, or -1. Raises StoreError."""
+    listing = bucket.list(f"{folder}/{SEGMENTS}")
+    return max([max((begun_at(each.key) for each in some), default=-1) async for some in listing], default=-1)
+
+
 async def why_needed(origin: Origin, downloads: Downloads, slicer: TimeSlicer) -> str | None:
     """Why the folder must stay, even if the new cluster has verified copies of all its segments. Raises StoreError."""
     if not origin.is_whole:
@@ -33,6 +39,8 @@ async def why_needed(origin: Origin, downloads: Downloads, slicer: TimeSlicer) -
     by_folder = await snapshots_by_folder(bucket)
     if (names := by_folder.pop(origin.folder, None)) and names[-1].key != origin.snapshot:
         return "it has later snapshots than the one that was restored"
+    if await last_upload_in(bucket, origin.folder) > origin.last_upload:
+        return "it has segments that were stored after the restore"
     for folder, others in by_folder.items():
         keys = await slicer.run((await read_snapshot(bucket, others[-1])).keys())
         if any([is_in_folder(key, origin.folder) async for key in slicer.each(keys)]):

@@ -6,7 +6,7 @@ import os
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.metadata.store_claim import is_in_folder
-from walrusmq.broker.object_store.bucket import open_bucket
+from walrusmq.broker.object_store.bucket import StoreError, open_bucket
 from walrusmq.broker.object_store.downloads import Downloads
 from walrusmq.broker.object_store.old_folders import why_needed
 from walrusmq.broker.restore.patience import PatientBucket
@@ -26,6 +26,12 @@ class Checked(NamedTuple):
     survey: Survey
     old_folder: str = ""
     why_needed: str | None = None
+
+    @property
+    def damaged_snapshot(self) -> str | None:
+        """The key of the newest one, if a restore would pass it over."""
+        source = self.survey.source
+        return None if source.passed == source.name else source.passed.key
 
 
 async def check_store(url: RestoreUrl, settings: Settings) -> Checked:
@@ -53,7 +59,12 @@ async def check_store(url: RestoreUrl, settings: Settings) -> Checked:
             return Checked(survey, origin.folder, "its segments aren't all copied yet")
         if survey.missing:
             return Checked(survey, origin.folder, "it may have what is missing here")
-        return Checked(survey, origin.folder, await why_needed(origin, downloads, slicer))
+        try:
+            return Checked(survey, origin.folder, await why_needed(origin, downloads, slicer))
+        except NotRestorable:  # its URL is a folder that is gone
+            return Checked(survey)
+        except StoreError as error:  # a restore doesn't need it
+            return Checked(survey, origin.folder, f"it can't be compared: {error}")
     finally:
         await downloads.stop()
         await bucket.close()

@@ -140,7 +140,7 @@ def _adopt(survey: Survey, parts: NodeParts, founder: NodeIdentity, url: Restore
         plan.warnings += keep_history(image, name.taken_ms, settings)
     else:
         plan.warnings += keep_defaults(image, description.topic_defaults, settings)
-    origin = Origin(str(url), other_url, name.key, passed.key, is_whole=not survey.missing)
+    origin = Origin(str(url), other_url, name.key, passed.key, not survey.missing, survey.last_upload)
     new_image.give_to(image, founder.node_id, now_ms, [*(description.origins if description else ()), origin])
     for index, groups in enumerate(survey.groups):
         lowered = list(groups.lowered(image))

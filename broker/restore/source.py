@@ -1,7 +1,7 @@
 """Chooses the snapshot to restore. It never guesses between two lines of descent.
 
-A folder is *continued* by a cluster that was restored from its newest snapshot. A folder that nothing continues is the
-end of a line. A bare URL means the only such end.
+A folder is *continued* by a cluster that was restored from its newest snapshot, with its newest segments. A folder that
+nothing continues is the end of a line. A bare URL means the only such end.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.snapshot import UnreadableSnapshot
 from walrusmq.broker.object_store.bucket import SNAPSHOTS, Bucket, ObjectMissing, Refused
 from walrusmq.broker.object_store.objects import DamagedObject
+from walrusmq.broker.object_store.old_folders import last_upload_in
 from walrusmq.broker.object_store.snapshot_objects import (
     SnapshotName,
     read_snapshot,
@@ -57,10 +58,14 @@ class Folder(NamedTuple):
     former_folder: str = ""
     restored_ms: int = 0
     """When an earlier release, which recorded no origins, restored it. Its first leader epoch tells that."""
+    last_upload: int = -1
+    """Only known if a cluster was restored from its newest snapshot."""
 
     def continues(self, other: Folder) -> bool:
         if self.origins or self.former_folder:
-            return any(each.passed == other.newest.key for each in self.origins)
+            return any(
+                each.passed == other.newest.key and each.last_upload >= other.last_upload for each in self.origins
+            )
         return self.newest.cluster_id != other.newest.cluster_id and self.restored_ms >= other.newest.taken_ms
 
     def offered_at(self, root: str) -> str:
@@ -88,6 +93,10 @@ class Sources:
         self.by_folder = await snapshots_by_folder(self._bucket)
         for folder, names in self.by_folder.items() if len(self.by_folder) > 1 else ():
             self.folders[folder] = await self._descent(names)
+        passed = {origin.passed for each in self.folders.values() for origin in each.origins}
+        for folder, each in self.folders.items():
+            if each.newest.key in passed:
+                self.folders[folder] = each._replace(last_upload=await last_upload_in(self._bucket, folder))
 
     async def _descent(self, names: list[SnapshotName]) -> Folder:
         try:

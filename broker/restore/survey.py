@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from walrusmq.broker.metadata.store_claim import begun_at
 from walrusmq.broker.metadata.topics import INTERNAL_TOPICS, OFFSETS_TOPIC
 from walrusmq.broker.object_store.bucket import StoreError, Throttled
+from walrusmq.broker.object_store.old_folders import last_upload_in
 from walrusmq.broker.object_store.snapshot_objects import in_words
 from walrusmq.broker.restore import later_segments, new_image
 from walrusmq.broker.restore.first_batches import StoredGroups
@@ -60,6 +61,8 @@ class Survey:
         self.groups: list[StoredGroups] = []
         """By partition of ``__consumer_offsets``."""
         self.later_segments = 0
+        self.last_upload = -1
+        """No upload that began later is in the survey for certain."""
         self._dropped: Collection[bytes] = ()
         """The ids of the internal topics that are never restored."""
 
@@ -67,6 +70,7 @@ class Survey:
         """Raises StoreError."""
         image = self._image
         self._dropped = new_image.drop_transactions(image)
+        self.last_upload = await last_upload_in(self._downloads.bucket_at(""), self.source.name.folder)
         named = [(topic, each) for topic, _, chain in image.partitions() for each in chain.sealed if each.stored_key]
         faults = await self._faults_among(named)
         await self._add_later({each.stored_key for _, each in named}, faults, sources)

@@ -39,7 +39,7 @@ def check(url: str | None, as_json: bool, settings: Settings) -> int:
     """Read every object that a restore needs, and list what is missing. It changes nothing.
 
     URL is what you would give to --restore, by default remote.storage.url. No node has to run. The exit code is 1 if
-    a restore would fail, or lack a sealed segment.
+    a restore would fail, lack a sealed segment, or pass over a damaged snapshot.
     """
     from walrusmq.broker.restore.check import check_store
     from walrusmq.broker.restore.source import NotRestorable
@@ -57,7 +57,7 @@ def check(url: str | None, as_json: bool, settings: Settings) -> int:
     except (NotRestorable, KafkaError, SettingError) as error:
         raise Failed(f"a restore from {url} would fail: {error}") from None
     (_print_json if as_json else _print)(checked, f"{parts.root}/{checked.survey.source.name.key}")
-    return FAILED if checked.survey.missing else 0
+    return FAILED if checked.survey.missing or checked.damaged_snapshot else 0
 
 
 for _option in check.params:
@@ -75,9 +75,12 @@ def _print(checked: Checked, snapshot_url: str) -> None:
         tell(f"this cluster no longer needs the folder that it was restored from: {checked.old_folder}")
     elif checked.old_folder:
         tell(f"keep the folder {checked.old_folder}: {checked.why_needed}")
-    tell(
-        f"a restore would lack {count(len(survey.missing), 'segment')}" if survey.missing else "all objects are intact"
-    )
+    if checked.damaged_snapshot:
+        tell(f"a restore would lack the latest changes, since this snapshot can't be read: {checked.damaged_snapshot}")
+    if survey.missing:
+        tell(f"a restore would lack {count(len(survey.missing), 'segment')}")
+    elif not checked.damaged_snapshot:
+        tell("all objects are intact")
 
 
 def _print_json(checked: Checked, snapshot_url: str) -> None:
@@ -89,6 +92,7 @@ def _print_json(checked: Checked, snapshot_url: str) -> None:
         "taken_ms": name.taken_ms,
         **{what.lower(): number for what, number in survey.counts().items()},
         "missing": [{"what": each.what, "why": each.why} for each in survey.missing],
+        "damaged_snapshot": checked.damaged_snapshot,
         "old_folder": old if checked.old_folder else None,
     }
     click.echo(json.dumps(result))

@@ -22,6 +22,8 @@ from walrusmq.broker.data_folder import DataFolderError
 from walrusmq.broker.object_store.bucket import ObjectArchived, Refused, Throttled
 from walrusmq.broker.object_store.snapshot_objects import decode_snapshot, encode_snapshot
 from walrusmq.broker.restore import patience
+from walrusmq.broker.restore.check import check_store
+from walrusmq.broker.settings.store_settings import RestoreUrl
 from walrusmq.client import Consumer
 from walrusmq.runtime.time_slicer import run_to_end
 
@@ -52,6 +54,18 @@ async def test_a_practice_that_outlives_its_original_is_not_taken_for_it(tmp_pat
     assert f"restored from {old.image.store.folder}/snapshots/" in message
     async with restored_node(tmp_path, restore_ignore=drill.image.store.folder) as new:
         assert old.image.store.folder in new.me.restored_from
+
+
+async def test_segments_that_were_stored_after_a_practice_keep_their_folder_and_their_line(tmp_path):
+    async with old_node(tmp_path) as old:
+        await next_snapshot(old)
+        old.settings.remote_snapshot_interval_ms = 0
+        async with old.object_store.snapshots._taking, restored_node(tmp_path, "drill") as drill:
+            await until(lambda: sealed(drill)[0].stored_key.startswith(drill.cluster_id))
+        await seal(old)
+    checked = await check_store(RestoreUrl.of(f"{url_of(tmp_path)}/{drill.image.store.folder}/snapshots"), old.settings)
+    assert checked.why_needed == "it has segments that were stored after the restore"
+    assert f"{old.image.store.folder}/snapshots (until" in await refusal(tmp_path, "new")
 
 
 @pytest.mark.parametrize("kind", ["folder", "snapshot", "elsewhere"])
@@ -180,3 +194,21 @@ async def test_the_check_says_what_a_restore_gives_and_whether_the_old_folder_ca
     done = await check(url_of(tmp_path))
     assert (done.returncode, "there is no such folder" in done.stderr) == (1, True)
     assert not (tmp_path / "bucket").exists()
+
+
+@pytest.mark.slow
+async def test_the_check_needs_no_old_url_that_was_deleted_but_names_a_damaged_snapshot(tmp_path):
+    url = f"file://{tmp_path}/elsewhere"
+    async with old_node(tmp_path) as old:
+        await next_snapshot(old)
+    async with restored_node(tmp_path, remote_storage_url=url) as new:
+        await until(lambda: sealed(new)[0].stored_key.startswith(new.cluster_id))
+        await next_snapshot(new)
+    shutil.rmtree(tmp_path / "bucket")
+    done = await check(url)
+    assert (done.returncode, done.stderr, "all objects are intact" in done.stdout) == (0, "", True)
+
+    flip(newest := max(tmp_path.glob("elsewhere/*/snapshots/*[0-9][0-9][0-9]")), 70)
+    done = await check(url)
+    assert (done.returncode, "all objects are intact" in done.stdout) == (1, False)
+    assert newest.name in done.stdout.splitlines()[-1]
