@@ -96,6 +96,7 @@ class Cluster:
             if caller is None:
                 return founder(settings.node_id, settings.cluster_id)
             settings.join = (caller,)
+            self.secrecy.distrust_caller()
         peers = (await self._ensure_multi_node()).peers
         try:
             joined = await peers.join(settings.node_id, settings.join)

@@ -41,6 +41,11 @@ class Secrecy:
         """Whether nobody gets in without the secret."""
         return self.secret is not None and self.secret.is_required
 
+    def distrust_caller(self) -> None:
+        """The node is about to join whoever has called it. Any user of the machine can call."""
+        if isinstance(self.secret, MadeSecret):
+            self.secret.is_wary = self.secret.is_protected
+
     def look(self, drop_unproven: Callable[[], None]) -> None:
         """Require the secret if all members have proven it. Only a node that has registered knows all members."""
         parts, secret = self._parts, self.secret

@@ -110,7 +110,8 @@ class DialerHello:
 
     @property
     def _insists(self) -> bool:
-        return self._secret is not None and self._secret.is_required
+        secret, is_joining = self._secret, self._identity.cluster_id is None
+        return secret is not None and (secret.is_required or (secret.is_wary and is_joining))
 
     def start(self) -> bytes:
         """The frame that opens the connection."""

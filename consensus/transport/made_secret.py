@@ -35,13 +35,14 @@ _CONTENT = re.compile(rb"([0-9a-f]{%d})\n" % (2 * SECRET_BYTES))
 class MadeSecret(Secret):
     """All nodes end up with that of the lowest node id. Once `is_required` is true, it stays so."""
 
-    __slots__ = ("_folder", "_proven", "is_protected", "is_required", "path")
+    __slots__ = ("_folder", "_proven", "is_protected", "is_required", "is_wary", "path")
 
     def __init__(self, folder: str, *, is_protected: bool) -> None:
         """Read the secret in a node's data folder, or make one. A node that is no longer protected only offers it."""
         self._folder = os.path.abspath(folder)
         self.path = os.path.join(self._folder, SECRET_NAME)
         self.is_protected = is_protected
+        self.is_wary = False
         self._proven: set[tuple[int, Role]] = set()
         with contextlib.suppress(OSError):  # there is none, or it isn't ours and is replaced below
             os.chmod(self.path, OWNER_ONLY)  # a restore or a volume's driver may have opened it to others
@@ -61,7 +62,7 @@ class MadeSecret(Secret):
         """A member trusts only its owner's files: otherwise anybody could pose as a node that is down."""
         if path is None or mark == self.mark(nonce):
             return self
-        text = _read(path, owner=None if is_joining else os.geteuid())
+        text = _read(path, owner=None if is_joining and not self.is_wary else os.geteuid())
         return self if text is None else Secret(text)
 
     def adopt(self, other: Secret) -> None:

@@ -26,6 +26,8 @@ class Secret:
 
     is_required = True
     """Whether every peer must prove it. Only a `MadeSecret` makes exceptions, has a path, and ever changes."""
+    is_wary = False
+    """Whether the node joins only a cluster that proves a secret of the node's own user."""
     path: str | None = None
 
     def __init__(self, text: str) -> None:

@@ -4,18 +4,21 @@ import os
 import stat
 from contextlib import AsyncExitStack
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from support.embedded import running_node
 from support.embedded_clusters import again, members, others, three_nodes
 from support.waiting import until
 
+from walrusmq.broker.cluster import cluster
 from walrusmq.broker.cluster.errors import JoinRefused
 from walrusmq.consensus.transport import made_secret
 from walrusmq.consensus.transport.errors import SecretNeeded, WrongSecret
 from walrusmq.consensus.transport.hello import AcceptorHello, DialerHello, HelloIdentity
 from walrusmq.consensus.transport.made_secret import MadeSecret
 from walrusmq.protocol.messages.internal import Purpose
+from walrusmq.runtime.address import Address
 
 ACLS = {"authorizer": "standard"}
 
@@ -72,6 +75,25 @@ async def test_a_running_cluster_gets_a_secret_node_by_node_and_then_requires_it
         async with again(nodes[1], **ACLS) as nodes[1]:
             await until(lambda: are_closed(nodes) and are_connected(nodes))
             assert secret_file(nodes[1]).read_text() == secret_file(nodes[0]).read_text()
+
+
+@pytest.mark.parametrize("theirs", [{}, ACLS], ids=["open", "protected"])
+async def test_a_new_protected_node_follows_only_a_call_from_its_owners_protected_nodes(tmp_path, monkeypatch, theirs):
+    async def called(*_):
+        return Address(*caller.internal_address)
+
+    async with running_node(tmp_path / "caller", **theirs) as caller:
+        monkeypatch.setattr(cluster, "wait_for_cluster", called)
+        monkeypatch.setattr("walrusmq.broker.node.listening_time_s", lambda settings: 1.0)
+        with monkeypatch.context() as patch:
+            patch.setattr(made_secret, "os", SimpleNamespace(**vars(os) | {"geteuid": lambda: os.geteuid() + 1}))
+            with pytest.raises(JoinRefused, match=r"cluster\.secret"):
+                async with running_node(tmp_path / "of another user", **ACLS):
+                    pass
+        assert members(caller) == {1}
+        if theirs:
+            async with running_node(tmp_path / "of the same user", **ACLS) as second:
+                await until(lambda: are_connected([caller, second]) and are_closed([caller, second]))
 
 
 def greet(dialers, acceptors):
