@@ -11,8 +11,8 @@ from typing import Any
 from walrusmq.broker.settings import listeners as listening
 from walrusmq.broker.settings.declared import DeclaredSettings
 from walrusmq.broker.settings.protection import (
-    GUARDS,
     Protection,
+    is_blank_guard,
     protection_of,
     refuse_ignored_checks,
     refuse_open_default,
@@ -40,7 +40,6 @@ from walrusmq.broker.settings.store_settings import RestoreUrl
 from walrusmq.broker.settings.topic_defaults import TopicDefaults
 from walrusmq.broker.settings.value_types import HIDDEN, HiddenText, missing_codec
 from walrusmq.runtime.address import Address
-from walrusmq.runtime.saved_text import unquoted
 
 logger = logging.getLogger("walrusmq.settings")
 
@@ -287,7 +286,7 @@ class Settings(DeclaredSettings):
     def _take(self, items: Iterable[tuple[str, str]], source: Source) -> None:
         # Kafka's names first: where both are given, log.retention.ms wins over log.retention.hours, as in Kafka
         for given_name, text in sorted(items, key=lambda item: item[0] not in KAFKAS_NAMES):
-            if not unquoted(text) and GUARDS.fullmatch(given_name):
+            if is_blank_guard(given_name, text):
                 self._blanks[given_name] = source, text
                 continue
             folder, loser = self.data_dir, self.origin("data.dir")

@@ -14,6 +14,7 @@ from walrusmq.broker.settings.listeners import GATEWAY, LISTEN, PLAINTEXT, PROTO
 from walrusmq.broker.settings.logins import MECHANISMS, TOKEN_MECHANISM, mechanisms_in
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.runtime.address import Address, is_loopback
+from walrusmq.runtime.saved_text import unquoted
 
 #: Settings that have a say in who gets in. An empty value for one of them never replaces one from another source.
 GUARDS = re.compile(
@@ -70,6 +71,11 @@ class Protection(NamedTuple):
         if any(port.needs_login and not port.needs_certificate for port in self.ports):
             return None
         return next((port.name for port in self.ports if port.needs_certificate), None)
+
+
+def is_blank_guard(name: str, text: str) -> bool:
+    """Whether one of `GUARDS` has no value. Compose makes a lone comma of ``${A},${B}`` if it has neither."""
+    return GUARDS.fullmatch(name) is not None and re.fullmatch(r"[,\s]*+", unquoted(text)) is not None
 
 
 def protection_of(settings: Settings) -> Protection:

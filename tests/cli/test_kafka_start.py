@@ -46,6 +46,24 @@ def test_overrides_win_over_the_file_and_variables_do_not_count_beside_it(tmp_pa
     assert (settings.text("authorizer"), settings.text("allow.everyone.if.no.acl.found")) == ("standard", "false")
 
 
+def test_a_file_of_our_own_settings_counts_beside_that_of_the_start_line(tmp_path: Path) -> None:
+    (file := tmp_path / "kafka.conf").write_text("num.partitions=2")
+    (ours := tmp_path / "ours.properties").write_text(f"{AUTHORIZER}\nlisteners=SASL_PLAINTEXT://:1\nnum.partitions=3")
+    settings = started(str(file), WALRUS_CONFIG=str(ours))
+    assert (settings.has_logins, settings.protection.has_acls, settings.num_partitions) == (True, True, 2)
+
+
+@pytest.mark.parametrize("line", [AUTHORIZER, "listeners=SASL_SSL://:1", "ssl.client.auth=required"])
+def test_a_protection_that_only_an_unread_variable_has_stops_the_start(tmp_path: Path, line: str) -> None:
+    name, text = line.split("=")
+    variable = {"KAFKA_" + name.upper().replace(".", "_"): text}
+    (file := tmp_path / "kafka.conf").write_text("num.partitions=2")
+    with pytest.raises(SettingError, match=f"{next(iter(variable))} would be ignored"):
+        started(str(file), **variable)
+    file.write_text(line if name == "listeners" else f"listeners=SSL://:1\n{line}")
+    assert started(str(file), **variable).protection.is_on
+
+
 def test_lines_that_are_added_to_a_sample_win_over_the_variables(sample: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(image, "KAFKAS_FILES", (str(sample),))
     assert image.mounted_file() is None

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from enum import Enum
 from typing import NamedTuple
 
-from walrusmq.broker.settings.protection import GUARDS
+from walrusmq.broker.settings.protection import GUARDS, is_blank_guard
 from walrusmq.broker.settings.sources import MAX_SHOWN_CHARACTERS, SettingError, Source, is_service_link, shown
 from walrusmq.runtime.properties import entries, unescaped
 from walrusmq.runtime.saved_text import UnreadableText, read_password, read_text, unquoted
@@ -93,6 +93,7 @@ class KafkaSetup:
     def add(self, name: str, entry: Entry) -> None:
         """Add an entry, which wins over an earlier one. Raises SettingError."""
         is_empty = not unquoted(entry.text) and name != "log.cleanup.policy"
+        is_empty |= name in self.entries and is_blank_guard(name, entry.text)
         # Compose makes a variable empty if it has no value for it. That mustn't turn off what is set elsewhere.
         if name in self.entries and not (
             is_empty and (entry.source is Source.KAFKAS_VARIABLE or GUARDS.fullmatch(name))

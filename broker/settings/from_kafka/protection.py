@@ -62,7 +62,13 @@ RESTRICTING = {
     MECHANISMS: _ANY,
     "sasl.server.callback.handler.class": _ANY,
     "sasl.oauthbearer.expected.issuer": _ANY,
+    "sasl.oauthbearer.expected.audience": _ANY,
     "connections.max.reauth.ms": _ANY,
+    "max.connections.per.ip.overrides": re.compile(r":\s*+0\s*+(?:,|\Z)"),
+    "ssl.enabled.protocols": re.compile(r"(?i)\ATLSv1\.3\Z"),
+    BETWEEN_NODES: _CLOSED,
+    "http.security.protocol": _CLOSED,
+    "gateway.security.protocol": _CLOSED,
 }
 #: How similar (0 to 1) an unknown name must be to one of those. The names of clients' settings are less so.
 MISSPELT_LIKENESS = 0.85
@@ -113,6 +119,8 @@ def refuse_misspelt_protection(setup: KafkaSetup, unknown: dict[str, Entry]) -> 
     missing = [name for name in RESTRICTING if not setup.has(name) and not setup.has(KAFKAS_NAMES.get(name, name))]
     for name, entry in unknown.items():
         meant = difflib.get_close_matches(name, missing, n=1, cutoff=MISSPELT_LIKENESS)
+        if name.endswith("security.protocol") and meant != [name]:  # that of some client
+            continue
         if name.count(".") > CLIENT_AUTH.count("."):  # it may be one listener's
             ending = ".".join(name.split(".")[-3:])
             meant = meant or difflib.get_close_matches(ending, [CLIENT_AUTH], cutoff=MISSPELT_LIKENESS)

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from walrusmq.broker.settings.from_kafka.given import Entry, KafkaSetup, dotted
-from walrusmq.broker.settings.sources import SettingError, Source
+from walrusmq.broker.settings.from_kafka.given import Entry, KafkaSetup, dotted, kafkas_variables
+from walrusmq.broker.settings.sources import KAFKAS_NAMES, SettingError, Source
 
 #: The image's stand-ins put the arguments into this variable, quoted as for a shell.
 VARIABLE = "KAFKA_SERVER_START"
@@ -18,6 +19,8 @@ WITH_VARIABLES = "--with-variables"
 SAMPLE_NAME = "walrus.sample"
 SAMPLE = f"{SAMPLE_NAME}=This line stands for the KAFKA_* variables. Lines after it win over them.\n"
 USE_VARIABLES = "give its settings as KAFKA_* variables: see docs/from-kafka.md"
+#: Variables that would protect the node, with what such a value looks like.
+_PROTECTING = {"listeners": r"(?i)SSL|SASL", "authorizer.class.name": r"\w", "ssl.client.auth": r"(?i)required"}
 
 
 class StartLine(NamedTuple):
@@ -74,8 +77,13 @@ def is_untouched(path: str) -> bool:
         return False
 
 
-def read_start(setup: KafkaSetup, start: StartLine, environ: Mapping[str, str], mounted: str | None) -> None:
-    """Read what Kafka would have read, the weakest first. Raises SettingError."""
+def read_start(
+    setup: KafkaSetup, start: StartLine, environ: Mapping[str, str], mounted: str | None, ours: str | None
+) -> None:
+    """Read what Kafka would have read, the weakest first. Raises SettingError.
+
+    ``ours`` is the properties file that ``WALRUS_CONFIG`` names. It always counts.
+    """
     if not os.path.exists(start.file) and not start.reads_variables:
         raise SettingError(
             f"kafka-server-start names {start.file}, which isn't there: mount it, or remove that line of the "
@@ -88,6 +96,8 @@ def read_start(setup: KafkaSetup, start: StartLine, environ: Mapping[str, str], 
             read_file(setup, mounted)
         setup.read_variables(environ)
     else:  # Kafka itself reads no variable, and one that it ignores mustn't open a port here
+        if ours is not None:
+            read_file(setup, ours)
         setup.read_variables({name: text for name, text in environ.items() if name == "KAFKA_OPTS"})
     if has_file:
         read_file(setup, start.file)
@@ -95,3 +105,18 @@ def read_start(setup: KafkaSetup, start: StartLine, environ: Mapping[str, str], 
         setup.add(dotted(name), Entry(text, name, "flag --override", Source.FILE))
     if not reads_variables and not any(map(setup.is_known, setup.entries)):  # the line that wrote it may have failed
         raise SettingError(f"kafka-server-start names {start.file}, which has no setting of a broker")
+    if not reads_variables:
+        _refuse_unread_protection(setup, start, environ)
+
+
+def _refuse_unread_protection(setup: KafkaSetup, start: StartLine, environ: Mapping[str, str]) -> None:
+    """Raise SettingError if a variable asks for a protection about which the files say nothing."""
+    for variable, name in kafkas_variables(environ).items():
+        if name not in _PROTECTING or not re.search(_PROTECTING[name], environ[variable]):
+            continue
+        pattern = rf"(?:listener\.name\..+\.)?{re.escape(name)}|{re.escape(KAFKAS_NAMES.get(name, name))}"
+        if not any(re.fullmatch(pattern, each) for each in (*setup.entries, *setup.own)):
+            raise SettingError(
+                f"{variable} would be ignored, and let more clients in: kafka-server-start reads only {start.file}. "
+                f"Put {name} there, or remove the variable"
+            )

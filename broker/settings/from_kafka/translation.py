@@ -115,7 +115,7 @@ def _read(
     path = file or (image.mounted_file(start.file if start else None) if is_in_image and environ is not None else None)
     variables = {name: text for name, text in (environ or {}).items() if name != start_line.VARIABLE}
     if start:
-        start_line.read_start(setup, start, variables, path)
+        start_line.read_start(setup, start, variables, path, file)
     else:
         if path:
             start_line.read_file(setup, path)

@@ -175,3 +175,29 @@ def test_java_code_that_checks_clients_is_refused_where_it_would_matter(given):
     assert not Settings.load(given).protection.is_on
     with pytest.raises(SettingError, match="Java class that checks clients"):
         Settings.load(given | {"listeners": "SASL_SSL://:9092"})
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("security.inter.broker.protocl", "SSL"),
+        ("http.security.protocl", "SSL"),
+        ("gateway.security.protocl", "SASL_SSL"),
+        ("ssl.enabled.protocol", "TLSv1.3"),
+        ("max.connections.per.ip.override", "10.0.0.1:0"),
+        ("sasl.oauthbearer.expected.audienc", "kafka"),
+    ],
+)
+def test_a_misspelt_protection_is_refused_but_a_clients_setting_is_not(tmp_path, name, text):
+    given = {"flag": {}, "kafka": {"security.protocol": "SSL", "sasl.oauthbearer.expected.issuer": "us"}}
+    load(tmp_path, given, is_in_image=True)
+    with pytest.raises(SettingError, match="would be ignored, and let more clients in"):
+        load(tmp_path, given | {"properties": {name: text}}, is_in_image=True)
+
+
+@pytest.mark.parametrize(("weaker", "stronger"), [("toml", "variable"), ("properties", "kafka"), ("kafka", "flag")])
+def test_a_list_of_empty_values_replaces_no_protection(tmp_path, weaker, stronger):
+    lists = {MAP: "PLAINTEXT:SASL_PLAINTEXT", "sasl.oauthbearer.expected.audience": "kafka"}
+    given = {"flag": {}, weaker: lists | {"listeners": "PLAINTEXT://:9092"}, stronger: dict.fromkeys(lists, ",")}
+    settings = load(tmp_path, given, is_in_image=True)
+    assert (settings.has_logins, settings.sasl_oauthbearer_expected_audience) == (True, "kafka")
