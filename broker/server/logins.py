@@ -45,6 +45,8 @@ HELD_BACK_SHARE = 0.25
 #: The limit on the addresses whose failures are remembered, and on the passwords that needn't be hashed again.
 MAX_REMEMBERED = 10_000
 LINES_PER_S = 2
+#: A request changes one of a user's two credentials. If the other isn't changed within this time, the log says so.
+OTHER_HALF_S = 10.0
 #: Kafka's words: scripts look for them.
 WRONG_PASSWORD = "Invalid username or password"
 
@@ -98,6 +100,8 @@ class Logins:
         self._recognized: dict[str, tuple[Credential, bytes]] = {}
         self._recognizing_key = secrets.token_bytes(32)
         self._lines = LogBudget(LINES_PER_S)
+        #: By user: the one kind of credential that has just been changed, and when to look at the other.
+        self._half_changed: dict[str, tuple[int, asyncio.TimerHandle]] = {}
         for mechanism in rules.mechanisms:  # Prometheus misses the first event of a series that begins at 1
             metrics.failed_logins[mechanism,] = 0
 
@@ -115,6 +119,8 @@ class Logins:
 
     async def stop(self) -> None:
         """End the thread. Nobody may log in any more."""
+        while self._half_changed:
+            self._half_changed.popitem()[1][1].cancel()
         while self._queued.used:
             self._is_idle.clear()
             await self._is_idle.wait()
@@ -308,6 +314,26 @@ class Logins:
         sessions.discard(session)
         if not sessions:
             self._sessions.pop(name, None)
+
+    def note_change(self, name: str, kinds: set[int]) -> None:
+        """These kinds of the user's credentials have been set or deleted. Warn soon if the other one stays."""
+        if earlier := self._half_changed.pop(name, None):
+            earlier[1].cancel()
+            kinds = kinds | {earlier[0]}
+        if len(kinds) == 1:
+            timer = asyncio.get_running_loop().call_later(OTHER_HALF_S, self._warn_of_other_half, name)
+            self._half_changed[name] = min(kinds), timer
+
+    def _warn_of_other_half(self, name: str) -> None:
+        changed, _ = self._half_changed.pop(name)
+        for each in self._users().credentials(name):
+            is_usable = each.mechanism.sasl_name in self.rules.mechanisms or each == self.newest_credential(name)
+            if each.mechanism != changed and is_usable and self.takes_passwords:
+                logger.warning(
+                    "the user %r can still log in with the earlier password of its %s credential, since only the other "
+                    "one was changed or deleted. `walrusmq users password` and `walrusmq users delete` cover both",
+                    name, each.mechanism.sasl_name,
+                )  # fmt: skip
 
     def revoke_removed(self, only_name: str | None = None) -> None:
         """Revoke the sessions whose credential is gone or replaced: those of one user, or of all."""

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import re
 import stat
 from base64 import b64encode
 
@@ -14,6 +15,7 @@ from support.waiting import until
 from walrusmq import Admin
 from walrusmq.broker.metadata.users import DeleteCredential, setting
 from walrusmq.broker.node import Node
+from walrusmq.broker.server import logins
 from walrusmq.broker.settings.value_types import HiddenText
 from walrusmq.cli.commands import Failed
 from walrusmq.cli.drain import change_settings
@@ -41,6 +43,25 @@ async def test_only_the_newest_password_counts_when_a_tool_changes_one_credentia
         for _ in ("at once", "after a snapshot"):
             assert [await status(node, "bob", each) for each in ("old", "new")] == [401, 200]
             run_to_end(node._load_image(run_to_end(node.image.snapshot_in_steps())))
+
+
+async def test_the_log_says_if_a_tool_leaves_a_user_with_an_earlier_password(tmp_path, monkeypatch, caplog):
+    async with node_with_logins(tmp_path) as node:
+        users = ("changed", "deleted", "both changed", "both deleted")
+        for name in users:
+            await give(node, name, "old", SHA_256, SHA_512)
+        for kind in ScramMechanism:  # as `walrusmq users` does it
+            await give(node, "added", "new", kind)
+            await give(node, "both changed", "new", kind)
+            await node.proposer.propose(DeleteCredential(name="both deleted", mechanism=kind))
+        assert not node.services.logins._half_changed
+        monkeypatch.setattr(logins, "OTHER_HALF_S", 0)
+        await give(node, "only one", "new", SHA_256)
+        await give(node, "changed", "new", SHA_512)
+        await node.proposer.propose(DeleteCredential(name="deleted", mechanism=SHA_256))
+        await until(lambda: not node.services.logins._half_changed)
+    told = re.findall(r"user '(.+)' can still log in with the earlier password of its (\S+)", caplog.text)
+    assert told == [("changed", "SCRAM-SHA-256"), ("deleted", "SCRAM-SHA-512")]
 
 
 async def test_a_credential_of_a_mechanism_that_is_off_lets_nobody_in(tmp_path):

@@ -304,6 +304,19 @@ async def test_failed_logins_are_slowed_counted_and_logged_without_flooding(tmp_
         assert time.monotonic() - began >= 0.299
 
 
+@pytest.mark.parametrize("mechanism", PASSWORD_MECHANISMS)
+async def test_a_right_password_is_held_back_for_less_than_the_time_for_a_login(tmp_path, mechanism, monkeypatch):
+    monkeypatch.setattr(logins, "HELD_BACK_DELAYS", 1e6)  # without the cap, each wait would outlast the login
+    monkeypatch.setattr(logins, "HELD_BACK_SHARE", logins.HELD_BACK_SHARE / 10)
+    monkeypatch.setattr(logins, "FAILURES_PER_S", 0.01)
+    async with node_with_logins(tmp_path, login_timeout_ms=10_000) as node:
+        guesses = (node.services.logins.check_token("wrong", "127.0.0.1") for _ in range(2 * logins.FAILURES_AT_ONCE))
+        await asyncio.gather(*guesses, return_exceptions=True)
+        async with await Wire.to(node) as wire:
+            assert (await log_in(wire, mechanism))[-1].error_code == 0
+            assert await is_served(wire)
+
+
 async def test_one_address_cannot_fill_the_queue_for_hashing(tmp_path, monkeypatch):
     monkeypatch.setattr(logins, "MAX_QUEUED", 8)
     async with node_with_logins(tmp_path) as node:
