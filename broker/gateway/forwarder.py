@@ -20,11 +20,15 @@ from walrusmq.runtime.tasks import end_task
 class Forwarder:
     """The links and the response memory of one listener's clients. Both are given back when a client leaves."""
 
+    serves_all_listeners = False
+    """Then some clients may use TLS, whatever the gateway's protocol is."""
+
     def __init__(
         self, node: Services, node_ports: list[Port], encryption: Encryption, limits: ConnectionLimits
     ) -> None:
         """``node_ports`` are those of the node's listeners."""
-        self.upstreams = Upstreams(node, node_ports, encryption)
+        prefers_tls = self.serves_all_listeners and node.settings.security_inter_broker_protocol == "SSL"
+        self.upstreams = Upstreams(node, node_ports, encryption, prefers_tls=prefers_tls)
         self.response_memory = ResponseMemory(limits.buffered_bytes)
         self.clients: dict[Connection, tuple[Links, Account]] = {}
         self._node = node

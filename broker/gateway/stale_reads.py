@@ -20,6 +20,8 @@ from walrusmq.protocol.messages.list_offsets import ListOffsetsRequest
 class StaleReads(Forwarder):
     """The `Reads` of the node's own listener. Rights and quotas are checked here, as for any other request."""
 
+    serves_all_listeners = True
+
     def has_room(self, context: Context) -> bool:
         """See `Reads.has_room`."""
         most = self.max_clients

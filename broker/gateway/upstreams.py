@@ -31,12 +31,13 @@ MAX_SILENT_CHECKS = 24
 class Upstreams:
     """All nodes that the gateway has used. It reaches its own node in the same way as the others."""
 
-    def __init__(self, node: Services, own_ports: list[Port], encryption: Encryption) -> None:
+    def __init__(self, node: Services, own_ports: list[Port], encryption: Encryption, *, prefers_tls: bool) -> None:
         self.by_id: dict[int, Upstream] = {}
         self.retries = 0
         """How often a partition's part of a request was sent again because its leader had changed."""
         self._node = node
         self._protocol = node.settings.gateway_protocol
+        self._prefers_tls = prefers_tls
         self._own_addresses = {port.key: _on_this_machine(port.address) for port in own_ports}
         self._tls = encryption.dialer(port.name for port in sorted(own_ports, key=lambda each: self._rank(each.key)))
 
@@ -128,10 +129,12 @@ class Upstreams:
         addresses = {key: node.listeners.get(network_key(key)) or node.listeners[key] for key in listener_keys(node)}
         return min(addresses.items(), key=lambda each: (is_loopback(each[1][0]), self._rank(each[0])))
 
-    def _rank(self, key: str) -> tuple[bool, bool]:
+    def _rank(self, key: str) -> tuple[bool, bool, bool]:
         """The best listener has the gateway's own protocol. The next best is at least encrypted if the gateway is."""
         protocol = protocol_of_key(key)
-        return protocol != self._protocol, protocol.endswith("SSL") != self._protocol.endswith("SSL")
+        is_encrypted = protocol.endswith("SSL")
+        lacks_tls = self._prefers_tls and not is_encrypted
+        return lacks_tls, protocol != self._protocol, is_encrypted != self._protocol.endswith("SSL")
 
 
 def _on_this_machine(address: HostPort) -> HostPort:

@@ -13,7 +13,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.serialization import pkcs12
 from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
-from support.embedded_clusters import three_nodes
+from support.embedded_clusters import put, roll, three_nodes
 from support.reading import found_in, only_partition
 from support.tls import issue, tls_wire, trusting
 from support.waiting import until
@@ -85,6 +85,37 @@ async def test_bad_files_stop_the_start_with_the_cause_and_the_cure(tmp_path, ma
     both = written("both.pem", locked.key.read_bytes() + locked.certificate.read_bytes())
     async with running_node(tmp_path / "data", **ONE_PORT, ssl_certificate_location=both, ssl_key_password="sesame"):
         pass
+
+
+async def test_a_listeners_own_key_takes_the_nodes_password_unless_it_has_its_own(tmp_path, made):
+    locked = issue(made, "locked", password=b"sesame")
+    given = ONE_PORT | made.settings() | {f"listener.name.ssl.{name}": path for name, path in files(locked).items()}
+    for passwords in (
+        {"ssl.key.password": "sesame"},
+        {"ssl.key.password": "barley", "listener.name.ssl.ssl.key.password": "sesame"},
+    ):
+        async with (
+            running_node(tmp_path / "data", **given, **passwords) as node,
+            await tls_wire(node.addresses["SSL"], trusting(made)) as wire,
+        ):
+            served = wire.writer.get_extra_info("ssl_object").getpeercert(True)
+            assert served == ssl.PEM_cert_to_DER_cert(locked.certificate.read_text())
+
+
+@pytest.mark.parametrize(("between_nodes", "protocol"), [(BETWEEN_NODES, "SSL"), ({}, "PLAINTEXT")])
+async def test_a_former_leader_forwards_reads_with_tls_if_the_nodes_use_it(tmp_path, made, between_nodes, protocol):
+    given = {"listen": None, "listeners": "PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0", "fsync": "never"}
+    async with (
+        three_nodes(tmp_path, auto_leader_rebalance_enable="false", **given, **between_nodes, **made.settings()) as up,
+        await tls_wire(up[0].addresses["SSL"], trusting(made)) as wire,
+    ):
+        await create_topic(wire, "t")
+        await until(lambda: all("t" in node.image.topics_by_name for node in up))
+        for node_id in (1, 2):
+            await roll(up, "t", node_id)
+        await put(up, "t", b"secret")
+        assert found_in(only_partition(await wire.ask(fetch("t", 0), 11))) == [(0, b"secret")]
+        assert [each.port.protocol for each in up[1].listener.connections if each.is_from_gateway] == [protocol]
 
 
 async def test_changed_files_are_picked_up_and_bad_ones_keep_the_old(tmp_path, made, monkeypatch, caplog):
@@ -250,9 +281,10 @@ async def test_nor_can_a_link_of_the_gateway(tmp_path, made, caplog):
         async with await tls_wire(node.gateway_address, trusting(made)) as wire:
             await create_topic(wire, "t")
             assert only_partition(await wire.ask(produce("t", batch_of(b"x")), 9)).error_code == 0
+            assert found_in(only_partition(await wire.ask(fetch("t", 0), 11))) == [(0, b"x")]
         node.gateway.upstreams._own_addresses["SSL:SSL"] = address
         async with await tls_wire(node.gateway_address, trusting(made)) as wire:
-            assert only_partition(await wire.ask(produce("t", batch_of(b"x")), 9)).error_code != 0
+            assert only_partition(await wire.ask(fetch("t", 0), 11)).error_code != 0
         assert "doesn't confirm that this is a link from its gateway" in caplog.text
 
 
