@@ -11,12 +11,12 @@ from unittest.mock import patch
 
 import pytest
 from support.copied_topic import Nodes, copied_topic
+from support.doctor import doctors_problems
 from support.embedded import Wire
 from support.sick_disk import HANGS, SYNCS, WRITES, sick
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.node import Node
-from walrusmq.cli.doctor import Finding, Verdict, _findings
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 
 pytestmark = pytest.mark.slow
@@ -32,10 +32,6 @@ async def put_somehow(nodes: Nodes, value: bytes) -> int:
                 if not (outcome := await nodes.send(value)).error_code:
                     return int(outcome.base_offset)
             await asyncio.sleep(0.05)
-
-
-async def doctors_problems(node: Node) -> list[Finding]:
-    return [each async for each in _findings(node.bootstrap_servers) if each.verdict is Verdict.BAD]
 
 
 async def http_get(node: Node, path: str, until_bytes: bytes | None = None) -> str:

@@ -1,0 +1,11 @@
+"""What ``walrusmq doctor`` finds, for nodes in the test's own loop."""
+
+from __future__ import annotations
+
+from walrusmq.broker.node import Node
+from walrusmq.cli.doctor import Finding, Verdict, _findings
+
+
+async def doctors_problems(node: Node) -> list[Finding]:
+    """The findings that make it exit with 1."""
+    return [each async for each in _findings(node.bootstrap_servers) if each.verdict is Verdict.BAD]
