@@ -122,9 +122,11 @@ class Journal:
         has_lost = False
         for file in self._turns:
             size = self._files.size_of(file.path)
-            # unless the machine has lost power, the logs have everything that a missing journal had
-            has_existed = has_lost_power and self.expected.synced_bytes(file.path) is not None
-            verdict = judge(None, 0, has_existed=has_existed) if size is None else file.verdict
+            verdict = file.verdict
+            # unless the machine has lost power, the logs have everything that a missing or short journal had
+            if has_lost_power and not verdict.is_loss:
+                was_used = self.expected.synced_bytes(file.path) is not None
+                verdict = judge(size, size or 0, synced_bytes=max(file.synced_bytes, int(was_used)))
             if verdict.is_loss:
                 has_lost = True
                 logger.error(

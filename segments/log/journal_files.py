@@ -4,7 +4,8 @@ A frame is what one sync made durable. It holds entries, each about one log. A f
 because a sync is fastest if the file doesn't grow. Each use of a file has a random mark that all its frames repeat, so
 neither an older frame nor the value of a record can pass for the next frame.
 
-A frame is written only once the one before it is synced. So an intact frame behind a bad one proves damage.
+A frame is written only once the one before it is synced. So an intact frame behind a bad one proves damage. And a file
+grows in steps, so any frame but the first proves that the file has reached the end of the step in which it begins.
 """
 
 from __future__ import annotations
@@ -64,6 +65,8 @@ class JournalFile:
         self._size_bytes = 0
         self.verdict = Verdict.WHOLE
         """What `load` has found."""
+        self.synced_bytes = 0
+        """The least size that the file has had on the disk, by the frames that `load` has found."""
 
     def begin(self, number: int) -> None:
         """Begin a new use of a file that has no frames."""
@@ -104,6 +107,8 @@ class JournalFile:
             self._use, self.number, self.position = use, _USE.unpack(use)[1], end
         has_bad_end = bool(use) and data.startswith(use, end)
         used_bytes = len(data) if has_bad_end else end
+        last_start = end if has_bad_end or not frames else end - _FRAME.size - len(frames[-1])
+        self.synced_bytes = last_start + -last_start % GROWTH_BYTES
         self.verdict = judge(used_bytes, intact_bytes, is_followed=intact_bytes < end or (is_followed and bool(frames)))
         return frames
 
@@ -115,10 +120,10 @@ class JournalFile:
         self.position = 0
 
     def shrink(self) -> None:
-        """Give back the space of a file that has no frames."""
+        """Give back the space of a file that has no frames. An empty file would count as a loss."""
         if self._fd is not None:
             self._size_bytes = 0
-            self._files.ftruncate(self._fd, 0)
+            self._files.ftruncate(self._fd, _FRAME.size)
 
     def remove(self) -> None:
         """Remove the file, durably."""

@@ -138,7 +138,7 @@ async def test_a_nearly_full_disk_is_left_to_the_logs(node):
     await node.write(0, 1)
     node.disk.room = 2000
     await node.flush()
-    assert node.journal_sizes() == [0]
+    assert node.journal_sizes() == [journal_files._FRAME.size]
     await survives_a_power_loss(node)
 
 

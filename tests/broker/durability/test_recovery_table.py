@@ -155,8 +155,17 @@ async def test_a_missing_log_or_folder_is_a_loss(single, what, loses_power):
 
 async def test_a_torn_frame_is_cut_from_the_journal(single):
     await single.crash(through_journal=True)
-    change(single.journal, lambda data: data[: data.index(b"value 4")])
+    change(single.journal, lambda data: data[: data.index(b"value 4")].ljust(len(data), b"\0"))
     await single.check(without(4), is_loss=False)
+
+
+@pytest.mark.parametrize("loses_power", [False, True])
+@pytest.mark.parametrize("first_lost", [0, 2])
+async def test_a_short_journal_is_a_loss_after_a_power_loss(single, caplog, first_lost, loses_power):
+    await single.crash(through_journal=True, loses_power=loses_power)
+    change(single.journal, lambda data: data[: data.index(b"value %d" % first_lost) if first_lost else 0])
+    await single.check(without(*range(first_lost, 5)) if loses_power else ALL, is_loss=loses_power)
+    assert ("journal-1 is shorter than it was" in caplog.text) == loses_power
 
 
 @pytest.mark.parametrize(
@@ -187,10 +196,11 @@ async def test_a_checkpoint_does_not_hide_what_the_journal_has_lost(single, monk
     assert any(name.endswith(".log") for name in single.set_aside)
 
 
-async def test_a_missing_journal_is_a_loss_after_a_power_loss(single):
+async def test_a_missing_journal_is_a_loss_after_a_power_loss(single, caplog):
     await single.crash(through_journal=True)
     single.journal.unlink()
     await single.check({}, is_loss=True)
+    assert "journal-1 is gone" in caplog.text
 
 
 # The metadata log
