@@ -363,7 +363,7 @@ class Partition(AcknowledgedLog):
         if log.checkpoint_position:
             work = partial(log.folder.remove_file, log.segment.id, CHECKPOINT)
             self.shared.file_thread(log.folder).start(f"removing the last checkpoint of {self}", work)
-        self.log = self.shared.make_log(log.folder, segment)
+        self.log, self.unloaded = self.shared.make_log(log.folder, segment), None
         self.log.unwritten_producers = self.next_producers
         self.log.has_file = log.folder.is_made and self.next_producers is None
         self.high_position, self.high_timestamp = 0, NO_TIMESTAMP

@@ -18,7 +18,7 @@ from walrusmq.runtime.files import Files
 from walrusmq.segments.log.index_files import IndexBlocks
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.producer_files import write_producers
-from walrusmq.segments.log.producer_snapshots import up_to
+from walrusmq.segments.log.producer_snapshots import decode_snapshot, up_to
 from walrusmq.segments.log.producers import Producers, Snapshot
 from walrusmq.segments.log.recovery import LogRecovery
 from walrusmq.segments.lookups import batch_with_max_timestamp
@@ -54,7 +54,9 @@ async def _seal(partition: Partition) -> SealedSegment:
     try:
         partition.load()
     except KafkaStorageError as error:
-        logger.error("%s is sealed without its indexes and producers: %s", partition, error)
+        logger.error("%s is sealed without its indexes: %s", partition, error)
+        assert partition.unloaded is not None
+        partition.producers.restore(decode_snapshot(partition.unloaded.producers))
     if ever_syncs(partition.config, log.segment) or partition.acknowledgements:
         await _wait_for_sync(partition)
     elif log.synced_offset < log.end_offset:  # nobody waits, but a clean stop must find no unsynced log in the chain

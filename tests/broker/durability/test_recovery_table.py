@@ -19,6 +19,7 @@ from walrusmq.broker.metadata.commands import Loss
 from walrusmq.broker.node import Node
 from walrusmq.consensus.errors import MetadataDamaged
 from walrusmq.protocol.messages.produce import PartitionProduceData
+from walrusmq.protocol.records.batch import Producer
 from walrusmq.segments import thresholds
 from walrusmq.segments.log import index_files
 from walrusmq.segments.log.expected_files import EXPECTED_FILE
@@ -148,6 +149,19 @@ async def test_a_missing_log_or_folder_is_a_loss(single, what, loses_power):
     await single.crash(loses_power=loses_power)
     single.log.unlink() if what == "log" else shutil.rmtree(single.log.parent)
     await single.check({}, is_loss=True)
+
+
+async def test_the_segment_after_a_log_that_is_gone_since_a_clean_stop_works(tmp_path):
+    async with copied_topic(tmp_path, 1) as nodes:
+        await nodes.create(1)
+        await nodes.put(b"lost", producer=Producer(7, 0, 0))
+        await nodes.pop(1).stop()
+        nodes.log_path(1).unlink()
+        await nodes.start(1)
+        await nodes[1].rollovers.begin(nodes[1].led.get("t", 0), "manual")
+        assert await nodes.put(b"lost", producer=Producer(7, 0, 0)) == 0
+        assert await nodes.put(b"new") == 1
+        assert nodes.log_path(1, 2).stat().st_size == len(batch_of(b"new"))
 
 
 # The journal
