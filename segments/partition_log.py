@@ -55,6 +55,7 @@ class PartitionLog(ABC):
     __slots__ = (
         "_config",
         "_watchers",
+        "cannot_load",
         "chain",
         "high_position",
         "high_timestamp",
@@ -102,6 +103,8 @@ class PartitionLog(ABC):
         """The open log's largest timestamp below the high watermark, while that is behind its end."""
         self.unloaded: RecoveryPoint | None = None
         """The open segment's state from a clean shutdown, until its first use loads the rest."""
+        self.cannot_load = False
+        """Whether the files of `unloaded` are missing or unreadable, so that the segment takes no records."""
         self.unreadable: UnreadableRanges | None = None
         """The offsets that consumers skip."""
         self.read_ends = ReadEnds()
@@ -400,6 +403,7 @@ class PartitionLog(ABC):
             try:
                 self._load(self.unloaded)
             except OSError as error:
+                self.cannot_load = True
                 raise KafkaStorageError(f"the files of {self} can't be read: {error}") from error
             self.unloaded = None
 

@@ -198,8 +198,8 @@ class SegmentStore:
             producers.await_hand_over(self.shared.clock.now_ms())
         point = self._clean_points.pop(key, None)
         point = offered or point
-        recovery = None
-        if point is not None and (log.ends_at(point) or self._is_missing(log, point)):
+        recovery, is_missing = None, False
+        if point is not None and (log.ends_at(point) or (is_missing := self._is_missing(log, point))):
             log.resume(point)
             recovery = Recovery(was_clean=True)
         elif folder.is_made:
@@ -213,7 +213,7 @@ class SegmentStore:
         chain = Chain(sealed, partial(self.shared.make_sealed_log, folder, is_suspect=is_suspect), self.holds)
         partition = Partition(self.shared, topic, topic_id, index, config, chain, log, producers, log_start_offset)
         partition.recovery = recovery
-        partition.unloaded = point
+        partition.unloaded, partition.cannot_load = point, is_missing
         self._partitions[key] = partition
         return partition
 

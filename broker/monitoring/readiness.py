@@ -58,6 +58,8 @@ class Readiness:
         refused, stuck = len(self._store.write_failures()), rollovers.count_older(STUCK_S)
         lines = [f"the disk has refused the last write of {refused} of its partitions"] if refused else []
         lines += [f"{stuck} of its partitions can't open their next segment, and take no records"] if stuck else []
+        if unloaded := sum(each.cannot_load and each.unloaded is not None for each in self._store):
+            lines.append(f"{unloaded} of its partitions can't read their open log, and take no records")
         if self._disk.is_stalled and not self._disk.fault and (call := self._disk.slow_call) is not None:
             lines.append(f"the disk of {self._disk.folder} doesn't answer: {call.name} of {call.path} is under way")
         return self._reasons(lines)
