@@ -433,6 +433,15 @@ def test_a_hole_is_named_by_each_run_and_so_are_records_that_only_the_target_has
     assert (code, "t-0 on the target has deleted records that the source still has" in said) == (1, True)
 
 
+def test_a_topic_that_keeps_records_longer_since_the_first_run_is_named(source: Broker, copy: Copy) -> None:
+    source.send("t", "a", key="k")
+    assert "sooner" not in copy("t")[1]
+    with Admin(source.bootstrap_servers) as admin:
+        admin.alter_configs("t", {"cleanup.policy": "compact"})
+    code, said = copy("t")
+    assert (code, "t deletes records sooner on the target" in said) == (0, True)
+
+
 def test_a_group_that_still_reads_on_the_source_is_named(source: Broker, copy: Copy) -> None:
     source.send("t", "a")
     source.send("other", "a")

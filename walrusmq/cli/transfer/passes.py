@@ -124,6 +124,8 @@ class Transfer:
         for name, (theirs, ours) in keeping.items():
             if ours.is_compacted and not theirs.is_compacted:
                 self._progress.fail(f"{name} is compacted only on the target, so it loses records there: {START_AGAIN}")
+            elif ours.expires_before(theirs):
+                self._progress.note(f"{name} deletes records sooner on the target: check its retention and its policy")
         starts = await self._target.offsets(self._copies, EARLIEST, READ_UNCOMMITTED)
         firsts = {}
         for where, copy in self._copies.items():
