@@ -117,9 +117,10 @@ def test_a_reset_of_the_test_broker_removes_quotas(guarded: Broker) -> None:
 
 
 async def test_the_doctor_finds_a_node_without_an_authorizer(tmp_path) -> None:
-    async with running_node(tmp_path / "one", authorizer="standard", super_users="User:ANONYMOUS") as one:
+    secret = {"cluster_secret": "the same on both nodes"}
+    async with running_node(tmp_path / "one", authorizer="standard", super_users="User:ANONYMOUS", **secret) as one:
         doctor = [sys.executable, "-m", "walrusmq", "doctor", "--bootstrap", one.bootstrap_servers]
-        async with running_node(tmp_path / "two", join=f"127.0.0.1:{one.internal_address[1]}"):
+        async with running_node(tmp_path / "two", join=f"127.0.0.1:{one.internal_address[1]}", **secret):
             done = await asyncio.to_thread(subprocess.run, doctor, capture_output=True, text=True)
     assert "problem  some nodes enforce ACLs, and these let every user do everything: 2" in done.stdout
     assert done.returncode == 1

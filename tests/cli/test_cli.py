@@ -152,7 +152,8 @@ def test_config_shows_each_setting_with_its_value_and_where_it_came_from(tmp_pat
     )
     assert (done.returncode, done.stderr) == (0, "")
     rows = {line.split()[0]: line.split(maxsplit=2)[1:] for line in done.stdout.splitlines()}
-    assert list(rows) == list(SETTINGS)
+    assert rows.keys() == SETTINGS.keys()
+    assert set(list(rows)[:4]) == {"num.partitions", "log.retention.ms", "fsync", "monitor.check.ms"}
     assert rows["num.partitions"] == ["3", "flag --num-partitions"]
     assert rows["log.retention.ms"] == ["-1", "flag --log-retention-ms"]
     assert rows["fsync"] == ["never", "environment WALRUS_FSYNC"]

@@ -28,6 +28,7 @@ def metrics() -> Metrics:
     metrics.count_error(0, 6)
     metrics.count_refusal("limit")
     metrics.logins["PLAIN",] = metrics.failed_logins["PLAIN",] = 1
+    metrics.forwarded["Produce",] = 1
     metrics.denials["topic", "read"] = 1
     metrics.throttled_seconds["producer_byte_rate",] = 0.5
     metrics.count_rollover("entries")

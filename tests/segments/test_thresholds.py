@@ -62,9 +62,9 @@ async def test_checkpoints_are_written_at_byte_intervals(tmp_path: Path, monkeyp
             await append_durably(partition, "x" * 900)
             places.add(partition.log.checkpoint_position)
         steps = sorted(places)
-        if config is UNLIMITED:
-            assert len(steps) == 4
-            assert all(3000 <= after - before < 4000 for before, after in itertools.pairwise(steps))
-        else:
-            assert steps == [0], "without syncs nothing can be trusted"
+        assert len(steps) == 4
+        assert all(3000 <= after - before < 4000 for before, after in itertools.pairwise(steps))
+        await store.background.drained()
+        has_checkpoint = store.files.exists(partition.log.folder.file(partition.log.segment.id, "checkpoint"))
+        assert has_checkpoint == (config is UNLIMITED), "without syncs nothing can be trusted"
     await store.stop()

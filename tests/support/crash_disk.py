@@ -26,6 +26,7 @@ from pathlib import Path
 from support.sectors import Sectors
 
 from walrusmq.runtime.files import Buffer, OsFiles
+from walrusmq.segments.log.expected_files import EXPECTED_FILE
 
 
 class PowerIsOff(OSError):
@@ -134,7 +135,8 @@ class CrashDisk(OsFiles):
         return os.pread(fd, size, position)
 
     def pwrite(self, fd: int, data: Buffer, position: int, /) -> int:  # type: ignore[override]
-        self._wait("pwrite")
+        if not _is_incidental(self._paths.get(fd, "")):
+            self._wait("pwrite")
         with self._lock:
             inode = self._inodes[fd]
             try:
@@ -250,7 +252,7 @@ class CrashDisk(OsFiles):
                     raise PowerIsOff
             for fault in self._faults:
                 failing_call, in_path, error = fault
-                if failing_call == call and in_path in path:
+                if failing_call == call and in_path in path and (in_path or not _is_incidental(path)):
                     self._faults.remove(fault)
                     raise OSError(error, os.strerror(error), path)
 
@@ -315,3 +317,8 @@ class CrashDisk(OsFiles):
         self._faults.clear()
         self.room = None
         self._is_off, self._off_at = False, None
+
+
+def _is_incidental(path: str) -> bool:
+    """The commit thread adds to this list after it has acknowledged, so it would race for a test's next fault."""
+    return path.endswith(EXPECTED_FILE)

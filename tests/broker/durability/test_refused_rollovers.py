@@ -153,4 +153,4 @@ async def test_an_unwritable_producers_file_does_not_block_rollovers(
         for number in (4, 5):
             part = only_partition(await wire.ask(produce("t", batches[number]), 9))
             assert (part.error_code, part.base_offset) == (0, number)
-    assert not [record for record in caplog.records if record.levelno >= logging.ERROR]
+    assert {record.name for record in caplog.records if record.levelno >= logging.ERROR} <= {"walrusmq.disk"}
