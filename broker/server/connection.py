@@ -266,6 +266,13 @@ class Connection(ClientSocket):
     def _lacks_login(self) -> bool:
         return self.login is not None and not self.login.has_logged_in
 
+    @property
+    def is_producing(self) -> bool:
+        """Whether batches wait, or hold up the next request. With ``acks=0``, their client may have left by now."""
+        backlog = self._backlog
+        is_next = backlog is not None and len(backlog) >= PREFIX_BYTES + 2 and _is_produce(backlog, PREFIX_BYTES)
+        return is_next or (bool(self.outgoing.slots) and self.outgoing.is_produce_only)
+
     def _may_handle(self, view: memoryview, position: int) -> bool:
         """Whether the next request may begin. Only Produce requests may follow others that aren't answered yet."""
         outgoing = self.outgoing

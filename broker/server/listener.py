@@ -297,7 +297,7 @@ class Listener:
             now_s = self.clock.monotonic()
             for connection in list(self.connections):
                 quiet_s = now_s - connection.last_request_at
-                if quiet_s > HANG_UP_AFTER_S and connection.is_abandoned:
+                if quiet_s > HANG_UP_AFTER_S and not connection.is_producing and connection.is_abandoned:
                     connection.abort()
                 elif (
                     connection.outgoing.has_unanswered or connection.muted_for_s

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 import pytest_asyncio
 from support.embedded import Wire, batch_of, fetch, produce, running_node
-from support.embedded_clusters import leading, put, three_nodes
+from support.embedded_clusters import leading, others, put, three_nodes
 from support.live_events import get
 from support.random_requests import ROUTES, RandomRequests
 from support.reading import found_in, only_partition
@@ -297,6 +297,7 @@ async def test_a_connection_survives_a_node_restart_and_never_asks_an_impostor(t
             await nodes[2].stop()
         async with running_node(tmp_path / "3", **SETTINGS) as back:
             await until(lambda: nodes[0].image.nodes[3].listeners["CLIENT"] == back.listen_address)
+            await until(lambda: others(nodes[0]).peers.transport.is_up(3))  # batches go to its internal port
             assert only_partition(await wire.ask(writing, 9)).base_offset == 0
             assert values_in(await wire.ask(fetch(topic, 0, partition=2), 12)) == {2: [b"x"]}
 

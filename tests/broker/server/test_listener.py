@@ -7,10 +7,12 @@ import contextlib
 import logging
 import socket
 import struct
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from support.clocks import StoppedClock
+from support.crash_disk import CrashDisk
 from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.reading import found_in, only_partition
 from support.waiting import PATIENCE_S, until
@@ -162,6 +164,23 @@ async def test_a_disconnect_during_a_long_poll_is_noticed(
         assert len(node.services.waiting_fetches) == 1
         await asyncio.sleep(listener.HANG_UP_AFTER_S + 1.5 * listener.IDLE_CHECK_S)
         assert len(node.listener.connections) == 1, "a client that is only waiting stays connected"
+
+
+async def test_the_records_of_a_client_that_has_left_are_stored_however_long_they_wait(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(listener, "HANG_UP_AFTER_S", 0.05)
+    monkeypatch.setattr(listener, "IDLE_CHECK_S", 0.02)
+    disk = CrashDisk(tmp_path)
+    async with running_node(tmp_path, files=disk) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", walrus_segment_entries="1")
+        node.listener.change_limits(replace(node.listener.limits, unanswered_requests=1))
+        with disk.held("fdatasync"):
+            with socket.create_connection(node.listen_address) as leaving:
+                leaving.sendall(wire.frame(produce("t", batch_of(b"x"), acks=0), 9) * 10)
+            await until(lambda: node.led.get("t", 0).log.end_offset)
+            await asyncio.sleep(0.3)
+        await until(lambda: node.led.get("t", 0).high_watermark == 10)
 
 
 async def test_a_client_that_does_not_read_its_responses_times_out(
