@@ -49,6 +49,7 @@ ARGUMENTS = {
     "put": "t value",
     "dump": "data/metadata",
     "copy": "t --to {bootstrap}",
+    "store check": "file:///nowhere",
     "bench": "--records 10",
     "completion": "bash",
     **dict.fromkeys(("consume", "register", "get", "state", "rollover"), "t"),

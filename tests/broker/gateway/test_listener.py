@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 import pytest_asyncio
 from support.embedded import Wire, batch_of, fetch, produce, running_node
-from support.embedded_clusters import leading, others, put, three_nodes
+from support.embedded_clusters import again, leading, others, put, three_nodes
 from support.live_events import get
 from support.random_requests import ROUTES, RandomRequests
 from support.reading import found_in, only_partition
@@ -36,6 +36,7 @@ from walrusmq.protocol.messages.describe_configs import DescribeConfigsRequest, 
 from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
+from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.protocol.messages.metadata import MetadataRequest
 from walrusmq.protocol.records.batch import NO_PRODUCER, Producer
 
@@ -295,9 +296,9 @@ async def test_a_connection_survives_a_node_restart_and_never_asks_an_impostor(t
             assert not stranger.metrics.requests[FETCH_KEY]
         while nodes[2].is_stuck:  # its folder is locked until the disk has caught up
             await nodes[2].stop()
-        async with running_node(tmp_path / "3", **SETTINGS) as back:
+        async with again(nodes[2], **SETTINGS) as back:
             await until(lambda: nodes[0].image.nodes[3].listeners["CLIENT"] == back.listen_address)
-            await until(lambda: others(nodes[0]).peers.transport.is_up(3))  # batches go to its internal port
+            await until(lambda: others(nodes[0]).peers.transport.is_up(3, Purpose.BULK))  # batches go that way
             assert only_partition(await wire.ask(writing, 9)).base_offset == 0
             assert values_in(await wire.ask(fetch(topic, 0, partition=2), 12)) == {2: [b"x"]}
 

@@ -115,7 +115,8 @@ def test_no_name_breaks_the_page_and_a_failure_to_draw_is_shown(tmp_path):
         page.go_back()
         page.locator(".topic h3").first.wait_for()
         page.locator("#health .warn bdi").nth(1).wait_for()
-        assert page.eval_on_selector_all("#health .warn:has(bdi)", ENDS_FORWARDS) == [True, True]
+        # the group that has just left gets a warning too, sooner or later
+        assert page.eval_on_selector_all("#health .warn:has(bdi)", ENDS_FORWARDS) in ([True] * 2, [True] * 3)
         assert sorted(page.locator(".topic h3").all_text_contents()) == sorted(TOPICS)
         assert sorted(page.locator("#groups bdi").all_text_contents()) == sorted((*GROUPS, "toString"))
         assert page.evaluate("document.documentElement.scrollWidth") <= 1280
