@@ -245,6 +245,8 @@ class Partition(AcknowledgedLog):
             raise InvalidRecord(f"a transactional batch of producer {producer_id}, epoch {epoch}")
         producers, has_sequence = self.producers, not self._config.is_reserved
         is_open = producer_id in self.log.transactions.open
+        if has_sequence:
+            producers.check_after_marker(producer_id, epoch, sequence)
         if not (is_open and has_sequence and epoch == producers.epoch_of(producer_id)):
             if has_sequence and (original := producers.original(producer_id, epoch, sequence, last_sequence)):
                 return original

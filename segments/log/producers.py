@@ -2,7 +2,7 @@
 
 It has no I/O: batches go in, a verdict comes out. The rules and codes are Kafka 4.4's, as observed on the wire: a
 repeat of one of the last five batches is recognised by its first and last sequence number; one that is older looks like
-a gap.
+a gap. The one exception is `check_after_marker`.
 
 Kafka remembers any number of producers until they expire. Here the number is limited. Eviction picks the address with
 the most producers, and then that address's connection with the most. So one client can't evict the others.
@@ -22,6 +22,7 @@ from walrusmq.protocol.errors import (
     NotEnoughReplicas,
     NotLeaderOrFollower,
     OutOfOrderSequenceNumber,
+    UnknownProducerId,
 )
 from walrusmq.protocol.records.crc import crc32c
 from walrusmq.protocol.records.header import MAX_SEQUENCE, TRANSACTIONAL, BatchHeader
@@ -234,6 +235,22 @@ class Producers:
         raise OutOfOrderSequenceNumber(
             f"producer {producer_id}, epoch {epoch}: sequence number {base_sequence} where {expected} is next"
         )
+
+    def check_after_marker(self, producer_id: int, epoch: int, base_sequence: int) -> None:
+        """Raise UnknownProducerId for a sequence number that an ended transaction has used.
+
+        On an abort, librdkafka gives the numbers of its unanswered batches to the next ones. To take those for
+        duplicates would lose them. This error makes it abort again, and begin a new epoch.
+        """
+        state = self._states.get(producer_id)
+        if state is None or epoch != state.epoch or base_sequence == state.next_sequence:
+            return
+        ended = [batch for batch in state.batches if batch.end_offset <= state.transactions.marker_end_offset]
+        if ended and not is_behind(base_sequence, ended[-1].last_sequence):
+            raise UnknownProducerId(
+                f"producer {producer_id}, epoch {epoch}: sequence number {base_sequence} belongs to a transaction "
+                "that has ended. Nothing was written"
+            )
 
     def await_hand_over(self, now_ms: int) -> None:
         """Expect the previous leader's queued batches, which may arrive after later ones."""

@@ -10,13 +10,16 @@ import confluent_kafka
 import kafka
 import pytest
 from support.broker_process import BrokerProcess, StartBroker
-from support.raw_client import RawClient
+from support.embedded import batch_of
+from support.raw_client import RawClient, produce_request
 from support.topics import make_topic
 from support.transactional_producer import TransactionalProducer
 from support.waiting import PROCESS_PATIENCE_S, eventually
 
 from walrusmq.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
 from walrusmq.protocol.messages.describe_transactions import DescribeTransactionsRequest
+from walrusmq.protocol.records.batch import Producer
+from walrusmq.protocol.records.header import TRANSACTIONAL
 
 #: Each transaction has this many records, and a segment has 100.
 RECORDS = 60
@@ -86,6 +89,36 @@ def test_confluent_kafka_commits_and_aborts_records_with_offsets(broker: BrokerP
             (producer.commit_transaction if is_commit else producer.abort_transaction)(PROCESS_PATIENCE_S)
     assert read_committed(broker, topic, EXPECTED[-1]) == EXPECTED
     assert committed_offset(broker, topic) == 3
+
+
+@pytest.mark.parametrize("unanswered", [1, 3])
+def test_librdkafka_is_told_when_it_reuses_the_sequence_of_an_aborted_batch(
+    broker: BrokerProcess, topic: str, unanswered: int
+) -> None:
+    """An abort drops the batches that it would have retried, and it gives their sequence numbers to the next ones."""
+    producer = confluent_producer(broker, topic)
+    producer.begin_transaction()
+    producer.produce(topic, b"aborted", partition=0)
+    assert producer.flush(PROCESS_PATIENCE_S) == 0
+    with RawClient(broker.bootstrap) as client:
+        (state,) = client.ask(DescribeTransactionsRequest(transactional_ids=[topic]), 0).transaction_states
+        sender = Producer(state.producer_id, state.producer_epoch, 1)
+        request = produce_request(topic, batch_of(*[b"unanswered"] * unanswered, producer=sender, flags=TRANSACTIONAL))
+        request.transactional_id = topic
+        assert client.ask(request, 11).responses[0].partition_responses[0].error_code == 0
+    producer.abort_transaction(PROCESS_PATIENCE_S)
+
+    def commit_one() -> None:
+        producer.begin_transaction()
+        producer.produce(topic, LAST, partition=0)
+        producer.commit_transaction(PROCESS_PATIENCE_S)
+
+    with pytest.raises(confluent_kafka.KafkaException) as refused:
+        commit_one()
+    assert refused.value.args[0].txn_requires_abort()
+    producer.abort_transaction(PROCESS_PATIENCE_S)
+    commit_one()
+    assert read_committed(broker, topic, LAST) == [LAST]
 
 
 async def test_aiokafka_commits_and_aborts_records_with_offsets(broker: BrokerProcess, topic: str) -> None:

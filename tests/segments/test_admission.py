@@ -162,11 +162,14 @@ async def test_a_refusal_for_an_abandoned_batch_spares_the_next_transaction(lead
     assert (type(await refusal(abandoned)), await offset(wanted)) == (TransactionAbortable, 1)
 
 
-async def test_a_resent_batch_is_recognised_after_its_transaction_has_ended(leader: Leader) -> None:
+async def test_a_batch_is_no_duplicate_of_one_whose_transaction_has_ended(leader: Leader) -> None:
     await offset(leader.send(0, given=ticket(0)))
     await offset(leader.mark(0))
-    assert await offset(leader.send(0)) == 1
+    assert (await refusal(leader.send(0))).code == ErrorCode.UNKNOWN_PRODUCER_ID
     assert (leader.questions, leader.is_open) == ([], False)
+    original = await offset(leader.send(1, given=ticket(1)))
+    assert (await refusal(leader.send(0))).code == ErrorCode.UNKNOWN_PRODUCER_ID
+    assert await offset(leader.send(1)) == original
 
 
 @pytest.mark.parametrize(("last", "following"), [(0, 1), (MAX_SEQUENCE, 0)])
