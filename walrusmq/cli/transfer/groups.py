@@ -43,12 +43,10 @@ class Groups:
                 if any(
                     where in partitions for where in await self._source.call(self._source.share_group_offsets(name))
                 ):
-                    self._leave_out(
-                        name, "share groups aren't copied. Name the others with --group, or add --no-groups"
-                    )
+                    self._progress.note(f"share group {name} isn't copied: it starts anew on the target")
             except SideFailed as failure:
                 if failure.code != ErrorCode.GROUP_ID_NOT_FOUND:
-                    self._leave_out(name, failure.message)
+                    self._progress.note(f"share group {name} isn't copied, and can't be read: {failure.message}")
 
         if names is None:
             protocols = await self._source.call(self._source.list_group_protocols())
