@@ -12,7 +12,7 @@ from walrusmq.broker.transactions.coordinator import Client, TransactionCoordina
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 
 #: Kafka Streams gives the producer of each thread a client id with this ending.
-_STREAMS_PRODUCER = re.compile(r"-StreamThread-\d{1,10}-producer\Z")
+_STREAMS_PRODUCER = re.compile(r"-StreamThread-[0-9]{1,10}-producer\Z")
 
 
 async def coordinator_for(transactional_id: str, context: Context) -> TransactionCoordinator:

@@ -19,7 +19,7 @@ from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.repair")
 
-FILE_NAME = re.compile(r"(\d+)(?:-(\d+))?\.(.+)")
+FILE_NAME = re.compile(r"([0-9]{1,20})(?:-([0-9]{1,20}))?\.(.+)")
 """A segment's id, its generation, and the suffix."""
 
 

@@ -18,7 +18,7 @@ from walrusmq.runtime.saved_text import unquoted
 
 #: Settings that have a say in who gets in. An empty value for one of them never replaces one from another source.
 GUARDS = re.compile(
-    r"(?:listener\.name\..+\.)?(?:ssl\.(?:client\.auth|ca\.|enabled\.|principal\.|truststore\.location)|sasl\.).*"
+    r"(?s)(?:listener\.name\..+\.)?(?:ssl\.(?:client\.auth|ca\.|enabled\.|principal\.|truststore\.location)|sasl\.).*"
     r"|(?:advertised\.)?listeners?|listener\.security\..*|(?:(?:http|gateway|internal)\.)?listen|.*\.protocol"
     r"|controller\.listener\.names|authorizer.*|principal\.builder\.class|max\.connections\.per\.ip\.overrides"
 )

@@ -63,9 +63,11 @@ UNSET = object()
 #: What people probably mean by these names.
 MEANT_NAMES = {"host": "listen", "listener": "listen", "port": "listen"}
 
-_SECRET_NAME = re.compile(r"(?i)(?:pas+w\w*+|passphrase|secret|jaas.config|[._-]key|certificates|certificate.chain)\Z")
+_SECRET_NAME = re.compile(
+    r"(?i)(?:pas+w\w{0,200}+|passphrase|secret|jaas.config|[._-]key|certificates|certificate.chain)\Z"
+)
 _SLIPPED_SECRET = re.compile(
-    r"""(?i)(?:passw|passphrase|secret|jaas|user_|store\.cert|[._-]key)[^\s=]*+\s*+=|LoginModule"""
+    r"""(?i)(?:passw|passphrase|secret|jaas|user_|store\.cert|[._-]key)[^\s=]{0,200}+\s*+=|LoginModule"""
 )
 
 

@@ -36,8 +36,14 @@ COMMAND_VARIABLE = "_WALRUS_SERVICE_COMMAND"
 TEMPLATE = "/etc/confluent/docker/kafka.properties.template"
 #: Lines whose protection would be lost, and what to do about them. A line must match all patterns.
 _LOST = {
-    (r"\bkafka-acls\b",): "calls kafka-acls, which this image lacks: replace it with `walrusmq acls`. See docs/acls.md",
-    (r"\bsed\b", r"/etc/(?:confluent|kafka)/docker/|/opt/bitnami/scripts/", r"(?i)sasl|ssl|scram|jaas|authorizer"): (
+    (re.compile(r"\bkafka-acls\b"),): (
+        "calls kafka-acls, which this image lacks: replace it with `walrusmq acls`. See docs/acls.md"
+    ),
+    (
+        re.compile(r"\bsed\b"),
+        re.compile(r"/etc/(?:confluent|kafka)/docker/|/opt/bitnami/scripts/"),
+        re.compile(r"(?i)sasl|ssl|scram|jaas|authorizer"),
+    ): (
         "edits a script of Kafka's image, whose lines this image doesn't have: remove it, and give what it sets up as "
         "KAFKA_* variables. See docs/from-kafka.md"
     ),
@@ -155,7 +161,7 @@ def _refuse_lost_protection() -> None:
     for where, text in _callers():
         for number, line in enumerate(text.split("\n"), 1):
             for patterns, why in () if line.lstrip().startswith("#") else _LOST.items():
-                if all(re.search(each, line) for each in patterns):
+                if all(each.search(line) for each in patterns):
                     raise Failed(f"line {number} of {where} {why}")
 
 

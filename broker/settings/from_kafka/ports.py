@@ -49,7 +49,7 @@ def imply_controller_listener(setup: KafkaSetup) -> None:
     """Some images name it in their own file, so their services have a listener CONTROLLER and no word about it."""
     quorum = f"{setup.text('controller.quorum.voters')},{setup.text('controller.quorum.bootstrap.servers')}"
     for port in ports_in(setup) if "listeners" in setup.entries else ():
-        if port.name == "CONTROLLER" and re.search(rf":{port.address.port}(?![0-9])", quorum):
+        if port.name == "CONTROLLER" and str(port.address.port) in re.findall(r":([0-9]++)", quorum):
             setup.imply("controller.listener.names", port.name, setup.entries["listeners"])
 
 

@@ -20,7 +20,11 @@ SAMPLE_NAME = "walrus.sample"
 SAMPLE = f"{SAMPLE_NAME}=This line stands for the KAFKA_* variables. Lines after it win over them.\n"
 USE_VARIABLES = "give its settings as KAFKA_* variables: see docs/from-kafka.md"
 #: Variables that would protect the node, with what such a value looks like.
-_PROTECTING = {"listeners": r"(?i)SSL|SASL", "authorizer.class.name": r"\w", "ssl.client.auth": r"(?i)required"}
+_PROTECTING = {
+    "listeners": re.compile(r"(?i)SSL|SASL"),
+    "authorizer.class.name": re.compile(r"\w"),
+    "ssl.client.auth": re.compile(r"(?i)required"),
+}
 
 
 class StartLine(NamedTuple):
@@ -112,10 +116,12 @@ def read_start(
 def _refuse_unread_protection(setup: KafkaSetup, start: StartLine, environ: Mapping[str, str]) -> None:
     """Raise SettingError if a variable asks for a protection about which the files say nothing."""
     for variable, name in kafkas_variables(environ).items():
-        if name not in _PROTECTING or not re.search(_PROTECTING[name], environ[variable]):
+        if name not in _PROTECTING or not _PROTECTING[name].search(environ[variable]):
             continue
-        pattern = rf"(?:listener\.name\..+\.)?{re.escape(name)}|{re.escape(KAFKAS_NAMES.get(name, name))}"
-        if not any(re.fullmatch(pattern, each) for each in (*setup.entries, *setup.own)):
+        if not any(
+            each in (name, KAFKAS_NAMES.get(name)) or (each.startswith("listener.name.") and each.endswith(f".{name}"))
+            for each in (*setup.entries, *setup.own)
+        ):
             raise SettingError(
                 f"{variable} would be ignored, and let more clients in: kafka-server-start reads only {start.file}. "
                 f"Put {name} there, or remove the variable"
