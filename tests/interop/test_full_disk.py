@@ -104,7 +104,7 @@ def test_a_full_disk_refuses_writes_stays_readable_and_resumes_by_itself(broker:
             assert time.monotonic() < deadline, "writes didn't resume"
             time.sleep(0.05)
         assert answer[1] == count
-        assert readiness(broker) == (200, "ready\n")
+        assert readiness(broker)[0] == 200  # a disk this small keeps its warning
         assert readable(client, topic, count + 1)
     broker.kill()
     broker.start()

@@ -17,7 +17,7 @@ from support.seeds import seeds
 from support.segment_stores import Image, StillClock, a_partition, a_store, append, batch, read_batches, roll
 
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError, NotLeaderOrFollower
-from walrusmq.protocol.records.batch import Producer
+from walrusmq.protocol.records.batch import Producer, decode_batches
 from walrusmq.segments import thresholds
 from walrusmq.segments.log import index_files
 from walrusmq.segments.log_config import Durability, LogConfig
@@ -52,11 +52,12 @@ class _Model:
         self.image = Image()
         self.attempts: list[_Attempt] = []
         self.acknowledged = 0
+        self.gap_end = 0
         self.sequences = [0] * PRODUCERS
 
     @property
     def end_offset(self) -> int:
-        return self.attempts[-1].end_offset if self.attempts else 0
+        return max(self.attempts[-1].end_offset if self.attempts else 0, self.gap_end)
 
     def cut(self, end_offset: int) -> None:
         """The log ends there after a crash."""
@@ -84,24 +85,34 @@ class _History:
 
     async def run(self) -> None:
         for _ in range(LIVES):
-            self._start()
+            await self._start()
             for model in self.models:
                 self._check(model)
             await self._live()
-        self._start()
+        await self._start()
         for model in self.models:
             self._check(model)
         await self.store.stop()
 
-    def _start(self) -> None:
+    async def _start(self) -> None:
         self.store = a_store(self.folder, self.disk, self.clock, max_open_files=2)
         self.partitions = {}
         for model in self.models:
             partition = a_partition(self.store, model.image, model.config, index=model.index)
             self.partitions[model.index] = partition
+            if partition.recovery is not None and partition.recovery.damaged_bytes:
+                await self._skip_hole(model, partition)
             model.cut(partition.log_end_offset)
             if self.is_durable:
                 model.acknowledged = partition.high_watermark
+
+    async def _skip_hole(self, model: _Model, partition: Partition) -> None:
+        """A power loss has kept batches behind a hole. They go, and a new segment keeps their offsets spent."""
+        log = partition.log
+        kept = decode_batches(Path(log.file.path).read_bytes())  # noqa: ASYNC240
+        model.cut(max([log.segment.first_offset, *(each.header.last_offset + 1 for each in kept)]))
+        model.gap_end = partition.log_end_offset
+        await roll(partition, model.image, leader_epoch=model.image.open.id)
 
     async def _live(self) -> None:
         """One run of the store: random steps, then one of four ways to end."""
@@ -190,7 +201,7 @@ class _History:
         found = []
         offset = partition.log_start_offset
         while batches := read_batches(partition, offset, self.chance.choice([1, 100, 5000, 1 << 20])):
-            found += batches
+            found += [each for each in batches if each.records]  # an empty one stands for a gap
             offset = batches[-1].header.last_offset + 1
         expected = [attempt for attempt in model.attempts if attempt.end_offset > partition.log_start_offset]
         assert [(one.header.base_offset, [record.value for record in one.records]) for one in found] == [

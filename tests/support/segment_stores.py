@@ -128,8 +128,8 @@ async def removals_done(store: SegmentStore) -> None:
 def read_bytes(partition: Partition, offset: int, max_bytes: int = 1 << 20, *, minimum_one: bool = True) -> bytes:
     """What a consumer gets."""
     region = partition.read(offset, max_bytes, minimum_one)
-    if region is None:
-        return b""
+    if region is None or isinstance(region, bytes):
+        return region or b""
     try:
         return os.pread(region.handle.fd, region.size, region.position)
     finally:

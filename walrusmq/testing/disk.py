@@ -58,7 +58,7 @@ class TemporaryDisk(OsFiles):
 
     def _check(self) -> None:
         if self.is_cut_off:
-            raise OSError(errno.EIO, KILLED)
+            raise OSError(errno.EBADF, KILLED)  # as after a process has ended: no fault of the disk
 
 
 class TemporaryFolder:
