@@ -152,7 +152,7 @@ class Position:
         if is_in_transaction and self._before_seeks is None:
             self._before_seeks = self.uncommitted
         unreadable, self.unreadable, origin = self.unreadable, None, self.next_offset
-        if unreadable == offset - 1 and origin is not None and origin < unreadable:
+        if unreadable is not None and origin is not None and origin < unreadable == offset - 1:
             self.uncommitted = self.uncommitted.without(range(unreadable, offset))
             offset = origin
         self.seek(offset)
