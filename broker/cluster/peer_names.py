@@ -113,7 +113,6 @@ class PeerNames:
 
     def connected(self, node_id: int) -> None:
         """Learn or confirm the name of a peer."""
-        self._doubted.discard(node_id)
         if self._is_in_image or self._seeds or self.names:
             self._tasks.run(self._learn(node_id), f"finding the name of node {node_id}")
 
@@ -129,6 +128,7 @@ class PeerNames:
                 name = await self._name_of(address.host, [await self._look_up(_reverse, address.host)])
         if self._transport.connected_at(node_id) != address:  # the name may have gone with the peer
             return
+        self._doubted.discard(node_id)  # not earlier: a connection that breaks meanwhile is dialed again
         if name is None:
             self.names.pop(node_id, None)
         elif self.names.get(node_id) != name:
