@@ -30,7 +30,7 @@ def report_open_ports(found: list[Entrance]) -> None:
     """Name the ports that let anybody in, unless the node has no protection and only its own machine reaches them."""
     for_clients = [each for each in found if each.name not in (HTTP, INTERNAL)]
     if open_ones := [each.address for each in for_clients if each.advice and each.exposure >= Exposure.MACHINE]:
-        logger.warning("anybody who reaches %s gets in without a login: see docs/security.md", " or ".join(open_ones))
+        logger.warning("anybody who reaches %s gets in without a login: see docs/logins.md", " or ".join(open_ones))
     for each in found:
         if each.name == HTTP and each.advice and each.exposure >= Exposure.MACHINE:
             logger.warning("%s (%s) lets in %s: %s", each.name, each.address, each.who, each.advice)
@@ -42,7 +42,7 @@ def _for_clients(settings: Settings) -> Iterator[Entrance]:
         if port.is_open:
             entrance = _open(port.name, port.address, ", with the rights of User:ANONYMOUS" * protection.has_acls)
             if entrance.exposure == Exposure.NETWORK or not all(each.is_open for each in protection.ports):
-                entrance.advice = "close it, or give it logins or client certificates: see docs/security.md"
+                entrance.advice = "close it, or give it logins or client certificates: see docs/logins.md"
             yield entrance
         else:
             who = _who(login=port.needs_login, certificate=port.needs_certificate)

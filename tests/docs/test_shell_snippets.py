@@ -62,13 +62,13 @@ def test_a_gateway_serves_clients(terminal: Terminal) -> None:
 
 
 def test_the_environment_file_for_systemd_is_valid(terminal: Terminal) -> None:
-    (file,) = snippets("docs/systemd.md", "ini")
+    (file,) = snippets("docs/containers.md", "ini")
     terminal.environment |= dict(line.split("=") for line in file.splitlines() if not line.startswith("#"))
     assert json.loads(terminal.run("walrusmq config --json"))["join"]["value"] == "node-1.example.com:9093"
 
 
 def test_a_backup_is_restored(terminal: Terminal) -> None:
-    back_up, restore, empty_stamps = (snippet.replace("/backups/", "") for snippet in snippets("docs/backup.md"))
+    back_up, restore, empty_stamps, _ = (snippet.replace("/backups/", "") for snippet in snippets("docs/backup.md"))
     terminal.serve("walrusmq serve")
     terminal.run("walrusmq produce logs before")
     terminal.close()  # tests/interop/test_backup.py copies a running node, where cp may miss a temporary file
@@ -112,7 +112,7 @@ def test_two_commands_start_a_node_with_tls(terminal: Terminal) -> None:
 
 
 def test_a_node_gets_logins_and_rules(terminal: Terminal) -> None:
-    (*prepare, serve), (export, add_user), *_ = map(commands, snippets("docs/security.md"))
+    (*prepare, serve), (export, add_user), *_ = map(commands, snippets("docs/logins.md"))
     (authorize,), rules, (for_prometheus,) = map(commands, snippets("docs/acls.md"))
     terminal.run("\n".join(prepare))
     terminal.serve(f"env WALRUS_LISTEN= {serve.replace(':9092', ':0')} {authorize.partition('...')[2]}")
