@@ -7,13 +7,11 @@ from __future__ import annotations
 
 import re
 import sys
-from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.settings import SETTINGS
-from walrusmq.broker.settings.declared import DeclaredSettings
 from walrusmq.broker.settings.sources import Setting, TopicConfig
 from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
 from walrusmq.broker.settings.value_types import Fixed
@@ -24,6 +22,22 @@ from walrusmq.protocol.messages import API_BY_KEY
 
 DOCS = Path(__file__).parent
 BLOCK = re.compile(r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->)", re.DOTALL)
+#: The sections of the settings page. A setting goes into the first whose pattern matches the start of its name.
+SUBJECTS = {
+    "The node and its addresses": r"data|node|broker|ready|listen|advertised|(gateway|internal|http)\.(?!sec)",
+    "The cluster": r"cluster\.|join|lease\.|replica\.|repair\.|feature\.|scrub\.|segment\.copy|auto\.leader",
+    "TLS, logins and ACLs": r"ssl\.|sasl\.|first\.|login\.|super\.|allow\.everyone|.*(auth|security)",
+    "Groups, queues and transactions": r"group\.|offset|errors\.|transaction|max\.(groups|transactions)",
+    "The object store": r"remote\.|restore",
+    "Connections and memory": r"max\.|socket\.|fetch\.|connections\.",
+    "Topics, the disk and the log": r"",
+}
+GROUP_BOUND = re.compile(r"The (lowest|highest) value of the group config")
+#: The allowed values that the settings page leaves out. A wrong value gets an error that names them.
+OBVIOUS_VALUES = re.compile(
+    r"true or false|(any|some) text|a (file|folder|whole number|region's name)|at least [01]|([01]|-2147483647) or more"
+    r"|(NAME://)?host:port.*"
+)
 
 
 def table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
@@ -34,21 +48,44 @@ def table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
 
 def apis() -> str:
     """Each API that is advertised, with its versions."""
-    offered = [API_BY_KEY[key] for key in sorted(HANDLER_MODULES)]
-    return table(
-        ("key", "API", "versions"),
-        ((str(api.key), api.name, f"{api.advertised_min_version} to {api.max_version}") for api in offered),
-    )
+
+    def entry(key: int) -> str:
+        api = API_BY_KEY[key]
+        return f"{api.name} {'-'.join(map(str, sorted({api.advertised_min_version, api.max_version})))}"
+
+    return ", ".join(map(entry, sorted(HANDLER_MODULES))) + "\n"
 
 
-def allowed(setting: Setting | TopicConfig) -> str:
-    """The values of a setting, without the words that most rows would repeat."""
-    return re.sub(r"^a whole number (from|of) ", "", re.sub(r"^host:port, or .*", "an address", setting.type.allowed))
+def clients() -> str:
+    """A summary of the measured table of clients in tests/README.md."""
+    measured = (DOCS.parent / "tests" / "README.md").read_text().partition("<!-- measured: clients -->")[2]
+    lines = measured.partition("<!-- end -->")[0].strip().splitlines()
+    (_, _, *features), _, *rows = ([cell.strip() for cell in line.strip("|").split("|")] for line in lines)
+
+    def result(verdicts: Sequence[str]) -> str:
+        def having(verdict: str) -> str:
+            return ", ".join(feature for feature, each in zip(features, verdicts, strict=True) if each == verdict)
+
+        parts = [f"{having('pass')}; the others aren't tried" if having("not tried") else "all"]
+        if lacking := having("not in client"):
+            parts.append(f"that it has (it lacks {lacking})")
+        if failing := having("missing"):
+            parts.append(f"except {failing}")
+        return " ".join(parts)
+
+    return table(("client", "version", "passes"), ((name, version, result(rest)) for name, version, *rest in rows))
 
 
 def default(setting: Setting) -> str:
     text = setting.render(setting.default)
-    return "unset" if text is None else f"`{text}`"
+    return "unset" if text is None else f"`{text}`" if text else "empty"
+
+
+def meaning(text: str, setting: Setting | TopicConfig) -> str:
+    """What a setting does, followed by its allowed values unless those are obvious or the text names them."""
+    allowed = re.sub(r"^a whole number (from|of) ", "", setting.type.allowed)
+    allowed = re.sub(r" to 2147483647$", " or more", allowed)
+    return text if OBVIOUS_VALUES.fullmatch(allowed) else f"{text} Allowed: {allowed}."
 
 
 def topic_configs() -> str:
@@ -56,9 +93,9 @@ def topic_configs() -> str:
 
     def row(config: TopicConfig) -> tuple[str, ...]:
         node = SETTINGS[config.node_config]
-        return f"`{config.name}`", f"`{node.name}`", default(node), allowed(config), config.documentation
+        return f"`{config.name}`", f"`{node.name}`", default(node), meaning(config.documentation, config)
 
-    return table(("topic setting", "node setting", "default", "allowed", "meaning"), map(row, TOPIC_CONFIGS.values()))
+    return table(("topic setting", "node setting", "default", "meaning"), map(row, TOPIC_CONFIGS.values()))
 
 
 def topic_configs_without_effect() -> str:
@@ -87,53 +124,38 @@ def names(of: Iterable[Setting | TopicConfig]) -> str:
 
 
 def settings() -> str:
-    """Each setting of a node, except for those that `topic_configs` lists."""
+    """Each setting of a node by subject, except for those that `topic_configs` and `group_bounds` list."""
     listed = {config.node_config for config in TOPIC_CONFIGS.values()}
+    rows: dict[str, list[tuple[str, ...]]] = {subject: [] for subject in SUBJECTS}
+    for name, setting in sorted(SETTINGS.items()):
+        if name not in listed and not GROUP_BOUND.match(setting.meaning):
+            subject = next(subject for subject, pattern in SUBJECTS.items() if re.match(pattern, name))
+            marks = "ᴷ" * setting.is_kafkas + "ᴿ" * setting.is_changeable
+            rows[subject].append((f"`{name}`{marks}", default(setting), meaning(setting.meaning, setting)))
+    return "\n".join(f"### {subject}\n\n{table(('setting', 'default', 'meaning'), rows[subject])}" for subject in rows)
 
-    def row(setting: Setting) -> tuple[str, ...]:
-        flags = ("yes" if flag else "" for flag in (setting.is_kafkas, setting.is_changeable))
-        return f"`{setting.name}`", default(setting), allowed(setting), *flags, setting.meaning
 
-    # The inherited settings are those of optional features. They would otherwise come before data.dir and listen.
-    basics_first = sorted(SETTINGS, key=lambda name: name.replace(".", "_") not in DeclaredSettings.__annotations__)
-    rows = (row(SETTINGS[name]) for name in basics_first if name not in listed)
-    return table(("setting", "default", "allowed", "Kafka's", "at run time", "meaning"), rows)
+def group_bounds() -> str:
+    """The settings that bound the configs of groups, with their defaults."""
+    bounds = (setting for _, setting in sorted(SETTINGS.items()) if GROUP_BOUND.match(setting.meaning))
+    return ", ".join(f"`{setting.name}` ({default(setting)})" for setting in bounds) + "\n"
 
 
 def metrics(of: Iterable[Metric] = CATALOGUE) -> str:
-    """Each metric of a node."""
-    return table(
-        ("metric", "kind", "labels", "meaning"),
-        ((f"`{each.name}`", each.kind.value, ", ".join(each.labels), each.help) for each in of),
-    )
+    """Each metric of a node. Its kind is only named if the metric's name doesn't tell it."""
+
+    def row(metric: Metric) -> tuple[str, str]:
+        labels = f"{{{','.join(metric.labels)}}}" if metric.labels else ""
+        usual_kind = "counter" if metric.name.endswith("_total") else "gauge"
+        kind = "" if metric.kind.value == usual_kind else f" ({metric.kind.value})"
+        return f"`{metric.name}{labels}`{kind}", metric.help
+
+    return table(("metric", "meaning"), map(row, of))
 
 
 def kafka_metrics() -> str:
     """Each metric of /metrics/kafka."""
     return metrics(KAFKA_CATALOGUE)
-
-
-def rooms() -> str:
-    """The packages of the broker from top to bottom, each with those that it imports from."""
-    broker = DOCS.parent / "broker"
-    arrows: dict[str, Counter[str]] = {}
-    for source in broker.rglob("*.py"):
-        room = source.relative_to(broker).parts[0].removesuffix(".py")
-        found = re.findall(r"^\s*from walrusmq\.broker\.(\w+)", source.read_text(), re.MULTILINE)
-        arrows.setdefault(room, Counter()).update(other for other in found if other != room)
-    depth: dict[str, int] = {}
-
-    def height(room: str) -> int:
-        """The length of the longest chain of imports that starts at this package."""
-        if room not in depth:
-            depth[room] = 1 + max((height(other) for other in arrows.get(room, ())), default=0)
-        return depth[room]
-
-    order = sorted((room for room in arrows if room != "__init__"), key=lambda room: (-height(room), room))
-    width = max(map(len, order))
-    below = {room: "  ".join(other for other in order if arrows[room][other]) for room in order}
-    lines = [f"{room:<{width}}  ->  {below[room]}" if below[room] else room for room in order]
-    return "```\n" + "\n".join(lines) + "\n```\n"
 
 
 GENERATORS: dict[str, Callable[[], str]] = {
@@ -147,7 +169,8 @@ GENERATORS: dict[str, Callable[[], str]] = {
         settings,
         metrics,
         kafka_metrics,
-        rooms,
+        group_bounds,
+        clients,
     )
 }
 
