@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from walrusmq.client import ShareRecord as ShareRecord
     from walrusmq.client import TopicPartition as TopicPartition
 
-__version__ = "0.1.0"
+__version__ = "0.4.0"
 
 _NO_WINDOWS = "WalrusMQ doesn't run on Windows: use WSL 2 or a container."
 __all__ = [

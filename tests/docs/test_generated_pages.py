@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from walrusmq import __version__
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.api_versions import FEATURES
 from walrusmq.protocol.vectors import read_vectors
@@ -74,3 +75,11 @@ def test_the_compatibility_page_gives_a_reason_for_each_api_of_kafka_that_isnt_s
     kafkas = {vector["apiKey"] for _, vector in read_vectors(ROOT / "tests" / "data" / "wire" / "frames.jsonl.gz")}
     assert sorted([*listed, *HANDLER_MODULES]) == sorted(kafkas)
     assert [name for name, level in FEATURES.items() if f"`{name}` {level}" not in page] == []
+
+
+def test_the_releases_the_changelog_and_the_package_agree_on_the_versions() -> None:
+    page = (ROOT / "docs" / "releases.md").read_text()
+    versions = re.findall(r"^\| (\d+\.\d+\.\d+) \|", page, re.MULTILINE)
+    assert versions[-1] == __version__
+    assert re.findall(r"^### From (\S+)", page, re.MULTILINE) == versions[:-1]
+    assert re.findall(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE) == versions[::-1]
