@@ -20,6 +20,7 @@ from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.consensus.transport.transport import Transport
 from walrusmq.protocol.messages.internal.probe_node import ProbeNodeRequest, ProbeNodeResponse
+from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.cluster")
@@ -76,7 +77,7 @@ class Crashes:
         return is_able and self._image.is_live(node_id) and node_id not in self._declared
 
     async def _watch(self, node_id: int) -> None:
-        pause_s = FIRST_PAUSE_S
+        backoff = Backoff(FIRST_PAUSE_S, MAX_PAUSE_S)
         try:
             while node_id in self._transport.peers_down:
                 if self._would_depose(node_id):
@@ -85,8 +86,7 @@ class Crashes:
                     await self._declare_if_gone(node_id)
                 else:
                     return
-                await asyncio.sleep(pause_s)
-                pause_s = min(2 * pause_s, MAX_PAUSE_S)
+                await backoff.sleep()
         finally:
             self._probed.discard(node_id)
 

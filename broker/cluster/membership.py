@@ -29,6 +29,7 @@ from walrusmq.consensus.transport.transport import Transport
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse
 from walrusmq.runtime.address import Address, HostPort
+from walrusmq.runtime.backoff import Backoff
 
 logger = logging.getLogger("walrusmq.cluster")
 
@@ -86,7 +87,7 @@ class Joining:
     async def join(self, *, may_found: bool = False) -> Joined:
         """Join, however long that takes. Raises JoinRefused, and NoClusterYet if this node ``may_found`` one."""
         reported: dict[Address, str] = {}
-        wait_s = RETRY_S
+        backoff = Backoff(RETRY_S, MAX_RETRY_S)
         loop = asyncio.get_running_loop()
         began_s = loop.time()
         while True:
@@ -103,8 +104,7 @@ class Joining:
                     reported[seed] = problem
             if may_found and self._unjoined.issuperset(self._seeds):
                 raise NoClusterYet
-            await asyncio.sleep(wait_s)
-            wait_s = min(2 * wait_s, MAX_RETRY_S)
+            await backoff.sleep()
 
     async def _ask(self, address: Address) -> tuple[Joined | None, str]:
         """Ask one member, then the controller that it names. Returns the outcome, or why there is none yet."""

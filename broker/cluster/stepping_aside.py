@@ -18,6 +18,7 @@ from walrusmq.broker.metadata.commands import EndSession
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatResponse
+from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.cluster")
@@ -43,6 +44,7 @@ class SteppingAside:
         self._sick_nodes = sick_nodes
         self._turn_clients_away = turn_clients_away
         self._tasks = Tasks(logger)
+        self._rests = Backoff(FIRST_REST_S, LONGEST_REST_S)
         self._rest_s = 0.0
         self._ended_incarnation = -1
         self._last_sick_s = self._returned_s = -inf
@@ -89,7 +91,9 @@ class SteppingAside:
         if self._disk.fault is None or lifecycle.is_aside or lifecycle.is_stopping or not lifecycle.is_serving:
             return
         is_relapse = self._parts.clock.monotonic() < self._returned_s + RELAPSE_S
-        self._rest_s = min(max(2 * self._rest_s, FIRST_REST_S), LONGEST_REST_S) if is_relapse else 0.0
+        if not is_relapse:
+            self._rests.reset()
+        self._rest_s = self._rests.take_s() if is_relapse else 0.0
         logger.error(
             "this node steps aside, and other nodes take over its partitions and clients. It comes back by itself "
             "once the disk works. For now, %s",

@@ -25,6 +25,7 @@ from walrusmq.broker.node_parts import NodeParts
 from walrusmq.protocol.errors import CoordinatorLoadInProgress, CoordinatorNotAvailable, KafkaError, NotCoordinator
 from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record
 from walrusmq.protocol.records.markers import Marker
+from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.waits import Alarms, Deadlines, Deferred
 from walrusmq.segments.segment import OpenSegment
@@ -344,7 +345,8 @@ class Shards(Generic[S]):
 
     async def _load(self, index: int, tenure: _Tenure[S]) -> None:
         """Try until the partition can be read, or is dropped."""
-        pause_s, level = LOAD_AGAIN_S, logging.INFO  # at first, a segment may be on its way from the previous leader
+        backoff = Backoff(LOAD_AGAIN_S, LONGEST_LOAD_PAUSE_S)
+        level = logging.INFO  # at first, a segment may be on its way from the previous leader
         while not tenure.is_over:
             shard = self._new_shard(index)
             try:
@@ -364,8 +366,8 @@ class Shards(Generic[S]):
                     self._snapshot_if_due(tenure)
                     return
             await self._slicer.run(shard.unload())
-            await asyncio.sleep(0 if tenure.is_over else pause_s)
-            pause_s, level = min(2 * pause_s, LONGEST_LOAD_PAUSE_S), logging.ERROR
+            await asyncio.sleep(0 if tenure.is_over else backoff.take_s())
+            level = logging.ERROR
 
     async def _read_into(self, shard: S, tenure: _Tenure[S]) -> None:
         async for offset, key, value, producer_id in self._slicer.each(await tenure.snapshots.load()):

@@ -33,6 +33,7 @@ from walrusmq.protocol.messages.internal.change_share_states import (
 )
 from walrusmq.protocol.messages.internal.describe_ends import DescribeEndsRequest, DescribeEndsResponse
 from walrusmq.protocol.messages.internal.void_share_states import VoidShareStatesRequest, VoidShareStatesResponse
+from walrusmq.runtime.backoff import doubling_pauses_s
 from walrusmq.runtime.batcher import Batcher
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import batches
@@ -54,7 +55,7 @@ MAX_REQUESTS = 8
 #: The limit for a change on another node, including its wait for a request.
 CHANGE_TIMEOUT_MS = 6000
 #: The pauses between tries of a claim while the coordinator moves or loads.
-RETRY_PAUSES_S = (0.002, 0.01, 0.05, 0.1, 0.2, 0.4)
+RETRY_PAUSES_S = doubling_pauses_s(0.002, 0.4, count=9)
 #: How long a coordinator waits for a leader. It can do without the answer.
 LEADER_TIMEOUT_MS = 1000
 #: The partitions in one question to a leader.

@@ -34,6 +34,7 @@ from walrusmq.broker.replication.transfers import SegmentName, find_sealed, name
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.background import Background
+from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.work_queue import WorkQueue
 
 if TYPE_CHECKING:
@@ -79,7 +80,7 @@ class Uploads:
         self._queues = [
             WorkQueue(self._store, at_once, logger, "storing a segment") for at_once in (SMALL_AT_ONCE, LARGE_AT_ONCE)
         ]
-        self._retry_s = FIRST_RETRY_S
+        self._backoff = Backoff(FIRST_RETRY_S, LAST_RETRY_S)
         self.stand_ins = StandIns()
 
     async def stop(self) -> None:
@@ -170,12 +171,11 @@ class Uploads:
                 self.stand_ins.taken.clear()  # this node does no better
             elif not isinstance(error, KafkaError) and find_sealed(self._image, name) == current:
                 await self._report_damage(current, error)
-            pause_s, self._retry_s = self._retry_s, min(2 * self._retry_s, LAST_RETRY_S)
-            await asyncio.sleep(pause_s)
+            await self._backoff.sleep()
             self._consider(name, FAILED)
         else:
             self.stand_ins.taken.discard(name)
-            self._retry_s = FIRST_RETRY_S
+            self._backoff.reset()
             self._health.worked(WHAT)
 
     async def _report_damage(self, current: LocalSegment, error: Exception) -> None:

@@ -18,7 +18,7 @@ from walrusmq.broker.overview.record_query import UNKNOWN, RecordQuery
 from walrusmq.broker.overview.record_walk import Reading, Walk
 from walrusmq.broker.overview.segment_map import Json
 from walrusmq.client.admin import Admin
-from walrusmq.client.backoff import Backoff
+from walrusmq.client.backoff import RequestBackoff
 from walrusmq.client.cluster import Cluster
 from walrusmq.client.errors import ClientError
 from walrusmq.client.isolation import READ_COMMITTED
@@ -142,7 +142,7 @@ class Browsing:
         """Look up the partitions that have no problem yet. Those that fail get one."""
         wanted = {where: timestamp for where in self._images if where.partition not in self._problems}
         found: dict[TopicPartition, int] = {}
-        backoff = Backoff(cluster.request_timeout_s)
+        backoff = RequestBackoff(cluster.request_timeout_s)
         while wanted:
             some, problem = await find_some_offsets(cluster, wanted, READ_COMMITTED)
             found |= some

@@ -15,7 +15,7 @@ from walrusmq.broker.metadata.image_parts import PartitionImage
 from walrusmq.broker.metadata.offset_gaps import gaps_of
 from walrusmq.broker.overview.record_search import Search
 from walrusmq.broker.overview.segment_map import Json, is_lost
-from walrusmq.client.backoff import Backoff
+from walrusmq.client.backoff import RequestBackoff
 from walrusmq.client.cluster import Cluster
 from walrusmq.client.counting import fetch_once
 from walrusmq.client.errors import BrokerError, ClientError
@@ -172,7 +172,7 @@ class Walk:
 
     async def _fetch(self, offset: int) -> Position | None:
         """At least one batch, or None if retention has just deleted the offset. Raises a ClientError."""
-        cluster, backoff = self._reading.cluster, Backoff(self._reading.cluster.request_timeout_s)
+        cluster, backoff = self._reading.cluster, RequestBackoff(self._reading.cluster.request_timeout_s)
         max_bytes, self._fetch_bytes = self._fetch_bytes, min(self._fetch_bytes * GROWTH, FETCH_BYTES)
         while True:
             problem = None

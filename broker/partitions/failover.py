@@ -27,10 +27,12 @@ from walrusmq.broker.replication.questions import Questions
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import ErrorCode, KafkaError, ReplicaNotAvailable
 from walrusmq.protocol.messages.internal.close_segments import Question, Step
+from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.ranked_slots import RankedSlots
 from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.work_queue import WorkQueue
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
 from walrusmq.segments.sealing import metadata_of
 from walrusmq.segments.segment import PartitionKey
@@ -71,43 +73,37 @@ class Failover:
         self._closed = 0
         """When the present failovers began, and how many of them this node has finished."""
         self._changed = asyncio.Event()
-        self._is_looking = self._must_look = False
+        self._looks: WorkQueue[None] = WorkQueue(self._look, 1, logger, "looking for partitions without a leader")
         self._progress_s = 0.0
 
     async def stop(self) -> None:
         """Cancel the work in progress. Other members finish it."""
-        self._is_looking = True
+        await self._looks.stop()
         await self._tasks.end()
 
     def look(self) -> None:
         """Nodes or settings have changed: look for fenced segments, and retry those that wait."""
         self._changed.set()
         self._changed = asyncio.Event()
-        self._must_look = True
-        if not self._is_looking:
-            self._is_looking = True
-            self._tasks.run(self._look(), "looking for partitions without a leader")
+        self._looks.add(None)
 
     def note_progress(self) -> None:
         """Some node has closed a fenced segment, and so is at work."""
         self._progress_s = self._parts.clock.monotonic()
 
-    async def _look(self) -> None:
+    async def _look(self, _: None) -> None:
         image, me = self._image, self._parts.me.node_id
-        while self._must_look:
-            self._must_look = False
-            fenced = [
-                ((topic.id, index), partition.open.id)
-                async for topic, index, partition in self._parts.slicer.each(list(image.partitions()))
-                if me in partition.open.members and image.is_fenced(partition)
-            ]
-            async for each in self._parts.slicer.each(sorted(fenced, key=lambda each: self._urgency(each[0]))):
-                if not self._closing:
-                    self._began_s, self._closed = self._parts.clock.monotonic(), 0
-                if each not in self._closing:
-                    self._closing.add(each)
-                    self._tasks.run(self._keep_closing(*each), "a failover")
-        self._is_looking = False
+        fenced = [
+            ((topic.id, index), partition.open.id)
+            async for topic, index, partition in self._parts.slicer.each(list(image.partitions()))
+            if me in partition.open.members and image.is_fenced(partition)
+        ]
+        async for each in self._parts.slicer.each(sorted(fenced, key=lambda each: self._urgency(each[0]))):
+            if not self._closing:
+                self._began_s, self._closed = self._parts.clock.monotonic(), 0
+            if each not in self._closing:
+                self._closing.add(each)
+                self._tasks.run(self._keep_closing(*each), "a failover")
 
     def _urgency(self, key: PartitionKey) -> Urgency:
         topic, follower = self._image.topics.get(key[0]), self._store.followed.get(key)
@@ -121,7 +117,7 @@ class Failover:
         return partition if partition is not None and partition.open.id == segment_id else None
 
     async def _keep_closing(self, key: PartitionKey, segment_id: int) -> None:
-        since_s, retry_s, reported = self._parts.clock.monotonic(), RETRY_S / 2, ""
+        since_s, backoff, reported = self._parts.clock.monotonic(), Backoff(RETRY_S, LONGEST_RETRY_S), ""
         urgency = self._urgency(key)
         try:
             while (partition := self._fenced(key, segment_id)) is not None:
@@ -133,7 +129,7 @@ class Failover:
                     if problem and problem != reported and self._fenced(key, segment_id) is not None:
                         self._warn(key, problem)
                         reported = problem
-                    pause_s = retry_s = min(2 * retry_s, LONGEST_RETRY_S)
+                    pause_s = backoff.take_s()
                 if self._fenced(key, segment_id) is not None:
                     await _wait(changed, pause_s)
         finally:

@@ -26,6 +26,7 @@ from walrusmq.broker.metadata.holders import shortage
 from walrusmq.broker.partitions.mending import Mending
 from walrusmq.broker.replication.transfers import SegmentName, find_sealed
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.work_queue import WorkQueue
 from walrusmq.segments.copied_files import cut, first_offset_in
@@ -57,7 +58,7 @@ URGENT, USUAL = 0, 1
 class _Notes:
     """What is known about a segment whose files aren't in order yet."""
 
-    __slots__ = ("damage", "may_be_unknown", "retry_s", "timer", "unneeded_since_s")
+    __slots__ = ("backoff", "damage", "may_be_unknown", "timer", "unneeded_since_s")
 
     def __init__(self) -> None:
         self.unneeded_since_s: dict[int, float | None] = {}
@@ -66,7 +67,7 @@ class _Notes:
         self.may_be_unknown = False
         """Whether it was found after a restore: then compaction may not be why the metadata lacks it."""
         self.timer: asyncio.TimerHandle | None = None
-        self.retry_s = FIRST_RETRY_S
+        self.backoff = Backoff(FIRST_RETRY_S, LAST_RETRY_S)
 
 
 class Inventory:
@@ -173,7 +174,7 @@ class Inventory:
 
     def _add(self, name: SegmentName, generations: Iterable[int], rank: int = USUAL) -> None:
         notes = self._notes.setdefault(name, _Notes())
-        notes.retry_s = FIRST_RETRY_S
+        notes.backoff.reset()
         for generation in generations:
             notes.unneeded_since_s.setdefault(generation, None)
         self._looks.add(name, rank)
@@ -221,7 +222,7 @@ class Inventory:
             wait_s = await self._put_in_order(name, notes)
             self._mismatched.discard(name)
         except (KafkaError, OSError) as error:
-            if notes.retry_s == LAST_RETRY_S:
+            if notes.backoff.is_at_longest:
                 self._mending.log(logging.WARNING, "a segment's files can't be put in order yet: %s", error)
             if len(self._image.live_nodes) < len(self._image.nodes):  # it may wait for a dead node, and /readyz mustn't
                 self._mismatched.discard(name)
@@ -229,9 +230,8 @@ class Inventory:
         if wait_s is None and not notes.unneeded_since_s and not notes.damage:
             del self._notes[name]
             return
-        if not wait_s:
-            wait_s, notes.retry_s = notes.retry_s, min(2 * notes.retry_s, LAST_RETRY_S)
-        notes.timer = asyncio.get_running_loop().call_later(min(wait_s, LAST_RETRY_S), self._looks.add, name, USUAL)
+        wait_s = min(wait_s or notes.backoff.take_s(), LAST_RETRY_S)
+        notes.timer = asyncio.get_running_loop().call_later(wait_s, self._looks.add, name, USUAL)
 
     async def _put_in_order(self, name: SegmentName, notes: _Notes) -> float | None:
         """Returns how long it is until a file is removed, if that is known. Raises KafkaError, OSError."""

@@ -14,7 +14,7 @@ from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import Rollovers, Urgency
 from walrusmq.broker.replication.rejoins import Rejoins
 from walrusmq.broker.replication.stream import SharedSegment
-from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.work_queue import WorkQueue
 from walrusmq.segments.log_config import Durability, LogConfig
 
 logger = logging.getLogger("walrusmq.rollovers")
@@ -68,24 +68,25 @@ class MemberChanges:
         self._led = led
         self._rollovers = rollovers
         self._rejoins = rejoins
-        self._tasks = Tasks(logger)
-        self._is_due = asyncio.Event()
+        self._looks: WorkQueue[None] = WorkQueue(self._look_or_retry, 1, logger, "checking the members of segments")
+        self._has_started = False
         self._timer: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
         """Check now, and whenever `look` is called."""
-        self._is_due.set()
-        self._tasks.run(self._keep_looking(), "checking the members of open segments")
+        self._has_started = True
+        self.look()
 
     async def stop(self) -> None:
         """Stop checking."""
         if self._timer is not None:
             self._timer.cancel()
-        await self._tasks.end()
+        await self._looks.stop()
 
     def look(self) -> None:
         """Check all partitions soon."""
-        self._is_due.set()
+        if self._has_started:
+            self._looks.add(None)
 
     def look_later(self) -> None:
         """Check all partitions within `LOOK_AGAIN_S`."""
@@ -94,7 +95,7 @@ class MemberChanges:
 
     def _time_is_up(self) -> None:
         self._timer = None
-        self._is_due.set()
+        self.look()
 
     def opened(self, topic_id: bytes, index: int) -> None:
         """This node leads a new segment, whose members may be fewer than it should have."""
@@ -102,15 +103,12 @@ class MemberChanges:
         if wanted_change(self._image, partition, self._led.log_config(self._image.topics[topic_id]), frozenset()):
             self.look_later()
 
-    async def _keep_looking(self) -> None:
-        while True:
-            await self._is_due.wait()
-            self._is_due.clear()
-            try:
-                await self._look()
-            except Exception:
-                logger.exception("the members of open segments couldn't be checked; retrying")
-                self.look_later()
+    async def _look_or_retry(self, _: None) -> None:
+        try:
+            await self._look()
+        except Exception:
+            logger.exception("the members of open segments couldn't be checked; retrying")
+            self.look_later()
 
     async def _look(self) -> None:
         parts, image = self._parts, self._image

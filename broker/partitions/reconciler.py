@@ -25,6 +25,7 @@ from walrusmq.broker.metadata.members import min_insync
 from walrusmq.broker.partitions.holder_changes import Answers, HolderChanges, refusals
 from walrusmq.broker.replication.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
+from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.work_queue import WorkQueue
 from walrusmq.segments.copied_files import PART_BYTES
@@ -74,7 +75,7 @@ class Reconciler:
         self._given_up: set[int] = set()
         self._give_up_timer: asyncio.TimerHandle | None = None
         self._failed: set[SegmentName] = set()
-        self._retry_s = FIRST_RETRY_S
+        self._backoff = Backoff(FIRST_RETRY_S, LAST_RETRY_S)
         self._failed_s = 0.0
         self.problem: str | None = None
         """Why the last repair failed, until one succeeds."""
@@ -82,7 +83,7 @@ class Reconciler:
     @property
     def is_stuck(self) -> bool:
         """Whether repairs keep failing, and wait for their next try."""
-        return bool(self._failed) and self._retry_s > 1
+        return bool(self._failed) and self._backoff.next_s > 1
 
     async def stop(self) -> None:
         """Abandon the repairs. The partitions' next leaders continue them."""
@@ -124,7 +125,8 @@ class Reconciler:
             [(each.incarnation, each.is_live, each.is_leaving) for each in image.nodes.values()],
         )
         if nodes != self._nodes:
-            self._nodes, self._retry_s = nodes, FIRST_RETRY_S
+            self._nodes = nodes
+            self._backoff.reset()
             self._give_up()
 
     def _give_up(self) -> None:
@@ -250,14 +252,13 @@ class Reconciler:
         self.problem = f"segment {current.segment.id} of {current.topic}-{current.index} can't be copied: {error}"
         if not self._failed:
             now_s = asyncio.get_running_loop().time()
-            if now_s > self._failed_s + 2 * self._retry_s:
-                self._retry_s = FIRST_RETRY_S
-            self._failed_s = now_s
+            if now_s > self._failed_s + 2 * self._backoff.next_s:
+                self._backoff.reset()
+            self._failed_s, pause_s = now_s, self._backoff.take_s()
             # nodes that have just started or stopped refuse, and that passes
-            level = logging.WARNING if self._retry_s >= 1 else logging.DEBUG
-            logger.log(level, "%s; retrying in %.0f s", self.problem, self._retry_s)
-            self._tasks.run(self._retry(self._retry_s), "retrying repairs")
-            self._retry_s = min(2 * self._retry_s, LAST_RETRY_S)
+            level = logging.WARNING if pause_s >= 1 else logging.DEBUG
+            logger.log(level, "%s; retrying in %.0f s", self.problem, pause_s)
+            self._tasks.run(self._retry(pause_s), "retrying repairs")
         self._failed.add(name_of(current))
 
     async def _retry(self, pause_s: float) -> None:

@@ -9,6 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Never, TypeVar
 
 from walrusmq.broker.object_store.bucket import Bucket, Listed, ObjectMissing, Refused, StoreError, Throttled
+from walrusmq.runtime.backoff import Backoff
 
 if TYPE_CHECKING:
     from walrusmq.runtime.files import Buffer
@@ -69,7 +70,7 @@ class PatientBucket:
 
     async def _repeat(self, request: Callable[[], Awaitable[T]]) -> T:
         loop = asyncio.get_running_loop()
-        began_s, pause_s = loop.time(), FIRST_RETRY_S
+        began_s, backoff = loop.time(), Backoff(FIRST_RETRY_S, LAST_RETRY_S)
         while True:
             try:
                 answer = await request()
@@ -83,8 +84,7 @@ class PatientBucket:
                 if self._reported_s is None or loop.time() - self._reported_s >= REPORT_S:
                     self._reported_s = loop.time()
                     logger.warning("waiting for the object store: %s", error)
-                await asyncio.sleep(pause_s)
-                pause_s = min(2 * pause_s, LAST_RETRY_S)
+                await backoff.sleep()
             else:
                 self._has_answered = True
                 return answer

@@ -24,6 +24,7 @@ from walrusmq.protocol.errors import (
     NotLeaderOrFollower,
     RequestTimedOut,
 )
+from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.commit import Acknowledged, settles
@@ -211,7 +212,7 @@ class LedQueue:
 
     async def _load(self, latest: int) -> None:
         """``latest`` is where the log ended when the first fetch came."""
-        pause_s = FIRST_PAUSE_S
+        backoff = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S)
         while self.error is None:
             try:
                 self.state = await self._claim(latest)
@@ -224,8 +225,7 @@ class LedQueue:
                 if not self.members:
                     self.close(NotLeaderOrFollower(str(error)))
                     return
-                await asyncio.sleep(pause_s)
-                pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
+                await backoff.sleep()
             else:
                 self.settled.set()
                 self._partition_changed(self.partition)
@@ -382,7 +382,7 @@ class LedQueue:
 
     async def _bury(self, state: SharePartition) -> None:
         """Write dead letters. A record's fate is stored before its letter, and the letter before the record is done."""
-        pause_s = FIRST_PAUSE_S
+        backoff = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S)
         while state.has_dead and self.error is None:
             dead = state.dead(MAX_LETTERS_AT_ONCE)
             stored: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
@@ -398,10 +398,9 @@ class LedQueue:
                 if not self.members:  # the next session takes it up
                     self.close(NotLeaderOrFollower(f"{self} has no sessions"))
                     return
-                await asyncio.sleep(pause_s)
-                pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
+                await backoff.sleep()
             else:
-                pause_s = FIRST_PAUSE_S
+                backoff.reset()
                 state.bury(offsets)
                 self._changed()
         self._is_burying = False

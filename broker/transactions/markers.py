@@ -25,6 +25,7 @@ from walrusmq.protocol.messages.internal.write_markers import (
     WriteMarkersResponse,
 )
 from walrusmq.protocol.records.markers import Marker, encode_marker
+from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.batcher import Batcher
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import batches
@@ -61,7 +62,7 @@ AppendMarker = Callable[[Partition, Marker, Acknowledged], None]
 class Sending:
     """One transaction's markers, until all are acknowledged."""
 
-    __slots__ = ("done", "due", "failed", "is_cancelled", "marker", "pause_s", "timer", "unacknowledged")
+    __slots__ = ("backoff", "done", "due", "failed", "is_cancelled", "marker", "timer", "unacknowledged")
 
     def __init__(self, marker: Marker, partitions: Iterable[Key], done: Callable[[], None]) -> None:
         self.marker = marker
@@ -71,7 +72,7 @@ class Sending:
         """Those that wait for `timer`."""
         self.unacknowledged = len(self.due)
         self.timer: asyncio.TimerHandle | None = None
-        self.pause_s = FIRST_PAUSE_S
+        self.backoff = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S)
         self.is_cancelled = False
 
     def cancel(self) -> None:
@@ -238,8 +239,7 @@ class Markers:
     def _pause(self, sending: Sending, key: Key) -> None:
         sending.failed.add(key)
         if sending.timer is None and not (sending.is_cancelled or self._is_stopped):
-            sending.timer = asyncio.get_running_loop().call_later(sending.pause_s, self._resend, sending)
-            sending.pause_s = min(2 * sending.pause_s, LONGEST_PAUSE_S)
+            sending.timer = asyncio.get_running_loop().call_later(sending.backoff.take_s(), self._resend, sending)
             self._paused[sending] = None
 
     def _resend(self, sending: Sending) -> None:
@@ -261,7 +261,7 @@ class Markers:
             else None
         )
         for sending in [each for each in self._paused if key is None or key in each.failed]:
-            sending.pause_s = FIRST_PAUSE_S
+            sending.backoff.reset()
             self._resend(sending)
 
 

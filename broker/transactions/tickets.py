@@ -35,6 +35,7 @@ from walrusmq.protocol.messages.internal.issue_tickets import (
     TicketPartition,
     TicketQuestion,
 )
+from walrusmq.runtime.backoff import doubling_pauses_s
 from walrusmq.runtime.batcher import Batcher
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.admission import TICKET_MS, Origin, Ticket
@@ -56,7 +57,7 @@ MAX_REQUESTS = 32
 ANSWER_WITHIN_S = 1.5
 """A coordinator waits a second for a transaction that is still ending. After this long, it counts as unavailable."""
 TIMEOUT_MS = 3_000
-RETRY_PAUSES_S = (0.002, 0.01, 0.05, 0.1, 0.2, 0.4)
+RETRY_PAUSES_S = doubling_pauses_s(0.002, 0.4, count=9)
 """The pauses between tries while the coordinator moves. After the last, the producer has to retry."""
 GIVE_UP_S = 4.0
 """The limit on all tries together."""

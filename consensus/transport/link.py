@@ -12,11 +12,11 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Protocol
 
-from walrusmq.consensus.transport.backoff import Backoff
 from walrusmq.consensus.transport.dialed_connection import DialedConnection
 from walrusmq.consensus.transport.errors import NotJoined, PortClosed, TransportError
 from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.runtime.address import Address
+from walrusmq.runtime.backoff import Backoff
 
 logger = logging.getLogger("walrusmq.transport")
 
@@ -145,7 +145,7 @@ class Link:
             except Exception:
                 logger.exception("the %s connection to node %d failed", self.purpose.name.lower(), self.node_id)
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(min(self._backoff.next_ms(), max_wait_ms) / 1000):
+                async with asyncio.timeout(min(self._backoff.take_s(), max_wait_ms / 1000)):
                     await self._wake.wait()
 
     def _forget_claim(self) -> None:

@@ -15,7 +15,6 @@ from typing import Any
 
 from walrusmq.consensus.raft.types import Message
 from walrusmq.consensus.transport.acceptor import ABORT_TURNS, Acceptor
-from walrusmq.consensus.transport.backoff import Backoff
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.consensus.transport.dialed_connection import DialedConnection
 from walrusmq.consensus.transport.errors import (
@@ -35,6 +34,7 @@ from walrusmq.consensus.transport.secret import NONCE_BYTES, Secret
 from walrusmq.protocol.messages.internal import INTERNAL_API_BY_KEY, Purpose
 from walrusmq.protocol.schema import schema_of
 from walrusmq.runtime.address import Address
+from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.tls.credentials import Credentials
 from walrusmq.runtime.tls.handshakes import TlsDialer
@@ -182,7 +182,7 @@ class Transport:
         return self._links[node_id][Purpose.CONTROL].last_address if self.is_up(node_id) else None
 
     def _begin(self, node_id: int, address: Address, purpose: Purpose) -> Link:
-        backoff = Backoff(self._times.reconnect_min_ms, self._times.reconnect_max_ms, self._jitter)
+        backoff = Backoff(self._times.reconnect_min_ms / 1000, self._times.reconnect_max_ms / 1000, self._jitter)
         link = Link(
             node_id, address, purpose, self._dial, backoff, self._link_changed, self._is_expected, self.directory
         )

@@ -10,7 +10,7 @@ from types import TracebackType
 from typing import Any, Literal, TypeVar
 
 from walrusmq.client import access, admin_shares, admin_transactions, users
-from walrusmq.client.backoff import Backoff
+from walrusmq.client.backoff import RequestBackoff
 from walrusmq.client.cluster import Cluster, bounded
 from walrusmq.client.committed import commit, fetch_committed
 from walrusmq.client.configs import TOPIC, alter_request, configs_in, describe_request
@@ -152,7 +152,7 @@ class Admin(AsyncioOnly):
 
     async def _retry(self, what: str, attempt: Callable[[], Awaitable[R]], codes: Container[int] = ()) -> R:
         """Repeat an attempt that fails for want of a connection, or with one of these error codes."""
-        backoff = Backoff(self._cluster.request_timeout_s)
+        backoff = RequestBackoff(self._cluster.request_timeout_s)
         while True:
             try:
                 return await attempt()

@@ -11,7 +11,7 @@ from functools import wraps
 from typing import Any, TypeVar, cast
 
 from walrusmq.client.addresses import parse_addresses
-from walrusmq.client.backoff import Backoff
+from walrusmq.client.backoff import RequestBackoff
 from walrusmq.client.connection import MAX_THROTTLE_S, Connection
 from walrusmq.client.errors import (
     FORKED,
@@ -339,7 +339,7 @@ class Cluster:
 
     async def describe(self, request: MetadataRequest) -> MetadataResponse:
         """Ask until a response names live nodes, and apply it to the metadata. Raises a ClientError."""
-        backoff = Backoff(self.request_timeout_s)
+        backoff = RequestBackoff(self.request_timeout_s)
         while True:
             response: MetadataResponse = await self.ask(request)
             if self._take(response):
@@ -380,7 +380,7 @@ class Cluster:
 
     async def topic(self, name: str, timeout_s: float = CREATION_TIMEOUT_S, *, create: bool = False) -> Topic:
         """A topic, as it was last seen. Raises BrokerError if it doesn't exist. For ``create``, see `refresh`."""
-        backoff = Backoff(timeout_s)
+        backoff = RequestBackoff(timeout_s)
         while True:
             known = self.metadata.topics.get(name)
             if known is not None:
@@ -399,7 +399,7 @@ class Cluster:
 
     async def leader(self, topic: str, partition: int, timeout_s: float | None = None) -> int:
         """A partition's leader. Waits until there is one. Raises BrokerError if the topic has no such partition."""
-        backoff = Backoff(timeout_s or self.request_timeout_s)
+        backoff = RequestBackoff(timeout_s or self.request_timeout_s)
         while True:
             if self.metadata.leader(topic, partition) is None:
                 await self.refresh([topic])  # it may have more partitions by now
@@ -419,7 +419,7 @@ class Cluster:
         known, what = self._coordinators.get((kind, key)), f"finding the coordinator of {COORDINATED[kind]} {key}"
         if known is not None and known in self.metadata.nodes:
             return known
-        backoff = Backoff(self.request_timeout_s)
+        backoff = RequestBackoff(self.request_timeout_s)
         while True:
             response = await self.ask(FindCoordinatorRequest(coordinator_keys=[key], key_type=kind))
             found = the_one(response.coordinators, what)
@@ -451,7 +451,7 @@ class Cluster:
 
         ``error_codes`` extracts the error codes from a response.
         """
-        backoff = Backoff(self.request_timeout_s)
+        backoff = RequestBackoff(self.request_timeout_s)
         while True:
             problem: ClientError | None = None
             try:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from struct import Struct
 
-from walrusmq.client.backoff import Backoff
+from walrusmq.client.backoff import RequestBackoff
 from walrusmq.client.cluster import Cluster
 from walrusmq.client.errors import BrokerError, check, the_one
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
@@ -47,7 +47,7 @@ async def fetch_committed(
     cluster: Cluster, group: str, partitions: Collection[TopicPartition] | None, *, require_stable: bool = True
 ) -> dict[TopicPartition, int]:
     """The committed offsets of these partitions, or of all. Those without one are left out. Raises a ClientError."""
-    backoff = Backoff(cluster.request_timeout_s)
+    backoff = RequestBackoff(cluster.request_timeout_s)
     while True:
         committed, pending = await fetch_some_committed(cluster, group, partitions, require_stable=require_stable)
         if not pending:

@@ -7,7 +7,7 @@ import logging
 import math
 from collections.abc import Callable, Mapping
 
-from walrusmq.client.backoff import Backoff
+from walrusmq.client.backoff import RequestBackoff
 from walrusmq.client.cluster import Cluster
 from walrusmq.client.committed import FIRST_VERSION_WITH_IDS, fetch_some_committed, send_commit
 from walrusmq.client.connection import SILENCE_S
@@ -143,7 +143,7 @@ class Committer:
 
     async def _send_until_stored(self, offsets: Callable[[], Offsets]) -> None:
         """Retry while the group rebalances."""
-        backoff = Backoff(self._cluster.request_timeout_s)
+        backoff = RequestBackoff(self._cluster.request_timeout_s)
         while True:
             generation = self._member.generation
             try:

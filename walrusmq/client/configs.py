@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Mapping
 from typing import Any
 
-from walrusmq.client.backoff import Backoff
+from walrusmq.client.backoff import RequestBackoff
 from walrusmq.client.cluster import Cluster
 from walrusmq.client.descriptions import Config
 from walrusmq.client.errors import BrokerError, ConnectError, check, the_one
@@ -83,6 +83,6 @@ async def ensure_group_config(cluster: Cluster, group: str, name: str, value: st
         advice = "this needs the rights DescribeConfigs and AlterConfigs on the group"
         advice += f": or leave {argument} out" if argument else ""
         raise BrokerError(error.code, what, advice) from None
-    backoff = Backoff(cluster.request_timeout_s)
+    backoff = RequestBackoff(cluster.request_timeout_s)
     while not all(await asyncio.gather(*map(knows, list(cluster.metadata.nodes)))):
         await backoff.wait(what, None)

@@ -22,6 +22,7 @@ from walrusmq.client.reconciliation import AUTO, CLASSIC, Reconciliation
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest
+from walrusmq.runtime.backoff import Backoff
 
 JOINING = "join"
 """These requests wait for the other members, so they have a connection of their own."""
@@ -193,7 +194,7 @@ class Group:
 
     async def _reconcile(self, reconciliation: Reconciliation) -> None:
         """Give up and take partitions until the member has its target, and the coordinator knows that."""
-        member, topics, pause_s = self.member, self._reader.topics, FIRST_CHECK_S
+        member, topics, backoff = self.member, self._reader.topics, Backoff(FIRST_CHECK_S, LAST_CHECK_S)
         began = asyncio.get_running_loop().time()
         while True:
             self._must_join.clear()
@@ -218,10 +219,10 @@ class Group:
                 return
             if is_frozen(asyncio.get_running_loop()):
                 raise cannot_wait(f"group {member.group} is rebalancing")
+            pause_s = backoff.take_s()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause_s):
                     await (self._must_join.wait() if member.generation >= 0 else asyncio.sleep(pause_s))
-            pause_s = min(2 * pause_s, LAST_CHECK_S)
 
     async def _move_to_target(self, reconciliation: Reconciliation) -> None:
         fetcher = self._reader.fetcher

@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from walrusmq.client.backoff import Backoff
+from walrusmq.client.backoff import RequestBackoff
 from walrusmq.client.cluster import Cluster
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, check
 from walrusmq.client.metadata import TopicPartition
@@ -66,7 +66,7 @@ async def find_offsets(
 
     For a committed reader, a partition ends where its first open transaction begins.
     """
-    backoff = Backoff(cluster.request_timeout_s)
+    backoff = RequestBackoff(cluster.request_timeout_s)
     found: dict[TopicPartition, int] = {}
     while True:
         some, problem = await find_some_offsets(
@@ -153,7 +153,7 @@ async def _ask_leader(
 
 async def find_segments(cluster: Cluster, topic: str) -> list[Segment]:
     """The segments of a topic. Empty with other brokers. Raises ClientError."""
-    backoff = Backoff(cluster.request_timeout_s)
+    backoff = RequestBackoff(cluster.request_timeout_s)
     while True:
         try:
             return await _ask_for_segments(cluster, topic)

@@ -13,6 +13,7 @@ from walrusmq.client.positions import Position
 from walrusmq.client.producer import Producer
 from walrusmq.client.reader import Reader
 from walrusmq.client.records import Record
+from walrusmq.runtime.backoff import Backoff
 
 WAITING_PER_WORKER = 16
 """How many records may be queued per worker."""
@@ -104,7 +105,7 @@ class Processor:
             room.release()
 
     async def _handle_or_set_aside(self, record: Record) -> None:
-        pause_s = FIRST_RETRY_S
+        backoff = Backoff(FIRST_RETRY_S, LAST_RETRY_S)
         for attempt in range(self._retries + 1):
             try:
                 await self._handle(record)
@@ -122,8 +123,7 @@ class Processor:
                     topic = self._dead_letters[1]
                     log.error("handling %s failed, and the record was sent to %s: %r", where, topic, described(error))
                     return
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, LAST_RETRY_S)
+            await backoff.sleep()
 
     async def _set_aside(self, record: Record, error: Exception) -> None:
         """Send a failed record to the dead-letter topic, with its origin and the error."""

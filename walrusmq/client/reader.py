@@ -9,7 +9,7 @@ import sys
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping
 from time import monotonic
 
-from walrusmq.client.backoff import Backoff
+from walrusmq.client.backoff import RequestBackoff
 from walrusmq.client.cluster import Cluster, bounded
 from walrusmq.client.connection import SILENCE_S
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, counted
@@ -110,7 +110,7 @@ class Reader:
         for each in assigned:
             each.until = None
         while True:
-            problem, backoff = None, backoff or Backoff(self._cluster.request_timeout_s)
+            problem, backoff = None, backoff or RequestBackoff(self._cluster.request_timeout_s)
             if is_first or any(map(self._lacks_end, assigned)):
                 problem = await self._find_ends()
                 is_first = is_first and isinstance(problem, ConnectError)

@@ -17,6 +17,7 @@ from walrusmq.client.outages import Outages
 from walrusmq.client.reconciliation import FENCED, JOIN, LEAVE, MIN_INTERVAL_MS, Assigned
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
+from walrusmq.runtime.backoff import Backoff
 
 SHARE_FETCH, NEEDED_VERSION = 78, 2
 """Version 1 can neither renew a lock nor limit the records of a fetch."""
@@ -60,11 +61,10 @@ class ShareMember:
 
     async def join(self) -> None:
         """Send heartbeats until the member has partitions. Raises a ClientError."""
-        pause_s = FIRST_PAUSE_S
+        backoff = Backoff(FIRST_PAUSE_S, RETRY_S)
         await self._beat()
         while not self.assigned:
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, RETRY_S)
+            await backoff.sleep()
             await self._beat()
 
     async def run(self, outages: Outages, changed: Callable[[], None]) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from walrusmq.client.backoff import Backoff
+from walrusmq.client.backoff import RequestBackoff
 from walrusmq.client.batch import ANONYMOUS, ProducerIdentity
 from walrusmq.client.cluster import GROUP, TRANSACTION, Cluster, bounded
 from walrusmq.client.committed import by_topic
@@ -181,7 +181,7 @@ class TransactionRequests:
         cluster, api_key = self._cluster, schema_of(type(request)).api_key
         assert api_key is not None
         coordinated = (self.transactional_id, TRANSACTION) if group is None else (group, GROUP)
-        what, backoff = f"{doing} transactional id {self.transactional_id}", Backoff(timeout_s)
+        what, backoff = f"{doing} transactional id {self.transactional_id}", RequestBackoff(timeout_s)
         is_commit = isinstance(request, EndTxnRequest) and request.committed
         while True:
             code = 0

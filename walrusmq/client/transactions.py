@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 
 from walrusmq.client.accumulator import Accumulator
-from walrusmq.client.backoff import Backoff
+from walrusmq.client.backoff import RequestBackoff
 from walrusmq.client.cluster import GRACE_S, Cluster
 from walrusmq.client.consumed import Consumed, GroupOffsets, Outcome, send_back
 from walrusmq.client.errors import (
@@ -243,7 +243,7 @@ class Transactions:
 
     async def _send_consumed(self, transaction: Transaction, consumed: Consumed) -> None:
         """Retry while the member's group rebalances."""
-        backoff = Backoff(self._cluster.request_timeout_s)
+        backoff = RequestBackoff(self._cluster.request_timeout_s)
         while (sent := await consumed.offsets()).offsets and transaction.cause is None:
             transaction.is_known = True
             try:

@@ -16,7 +16,6 @@ from support.raw_peers import Manner, RawAcceptor
 from support.transports import QUICK, Node, are_linked, cluster, stop_all
 from support.waiting import until
 
-from walrusmq.consensus.transport.backoff import Backoff
 from walrusmq.consensus.transport.errors import (
     ConnectionLost,
     PeerUnreachable,
@@ -29,6 +28,7 @@ from walrusmq.protocol.messages.internal.forward_propose import ForwardProposeRe
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest, NodeHeartbeatResponse
 from walrusmq.runtime.address import Address
+from walrusmq.runtime.backoff import Backoff
 
 HEARTBEAT = NodeHeartbeatRequest(node_id=1, incarnation=3)
 TIMEOUT_MS = 10_000
@@ -337,12 +337,12 @@ async def test_each_dial_failure_reason_is_logged_once_and_only_if_the_node_shou
             tries += 1
             raise PeerUnreachable(f"reason {tries % reasons}")
 
-        backoff = Backoff(1, 1, lambda: 1.0)
+        backoff = Backoff(0.001, 0.001)
         link = Link(
             2, Address("127.0.0.1", 9), Purpose.CONTROL, fail, backoff, lambda link: None, lambda link: is_expected
         )
         link.start()
-        await until(lambda: tries >= 3 * max(told, reasons))
+        await until(lambda: tries >= 3 * MAX_REASONS)
         link.stop()
         await link.ended()
 
@@ -361,7 +361,7 @@ async def test_every_other_dial_goes_to_the_known_address_whatever_is_announced(
         link.heard_of(Address("127.0.0.1", 1000 + len(tried)))
         raise PeerUnreachable("nobody there")
 
-    link = Link(2, known, Purpose.CONTROL, fail, Backoff(1, 1, lambda: 1.0), lambda link: None, lambda link: True)
+    link = Link(2, known, Purpose.CONTROL, fail, Backoff(0.001, 0.001), lambda link: None, lambda link: True)
     link.start()
     await until(lambda: len(tried) >= 20)
     link.stop()

@@ -12,7 +12,7 @@ from walrusmq.cli.bootstrap import SECURITY_OPTIONS
 from walrusmq.cli.commands import Failed
 from walrusmq.cli.explanations import explained
 from walrusmq.client.admin import Admin
-from walrusmq.client.backoff import Backoff
+from walrusmq.client.backoff import RequestBackoff
 from walrusmq.client.decoding import decode_records
 from walrusmq.client.errors import BrokerError, ClientError, Unreadable, check, the_one
 from walrusmq.client.fetch_session import LAST_VERSION_WITH_NAMES
@@ -83,9 +83,9 @@ class Side(Admin):
         with self.blamed():
             return await request
 
-    def backoff(self) -> Backoff:
+    def backoff(self) -> RequestBackoff:
         """The pauses between the attempts at one request."""
-        return Backoff(self._cluster.request_timeout_s)
+        return RequestBackoff(self._cluster.request_timeout_s)
 
     async def offsets(self, partitions: Iterable[TopicPartition], at: int, isolation: int) -> dict[TopicPartition, int]:
         """Where partitions begin or end."""
