@@ -6,7 +6,7 @@ That is membership, deadlines, the target, and the turns in which changes are st
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 
 from walrusmq.broker.coordination.effects import Reply, Work, Write
@@ -311,7 +311,7 @@ class AssignedGroup(ABC):
         yield from self.planner.start_from_members(epoch, topics_hash)
         self._charge()
 
-    def _end_turn(self, changed: Iterable[str], now_ms: int | None) -> None:
+    def _end_turn(self, changed: list[str], now_ms: int | None) -> None:
         self.now_ms, self._steps_left = now_ms or self.now_ms, STEPS_PER_TURN
         for member_id in changed:
             if member_id not in self.members:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from enum import Enum
+from typing import Protocol
 
 from walrusmq.broker.coordination.effects import Reply
 from walrusmq.broker.coordination.records import StateRecord
@@ -29,6 +30,16 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.protocol.messages.group_records import GroupMetadataValue
 from walrusmq.runtime.time_slicer import Steps
+
+#: How long a live client may wait before it connects again: librdkafka's ``reconnect.backoff.max.ms``. Java's is less.
+RECONNECT_MS = 10_000
+
+
+class Connection(Protocol):
+    """What a heartbeat came on."""
+
+    @property
+    def is_closing(self) -> bool: ...
 
 
 class ConsumerGroupState(Enum):
@@ -58,6 +69,8 @@ class ConsumerGroup(AssignedGroup):
     ) -> None:
         """The ``predecessor`` comes back if the first request, which must call `upgrade`, doesn't add a member."""
         super().__init__(group_id, limits, rules, owner, give_way, rebalanced)
+        self.connections: dict[str, Connection | None] = {}
+        """The connection of each member's last heartbeat. A member that hasn't reported since the load has none."""
         self._predecessor = predecessor
         self._successor: GroupMetadataValue | None = None
         """The classic group that is being stored in this one's place."""
@@ -147,6 +160,7 @@ class ConsumerGroup(AssignedGroup):
         # A classic group has one generation. A member with another epoch would be told that it has lost its partitions.
         if fits and members.before and self._may_downgrade and len({each.epoch for each in members.values()}) == 1:
             return (yield from self._downgrade())
+        yield from self._shorten_replaced_sessions()
         records = yield from super().changes()
         return records if self._predecessor is None else [*self._predecessor.tombstones(), *records]
 
@@ -173,6 +187,37 @@ class ConsumerGroup(AssignedGroup):
         self, member_id: str, old: ConsumerMember | None, new: ConsumerMember | None
     ) -> Steps[list[StateRecord]]:
         return member_records(self.group_id, member_id, old, new)
+
+    def _end_turn(self, changed: list[str], now_ms: int | None) -> None:
+        super()._end_turn(changed, now_ms)
+        for member_id in changed:
+            if member_id not in self.members:
+                self.connections.pop(member_id, None)
+
+    def _shorten_replaced_sessions(self) -> Steps[None]:
+        """Give the members that this turn's newcomers seem to replace only the time that a live one needs to report.
+
+        librdkafka sends its leave at most once, so the leave is lost while the coordinator moves or is down. A member
+        seems replaced if it has no connection, and a newcomer has its client id and host. A static member means to
+        come back, and a classic one has chosen its own timeout, so those keep their sessions.
+        """
+        members = self.members
+        joined = {member_id for member_id, old in members.before.items() if old is None and member_id in members}
+        programs = {(members[member_id].client_id, members[member_id].client_host) for member_id in joined}
+        if not programs:
+            return
+        deadline_ms = self.now_ms + RECONNECT_MS + self.rules.timing(self.group_id).heartbeat_interval_ms
+        for member in members.values():
+            connection = self.connections.get(member.member_id)
+            if (
+                (connection is None or connection.is_closing)
+                and (member.client_id, member.client_host) in programs
+                and member.member_id not in joined
+                and member.instance_id is None
+                and member.classic is None
+            ):
+                self.shorten_session(member.member_id, deadline_ms)
+            yield
 
     def _downgrade(self) -> Steps[list[StateRecord]]:
         self._successor = yield from migration.downgrade(self.members, self.rules.image, self.now_ms)

@@ -9,7 +9,7 @@ from typing import NamedTuple, TypeVar
 
 from walrusmq.broker.groups.assigned_group import AssignedGroup
 from walrusmq.broker.groups.assignors import PartitionId
-from walrusmq.broker.groups.consumer_group import ConsumerGroup
+from walrusmq.broker.groups.consumer_group import Connection, ConsumerGroup
 from walrusmq.broker.groups.consumer_members import AWAY_EPOCH, JOIN_EPOCH, LEAVE_EPOCH, ConsumerMember, check_texts
 from walrusmq.broker.groups.consumer_records import by_topic
 from walrusmq.broker.groups.reconciliation import Owned, check_heartbeat_epoch, gone_away
@@ -46,6 +46,7 @@ class Client(NamedTuple):
     host: str
     viewer: Viewer | None
     """None if it may see all topics."""
+    connection: Connection | None = None
 
 
 def check_heartbeat(request: ConsumerGroupHeartbeatRequest, assignors: Collection[str]) -> None:
@@ -119,6 +120,7 @@ def _stay(
         if before is not old:
             group.change(old, before)
     member = yield from group.reconcile(before, request.member_epoch, owned)
+    group.connections[member.member_id] = client.connection
     response = ConsumerGroupHeartbeatResponse(
         member_id=member.member_id, member_epoch=member.epoch, heartbeat_interval_ms=group.heartbeat_interval_ms()
     )

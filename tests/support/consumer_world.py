@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import struct
 from collections import deque
+from types import SimpleNamespace
 
 from support.image_commands import Applied, create, register, topic_id
 
@@ -124,7 +125,7 @@ class World:
         assert self.limits.memory.used == 0, "memory wasn't given back"
         self.writes, self.works, self.alarm_ms = deque(), [], None
 
-    def heartbeat(self, request: ConsumerGroupHeartbeatRequest, to, viewer=None) -> None:
+    def heartbeat(self, request: ConsumerGroupHeartbeatRequest, to, client=None) -> None:
         try:
             consumer_requests.check_heartbeat(request, self.rules.assignors)
             group = self.group if request.member_epoch else self.shard.consumer_group_to_join(GROUP, HOST)
@@ -133,7 +134,9 @@ class World:
         except KafkaError as error:
             to(consumer_requests.refused_heartbeat(error))
             return
-        consumer_requests.heartbeat(group, request, consumer_requests.Client("c", HOST, viewer), to, self.now_ms)
+        consumer_requests.heartbeat(
+            group, request, client or consumer_requests.Client("c", HOST, None), to, self.now_ms
+        )
         self.act()
 
     def classic(self, request, to) -> None:
@@ -176,6 +179,7 @@ class Client:
 
     def __init__(self, world: World, names: list[str]) -> None:
         self.world, self.names = world, names
+        self.client_id, self.host = "c", HOST
         self.member_id, self.epoch, self.owned = "", 0, set()
         self.awaited = None
         self.commits = {}
@@ -219,9 +223,12 @@ class Consumer(Client):
         super().__init__(world, names)
         self.member_id, self.pattern, self.viewer, self.joining = f"m{next(world.numbers)}", pattern, viewer, joining
         self.told, self.reported, self.response = set(), None, None
+        self.connection = SimpleNamespace(is_closing=False)
 
     def disconnect(self) -> None:
         self.awaited = self.reported = None
+        self.connection.is_closing = True
+        self.connection = SimpleNamespace(is_closing=False)
 
     def wants(self, name: str) -> bool:
         return name in self.names or bool(self.pattern)
@@ -237,7 +244,8 @@ class Consumer(Client):
             fields["topic_partitions"] = [TopicPartitions(topic_id=topic, partitions=[at]) for topic, at in self.owned]
         self.reported = set(self.owned)
         request = ConsumerGroupHeartbeatRequest(**fields | changes)
-        self._ask(lambda *both: self.world.heartbeat(*both, self.viewer), request, self._heard)
+        client = consumer_requests.Client(self.client_id, self.host, self.viewer, self.connection)
+        self._ask(lambda *both: self.world.heartbeat(*both, client), request, self._heard)
 
     def beat(self, **changes: object):
         """One heartbeat, with nothing in its way. Returns the response."""

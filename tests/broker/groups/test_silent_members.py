@@ -1,4 +1,7 @@
-"""A member that is gone loses its partitions at the end of its session, however often the coordinator moves."""
+"""A member that is gone loses its partitions at the end of its session, however often the coordinator moves.
+
+If its program has come back as a new member, it loses them sooner.
+"""
 
 import pytest
 from support.clocks import StoppedClock
@@ -7,6 +10,7 @@ from support.embedded import Wire, create_topic, running_node
 from support.group_members import loaded, make_coordinator, stable_member
 from support.waiting import until
 
+from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from walrusmq.runtime.time_slicer import run_to_end
 
 TOPIC = ["topic-1"]
@@ -75,6 +79,62 @@ def test_a_member_that_has_reported_again_gets_a_whole_session(kind):
     world.restart()
     run(world, 40)
     assert slow.member_id in world.group.members
+
+
+@pytest.mark.parametrize("moves_s", [[], [0], [3], [0, 3]], ids=str)
+def test_a_member_whose_leave_was_lost_makes_way_for_its_successor(moves_s):
+    world, live, gone = pair(Consumer)
+    world.clients.remove(gone)
+    gone.disconnect()
+    if 0 in moves_s:
+        world.restart()
+    successor = Consumer(world, TOPIC)
+    run(world, 3)
+    if 3 in moves_s:
+        world.restart()
+    run(world, 11)
+    assert gone.member_id in world.group.members
+    run(world, 5)
+    assert (len(world.group.members), len(live.owned), len(successor.owned)) == (2, 2, 2)
+
+
+@pytest.mark.parametrize("case", ["connected", "static", "classic", "other client id", "other host", "reports in time"])
+def test_a_member_that_may_be_alive_keeps_its_whole_session_when_another_joins(case):
+    world = World(4)
+    kind = ClassicConsumer if case == "classic" else Consumer
+    Consumer(world, TOPIC).beat()
+    slow = kind(world, TOPIC, instance_id="seat" if case == "static" else None)
+    settle(world, 20)
+    world.clients.remove(slow)
+    if case != "connected":
+        slow.disconnect()
+    newcomer = Consumer(world, TOPIC)
+    newcomer.client_id = "other" if case == "other client id" else slow.client_id
+    newcomer.host = "/other" if case == "other host" else slow.host
+    run(world, 14)
+    if case == "reports in time":
+        slow.beat()
+    run(world, 28)
+    assert slow.member_id in world.group.members
+
+
+async def test_a_node_notices_that_a_member_has_hung_up_and_come_back_as_another(tmp_path):
+    async def join(wire, member_id):
+        wishes = {"rebalance_timeout_ms": 10_000, "subscribed_topic_names": ["t"], "topic_partitions": []}
+        request = ConsumerGroupHeartbeatRequest(group_id="g", member_id=member_id, member_epoch=0, **wishes)
+        assert (await wire.ask(request, 1)).error_code == 0
+
+    async with running_node(tmp_path, clock=StoppedClock()) as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        await create_topic(wire, "t")
+        await join(wire, "live")
+        async with await Wire.to(node) as other:
+            await join(other, "gone")
+        group = node.coordinator.group("g")
+        await until(lambda: group.connections["gone"].is_closing)
+        await join(wire, "successor")
+        left_ms = {each.member_id: each.deadline_ms - node.coordinator.now_ms() for each in group.sessions()}
+        assert left_ms == {"live": 45_000, "gone": 15_000, "successor": 45_000}
 
 
 async def test_a_node_stores_its_silent_members_by_itself(tmp_path):
