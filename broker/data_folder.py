@@ -20,7 +20,7 @@ from walrusmq.consensus.transport.made_secret import SECRET_NAME
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.saved_text import decode
 from walrusmq.runtime.whole_files import UNFINISHED, read_file, write_durably
-from walrusmq.segments.folder_use import USE_FILE, FolderStamps, Restored, add_empty_logs
+from walrusmq.segments.restarts.folder_use import USE_FILE, FolderStamps, Restored, add_empty_logs
 from walrusmq.segments.stamps import STAMP_FILE
 
 #: The format that this version writes, and the newest that it reads.

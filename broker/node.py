@@ -10,7 +10,7 @@ import os
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from walrusmq.broker.assembly import admittance, entrances, listed_users, prepared
+from walrusmq.broker.assembly import entrances, listed_users, logins, prepared
 from walrusmq.broker.assembly.client_ports import ClientPorts, buffered_bytes
 from walrusmq.broker.assembly.coordinators import Coordinators
 from walrusmq.broker.cluster.cluster import Cluster
@@ -22,7 +22,7 @@ from walrusmq.broker.cluster.runs import Run
 from walrusmq.broker.data_folder import DataFolder, MetadataMissing, NodeIdentity
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.context import Context, OnDemand, Services
-from walrusmq.broker.handlers.routes import checked_route
+from walrusmq.broker.handlers.guards.routes import checked_route
 from walrusmq.broker.metadata.acls import ChangeAcls
 from walrusmq.broker.metadata.commands import ALL_NODES, CreateTopic, Loss, RemoveNode, ResourceType, SetConfigs
 from walrusmq.broker.metadata.feature_levels import FeatureLevels
@@ -35,7 +35,7 @@ from walrusmq.broker.monitoring.node_metrics import (
     new_metrics,
 )
 from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
-from walrusmq.broker.partitions.assembly import PartitionManager
+from walrusmq.broker.partition_services import PartitionManager
 from walrusmq.broker.security.denials import new_authorizer
 from walrusmq.broker.server.dispatcher import Dispatcher, NewRoute
 from walrusmq.broker.server.encryption import Encryption
@@ -53,7 +53,7 @@ from walrusmq.runtime.files import Files, OsFiles
 from walrusmq.runtime.lifecycle import Lifecycle
 from walrusmq.runtime.time_slicer import Steps, TimeSlicer
 from walrusmq.runtime.waits import DEADLINE_GRAIN_S, Deadlines
-from walrusmq.segments.folder_use import TOPICS_FOLDER, Restored, note_use
+from walrusmq.segments.restarts.folder_use import TOPICS_FOLDER, Restored, note_use
 from walrusmq.segments.store import SegmentStore
 
 if TYPE_CHECKING:
@@ -180,7 +180,7 @@ class Node:
         )
         self._ports = ClientPorts(self.services, self._dispatcher, self.encryption)
         self.listener = self._ports.listener
-        self.listener.logins = self.services.logins = admittance.new_logins(settings, self.image, self.metrics)
+        self.listener.logins = self.services.logins = logins.new_logins(settings, self.image, self.metrics)
         self.monitoring = Monitoring(
             self.services, self.lifecycle, partitions, self.listener, self._dispatcher,
             coordinator=lambda: coordinators.started_groups, transactions=lambda: coordinators.started_transactions,
@@ -229,7 +229,7 @@ class Node:
             logger.log(level, "%s", line)
         self.encryption.start()
         self._opened.push_async_callback(self.encryption.stop)
-        await admittance.start_logins(settings, self.services.logins, self._opened)
+        await logins.start_logins(settings, self.services.logins, self._opened)
         may_have_cluster = settings.join or listening_time_s(settings)
         identity = self._folder.open(
             settings.node_id, settings.cluster_id, may_found=not may_have_cluster, restore=settings.restore
@@ -257,7 +257,7 @@ class Node:
         self.image.subscribe(self._follow)
         restored = await self._open_logs()
         self._refuse_missing_metadata()
-        admittance.hide_credentials(settings, self.image, os.path.join(self._folder.path, "metadata"))
+        logins.hide_credentials(settings, self.image, os.path.join(self._folder.path, "metadata"))
         self._opened.push_async_callback(self._stop_listener)
         self.addresses = self._ports.bind()
         self.listen_address = self.listener.ports[0].address
@@ -275,7 +275,7 @@ class Node:
         self._opened.push_async_callback(feature_levels.stop)
         await listed_users.remove_unlisted(settings, self.image, self.proposer, self.files)
         await prepared.make_formatted_users(settings, self.proposer)
-        await admittance.make_first_user(settings, self.image, self.proposer)
+        await logins.make_first_user(settings, self.image, self.proposer)
         await listed_users.set_listed(settings, self.image, self.proposer, self.files)
         await prepared.make_listed_topics(settings, self.image, self.proposer)
         await self.partitions.open(restored, self._folder, self._opened)
@@ -294,7 +294,7 @@ class Node:
         self.monitoring.catching_up.start()
         self._opened.push_async_callback(self.monitoring.catching_up.stop)
         entrances.report_open_ports([each for each in self._entrances() if each.name != settings.hosts_listener])
-        admittance.report_unused_settings(settings, self.image)
+        logins.report_unused_settings(settings, self.image)
         self.lifecycle.is_serving = True
 
     async def stop(self) -> None:
@@ -412,7 +412,7 @@ class Node:
         self.settings.change(configs.get(ALL_NODES, {}), configs.get(str(self.node_id), {}))
         self._ports.follow_settings()
         if self.services.logins is not None:
-            self.services.logins.rules = admittance.login_rules(self.settings)
+            self.services.logins.rules = logins.login_rules(self.settings)
         self.store.forget_producers_after(self.settings.producer_id_expiration_ms)
         self.monitoring.log_slower_than(self.settings.slow_request_ms)
 

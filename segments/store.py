@@ -11,13 +11,13 @@ from walrusmq.runtime.clock import Clock, perf_counter
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.recovery_table import Verdict, judge
 from walrusmq.runtime.time_slicer import TimeSlicer
-from walrusmq.segments.append_queue import AppendQueue
 from walrusmq.segments.chain import Chain
-from walrusmq.segments.clean_stop import CleanStop
-from walrusmq.segments.folder_use import RUN_FILES, TOPICS_FOLDER, may_have_lost_power
-from walrusmq.segments.follower_log import FollowerLog
-from walrusmq.segments.follower_logs import FollowerLogs, StoredCopy
-from walrusmq.segments.local_segments import BatchRange, LocalSegment, LocalSegments
+from walrusmq.segments.follower.follower_log import FollowerLog
+from walrusmq.segments.follower.follower_logs import FollowerLogs, StoredCopy
+from walrusmq.segments.follower.offers import Offers
+from walrusmq.segments.leader.append_queue import AppendQueue
+from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.slow_writes import SlowWrites
 from walrusmq.segments.log.checkpoint import MARKER_FILE, Points, RecoveryPoint, take_marker
 from walrusmq.segments.log.journal_files import JOURNAL_FILES
 from walrusmq.segments.log.open_log import OpenLog
@@ -28,13 +28,13 @@ from walrusmq.segments.log.recovery import LogRecovery, Recovery
 from walrusmq.segments.log.sealed_log import SealedLog
 from walrusmq.segments.log.set_aside import SET_ASIDE, names_set_aside, set_aside
 from walrusmq.segments.log_config import Durability, LogConfig
-from walrusmq.segments.offers import Offers
-from walrusmq.segments.partition import Partition
+from walrusmq.segments.resources import StoreResources
+from walrusmq.segments.restarts.clean_stop import CleanStop
+from walrusmq.segments.restarts.folder_use import RUN_FILES, TOPICS_FOLDER, may_have_lost_power
+from walrusmq.segments.restarts.unrecorded import FoundSegments
+from walrusmq.segments.sealed.local_segments import BatchRange, LocalSegment, LocalSegments
 from walrusmq.segments.segment import OpenSegment, PartitionKey, SealedSegment, is_taken_over
-from walrusmq.segments.shared import StoreResources
-from walrusmq.segments.slow_writes import SlowWrites
 from walrusmq.segments.stamps import STAMP_FILES, mark_as_copy
-from walrusmq.segments.unrecorded import FoundSegments
 
 logger = logging.getLogger("walrusmq.segments")
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from walrusmq.segments.commit import CommitThread
 from walrusmq.segments.log.checkpoint import RecoveryPoint
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.producers import Producers
 from walrusmq.segments.log_config import FOREVER, Durability, LogConfig
+from walrusmq.segments.resources import StoreResources
 from walrusmq.segments.segment import OpenSegment
-from walrusmq.segments.shared import StoreResources
-from walrusmq.segments.sync_rounds import SyncDone
+from walrusmq.segments.sync.commit import CommitThread
+from walrusmq.segments.sync.sync_rounds import SyncDone
 
 WhenSynced = Callable[[RecoveryPoint, Callable[[], None]], None]
 """Calls back once the log is synced up to a point, unless that fails or the log is closed first."""

@@ -71,8 +71,8 @@ def no_garbage_from_earlier_files() -> None:
 def no_slow_writes_by_chance() -> Iterator[None]:
     """A busy machine can delay any write. A node would then log a warning and move its writes to a thread."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("walrusmq.segments.slow_writes.SLOW_WRITE_S", math.inf)
-        patch.setattr("walrusmq.segments.partition.SLOW_WRITE_S", math.inf)
+        patch.setattr("walrusmq.segments.leader.slow_writes.SLOW_WRITE_S", math.inf)
+        patch.setattr("walrusmq.segments.leader.partition.SLOW_WRITE_S", math.inf)
         yield
 
 

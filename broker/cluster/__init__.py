@@ -8,7 +8,7 @@
   a member whose metadata log is damaged the same way.
 - A node with a sick disk: ``stepping_aside`` is its own part, and ``sick_nodes`` the controller's.
 - What the controller decides: who is dead (``controller``, by the rules in ``liveness``, or at once by ``crashes``),
-  who may join (``admission``), and who votes (``voters``).
+  who may join (``joins``), and who votes (``voters``).
 - Between nodes: ``peer_calls`` calls, ``peer_handlers`` answers, ``multi_node`` sets up both and ``relays``.
   ``secrecy`` keeps others out. ``node_status`` asks how the nodes are, and ``applied_everywhere`` waits until
   all have applied a change.

@@ -20,7 +20,7 @@ from walrusmq.consensus.group_storage import GroupStorage
 from walrusmq.consensus.sync_mark import MARK_FILE
 from walrusmq.runtime.address import Address
 from walrusmq.runtime.files import Files
-from walrusmq.segments.folder_use import METADATA_FOLDER, RUN_FILE, TOPICS_FOLDER
+from walrusmq.segments.restarts.folder_use import METADATA_FOLDER, RUN_FILE, TOPICS_FOLDER
 from walrusmq.segments.stamps import is_copy
 
 logger = logging.getLogger("walrusmq.cluster")

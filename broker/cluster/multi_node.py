@@ -8,12 +8,12 @@ import socket
 from typing import Any
 
 from walrusmq.broker.cluster.abstention import Abstention
-from walrusmq.broker.cluster.admission import Admission
 from walrusmq.broker.cluster.applied_everywhere import AppliedElsewhere, AppliedHere
 from walrusmq.broker.cluster.controller import Controller
 from walrusmq.broker.cluster.crashes import Crashes
 from walrusmq.broker.cluster.errors import DuplicateBrokerRegistration
 from walrusmq.broker.cluster.heartbeats import Heartbeats
+from walrusmq.broker.cluster.joins import Admission
 from walrusmq.broker.cluster.membership import Membership
 from walrusmq.broker.cluster.node_status import NodeStatus
 from walrusmq.broker.cluster.peer_calls import Peers

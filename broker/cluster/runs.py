@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.metadata.commands import Loss
 from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.runtime.whole_files import read_whole, write_durably
-from walrusmq.segments.folder_use import RUN_FILE, TOPICS_FOLDER, USE_FILE, Restored, may_have_lost_power
 from walrusmq.segments.log.checkpoint import MARKER_FILE
+from walrusmq.segments.restarts.folder_use import RUN_FILE, TOPICS_FOLDER, USE_FILE, Restored, may_have_lost_power
 
 if TYPE_CHECKING:
     from walrusmq.runtime.files import Files

@@ -11,7 +11,7 @@ from walrusmq.broker.coordination.records import StateRecord
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.time_slicer import Steps
-from walrusmq.segments.admission import Origin
+from walrusmq.segments.leader.tickets import Origin
 
 NO_PRODUCER_ID = -1
 

@@ -32,10 +32,10 @@ from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTo
 from walrusmq.protocol.records.batch import Producer, RecordBatch, decode_batches, encode_batch
 from walrusmq.protocol.records.header import TRANSACTIONAL
 from walrusmq.protocol.records.markers import Marker, encode_marker
-from walrusmq.segments.admission import MARKER
-from walrusmq.segments.commit import settles
-from walrusmq.segments.partition import Appended, Partition
+from walrusmq.segments.leader.partition import Appended, Partition
+from walrusmq.segments.leader.tickets import MARKER
 from walrusmq.segments.segment import OpenSegment
+from walrusmq.segments.sync.commit import settles
 
 #: How much is read at a time while loading.
 LOAD_BYTES = 1 << 16

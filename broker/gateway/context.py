@@ -13,7 +13,7 @@ from walrusmq.broker.gateway.newest_connections import NewestConnections
 from walrusmq.broker.gateway.response_memory import Account
 from walrusmq.broker.gateway.upstreams import Links
 from walrusmq.broker.handlers.context import Context, NodeAddress
-from walrusmq.broker.handlers.stale_clients import GATEWAY_CLIENT_ID
+from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.server.handling import FETCH_KEY, SHARE_FETCH_KEY, SHORT_ELEMENTS
 from walrusmq.broker.server.request_memory import LARGEST_POOLED_BYTES
 from walrusmq.broker.shares.sessions import OPENING_EPOCH, PartitionKey, Sessions

@@ -13,9 +13,9 @@ from typing import Any
 from walrusmq.broker.gateway.by_partition import Refusal, Scatter, Shape, by_topic
 from walrusmq.broker.gateway.context import ForwardingContext, GatewayContext
 from walrusmq.broker.handlers.fetch import MAX_WAIT_MS, wanted_partitions
-from walrusmq.broker.handlers.fetch_errors import read_refusal
-from walrusmq.broker.handlers.fetch_sessions import NO_SESSION, FetchPlan, PartitionKey, TopicKey
-from walrusmq.broker.handlers.stale_clients import Entry
+from walrusmq.broker.handlers.records.fetch_errors import read_refusal
+from walrusmq.broker.handlers.records.fetch_sessions import NO_SESSION, FetchPlan, PartitionKey, TopicKey
+from walrusmq.broker.handlers.records.stale_clients import Entry
 from walrusmq.protocol.codec import EncodeParts
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.fetch import (

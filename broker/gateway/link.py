@@ -15,7 +15,7 @@ import walrusmq
 from walrusmq.broker.gateway.response_memory import Account
 from walrusmq.broker.handlers.api_versions import FIRST_VERSION_WITH_EXPECTATIONS
 from walrusmq.broker.handlers.context import Services
-from walrusmq.broker.handlers.stale_clients import GATEWAY_CLIENT_ID
+from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.security.gateway_tokens import Client
 from walrusmq.broker.server.handling import API_VERSIONS_KEY
 from walrusmq.broker.server.request_memory import LARGEST_POOLED_BYTES

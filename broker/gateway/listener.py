@@ -13,7 +13,7 @@ from walrusmq.broker.gateway.forwarder import Forwarder, collect
 from walrusmq.broker.gateway.newest_connections import NewestConnections
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.context import Services
-from walrusmq.broker.handlers.routes import checked_route
+from walrusmq.broker.handlers.guards.routes import checked_route
 from walrusmq.broker.server.connection import Connection
 from walrusmq.broker.server.dispatcher import Dispatcher
 from walrusmq.broker.server.encryption import Encryption

@@ -16,9 +16,9 @@ from walrusmq.broker.gateway.context import GatewayContext, NodeSession, Relayed
 from walrusmq.broker.gateway.fetch import MAX_RESPONSE_BYTES
 from walrusmq.broker.gateway.link import NoResponse, header
 from walrusmq.broker.handlers.fetch import MAX_WAIT_MS
+from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.handlers.share_fetch import ERROR_WAIT_MS
-from walrusmq.broker.handlers.share_requests import RECORD_LIMIT, ShareRequest, entries_of, session_of
-from walrusmq.broker.handlers.stale_clients import GATEWAY_CLIENT_ID
+from walrusmq.broker.handlers.steps.share_requests import RECORD_LIMIT, ShareRequest, entries_of, session_of
 from walrusmq.broker.server.handling import API_VERSIONS_KEY
 from walrusmq.broker.settings import group_configs
 from walrusmq.broker.shares.sessions import CLOSING_EPOCH, OPENING_EPOCH, PartitionKey, Session, Sessions, next_epoch

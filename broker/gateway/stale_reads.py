@@ -10,8 +10,8 @@ from walrusmq.broker.gateway.context import ForwardingContext
 from walrusmq.broker.gateway.fetch import ForwardedFetch
 from walrusmq.broker.gateway.forwarder import Forwarder, collect
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.fetch_sessions import FetchPlan, PartitionKey
-from walrusmq.broker.handlers.stale_clients import Entry, count_forwarded, epoch_to_check, read_refusal_here
+from walrusmq.broker.handlers.records.fetch_sessions import FetchPlan, PartitionKey
+from walrusmq.broker.handlers.records.stale_clients import Entry, count_forwarded, epoch_to_check, read_refusal_here
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.fetch import FetchRequest, FetchResponse
 from walrusmq.protocol.messages.list_offsets import ListOffsetsRequest

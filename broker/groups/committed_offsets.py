@@ -15,8 +15,8 @@ from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import TimeSlicer, batches
 from walrusmq.runtime.waits import Deferred
-from walrusmq.segments.admission import Origin
-from walrusmq.segments.commit import Acknowledged
+from walrusmq.segments.leader.tickets import Origin
+from walrusmq.segments.sync.commit import Acknowledged
 
 logger = logging.getLogger("walrusmq.groups")
 

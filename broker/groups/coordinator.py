@@ -9,16 +9,16 @@ from typing import Any
 
 from walrusmq.broker.coordination.shards import Shards
 from walrusmq.broker.coordination.state_log import StateLog, StateTopic
-from walrusmq.broker.groups import classic_requests
-from walrusmq.broker.groups.classic_group import ClassicGroup
+from walrusmq.broker.groups.assigned.consumer_rules import ConsumerRules
+from walrusmq.broker.groups.classic.classic_group import ClassicGroup
 from walrusmq.broker.groups.committed_offsets import CommittedOffsets
-from walrusmq.broker.groups.consumer_group import ConsumerGroup
-from walrusmq.broker.groups.consumer_rules import ConsumerRules
+from walrusmq.broker.groups.consumer import classic_requests
+from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup
 from walrusmq.broker.groups.group import Group
 from walrusmq.broker.groups.members import GroupLimits, GroupsMemory, bytes_of_group, check_group_id
 from walrusmq.broker.groups.offsets import GROUP_RECORDS, CommittedOffset, TopicPartition
 from walrusmq.broker.groups.shard import GroupShard
-from walrusmq.broker.groups.share_group import ShareGroup
+from walrusmq.broker.groups.share.share_group import ShareGroup
 from walrusmq.broker.groups.share_groups import ShareGroups, TellLeaders
 from walrusmq.broker.metadata.acls import ChangeAcls
 from walrusmq.broker.metadata.commands import SNAPSHOTS_LEVEL, CreatePartitions, CreateTopic, DeleteTopic
@@ -40,8 +40,8 @@ from walrusmq.protocol.messages.join_group import JoinGroupRequest
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.waits import Deadlines, Deferred
-from walrusmq.segments.commit import Acknowledged
-from walrusmq.segments.partition import Partition
+from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.sync.commit import Acknowledged
 
 logger = logging.getLogger("walrusmq.groups")
 

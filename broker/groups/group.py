@@ -8,7 +8,7 @@ from typing import Any, Protocol
 
 from walrusmq.broker.coordination.effects import Reply, Work, Write
 from walrusmq.broker.coordination.records import StateRecord
-from walrusmq.broker.groups.group_messages import Store
+from walrusmq.broker.groups.classic.group_messages import Store
 from walrusmq.broker.groups.members import MemberSession
 
 

@@ -20,7 +20,7 @@ from walrusmq.protocol.errors import (
     MalformedMessage,
 )
 from walrusmq.protocol.messages.consumer_protocol import ConsumerProtocolSubscription
-from walrusmq.runtime.shares import Shares
+from walrusmq.runtime.fair_share import Shares
 
 logger = logging.getLogger("walrusmq.groups")
 

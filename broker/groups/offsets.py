@@ -18,7 +18,7 @@ from walrusmq.protocol.messages.group_records import (
     SilentMembersValue,
 )
 from walrusmq.protocol.primitives import ZERO_UUID
-from walrusmq.runtime.shares import Shares
+from walrusmq.runtime.fair_share import Shares
 
 NO_EPOCH = -1
 NO_EXPIRY_MS = -1

@@ -12,14 +12,14 @@ from typing import NamedTuple
 
 from walrusmq.broker.coordination.effects import NO_PRODUCER_ID, Alarm, Effect, OldConnection, Reply, Work, Write
 from walrusmq.broker.coordination.records import StateRecord
-from walrusmq.broker.groups.assigned_group import CONSUMER_GROUP_BYTES, AssignedGroup
-from walrusmq.broker.groups.classic_group import ClassicGroup
-from walrusmq.broker.groups.consumer_group import ConsumerGroup
-from walrusmq.broker.groups.consumer_records import CONSUMER_KEYS, StoredGroup
-from walrusmq.broker.groups.consumer_rules import ConsumerRules
-from walrusmq.broker.groups.generations import TOO_LARGE
+from walrusmq.broker.groups.assigned.assigned_group import CONSUMER_GROUP_BYTES, AssignedGroup
+from walrusmq.broker.groups.assigned.consumer_records import CONSUMER_KEYS, StoredGroup
+from walrusmq.broker.groups.assigned.consumer_rules import ConsumerRules
+from walrusmq.broker.groups.classic.classic_group import ClassicGroup
+from walrusmq.broker.groups.classic.generations import TOO_LARGE
+from walrusmq.broker.groups.classic.group_messages import Store
+from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup
 from walrusmq.broker.groups.group import Group
-from walrusmq.broker.groups.group_messages import Store
 from walrusmq.broker.groups.members import GroupLimits, GroupState, bytes_of_group, check_group_id
 from walrusmq.broker.groups.offsets import (
     CommittedOffset,
@@ -33,8 +33,8 @@ from walrusmq.broker.groups.offsets import (
     offset_removal,
 )
 from walrusmq.broker.groups.pending_offsets import PendingOffsets, bytes_of_pending
-from walrusmq.broker.groups.share_group import ShareGroup
-from walrusmq.broker.groups.share_records import StoredShareGroup
+from walrusmq.broker.groups.share.share_group import ShareGroup
+from walrusmq.broker.groups.share.share_records import StoredShareGroup
 from walrusmq.broker.groups.silent_members import SilentMembers
 from walrusmq.protocol.errors import (
     CoordinatorLoadInProgress,
@@ -53,7 +53,7 @@ from walrusmq.protocol.messages.group_records import (
 from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.time_slicer import Steps
-from walrusmq.segments.admission import Origin
+from walrusmq.segments.leader.tickets import Origin
 
 #: For how many producers a shard remembers the newest connection.
 MAX_CONNECTIONS_KEPT = 1000

@@ -8,11 +8,11 @@ from functools import partial
 from typing import TypeVar
 
 from walrusmq.broker.coordination.shards import Shards
-from walrusmq.broker.groups.assignors import PartitionId
+from walrusmq.broker.groups.assigned.assignors import PartitionId
+from walrusmq.broker.groups.assigned.turns import Request
 from walrusmq.broker.groups.shard import GroupShard
-from walrusmq.broker.groups.share_group import Removed, ShareGroup
-from walrusmq.broker.groups.share_state import Claim, ShareState, Update
-from walrusmq.broker.groups.turns import Request
+from walrusmq.broker.groups.share.share_group import Removed, ShareGroup
+from walrusmq.broker.groups.share.share_state import Claim, ShareState, Update
 from walrusmq.protocol.errors import GroupIdNotFound, KafkaError, NotCoordinator
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import Steps, TimeSlicer

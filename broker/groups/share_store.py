@@ -14,7 +14,7 @@ from itertools import count
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from walrusmq.broker.coordination.state_log import state_partition
-from walrusmq.broker.groups.share_state import Claim, ShareKey, ShareState, Update, pack_runs
+from walrusmq.broker.groups.share.share_state import Claim, ShareKey, ShareState, Update, pack_runs
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import (
@@ -40,7 +40,7 @@ from walrusmq.runtime.time_slicer import batches
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.cluster import Cluster
-    from walrusmq.broker.groups.assignors import PartitionId
+    from walrusmq.broker.groups.assigned.assignors import PartitionId
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.groups.share_groups import Changed
     from walrusmq.broker.node_parts import NodeParts

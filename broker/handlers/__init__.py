@@ -1,19 +1,11 @@
 """A file for each request type, under Kafka's name for it. Each reads from top to bottom: checks, then the response.
 
-The other files support them. ``context`` has what a handler may use.
+``context`` has what a handler may use. The folders have what supports the handlers:
 
-- Produce: ``produce_fast_path`` skips decoding. (Duplicate batches are detected in ``segments/log/producers.py``.)
-- Fetch: ``fetch_sessions``; ``fetch_progress`` detects stuck consumers, and ``fetch_errors`` holds errors back.
-- ``stale_clients`` says who is served by a former leader. ``dropped_records`` reports what acks=0 hides.
-- What clients are told about the cluster: ``addresses`` and ``partition_placement``, cached in ``image_cache``.
-  ``failover_waits`` holds it back until a lost leader is replaced, and ``listed_nodes`` keeps dead nodes in it for
-  a while. ``copy_counts`` finds what lacks copies.
-- The requests of transactional producers share ``transaction_requests``, and those of share sessions
-  ``share_requests``.
-- Reassignments and elections go through ``partition_changes``.
-- ``response_sizes`` limits responses. ``acl_checks`` has what the handlers for ACLs share.
-- Each handler declares the rights that it ``needs``, and gets its ``refused_responses``. ``throttling`` applies quotas.
-  ``routes`` puts both in front of the handlers.
+- ``guards``: rights, quotas and the size of responses.
+- ``cluster_view``: what clients are told about nodes and leaders.
+- ``records``: the parts of Produce and Fetch.
+- ``steps``: what a few related request types share.
 """
 
 from __future__ import annotations

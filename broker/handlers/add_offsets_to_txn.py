@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import READ, WRITE, on_group, on_transactional_id
-from walrusmq.broker.handlers.transaction_requests import client_of, code_of, coordinator_for
+from walrusmq.broker.handlers.guards.needs import READ, WRITE, on_group, on_transactional_id
+from walrusmq.broker.handlers.steps.transaction_requests import client_of, code_of, coordinator_for
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.server.handling import handles
 from walrusmq.broker.transactions.transaction import Identity

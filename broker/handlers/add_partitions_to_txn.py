@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import CLUSTER, CLUSTER_ACTION, TOPIC, TRANSACTIONAL_ID, WRITE, in_handler
-from walrusmq.broker.handlers.transaction_requests import client_of, code_of, coordinator_for
+from walrusmq.broker.handlers.guards.needs import CLUSTER, CLUSTER_ACTION, TOPIC, TRANSACTIONAL_ID, WRITE, in_handler
+from walrusmq.broker.handlers.steps.transaction_requests import client_of, code_of, coordinator_for
 from walrusmq.broker.server.handling import handles
 from walrusmq.broker.transactions.transaction import Identity
 from walrusmq.protocol.errors import ErrorCode, KafkaError

@@ -7,7 +7,7 @@ import math
 from walrusmq.broker.handlers.alter_configs import PROPOSAL_TIMEOUT_MS
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.describe_client_quotas import CLIENT_ID, IP, USER
-from walrusmq.broker.handlers.needs import ALTER_CONFIGS, on_cluster
+from walrusmq.broker.handlers.guards.needs import ALTER_CONFIGS, on_cluster
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.quotas import DEFAULT, REMOVED, Entity, SetQuotas, saved_entity
 from walrusmq.broker.security.meters import CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE

@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any
 
 from walrusmq.broker.handlers.context import Context, Services
-from walrusmq.broker.handlers.needs import ALTER_CONFIGS, each_config_resource
+from walrusmq.broker.handlers.guards.needs import ALTER_CONFIGS, each_config_resource
 from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.broker.metadata.config_changes import Alteration, Change, ConfigPlanner, Operation, check_change_total
 from walrusmq.broker.metadata.proposer import propose_each

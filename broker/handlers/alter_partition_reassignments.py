@@ -9,8 +9,8 @@ from __future__ import annotations
 from functools import partial
 
 from walrusmq.broker.handlers.context import Context, Services
-from walrusmq.broker.handlers.needs import ALTER, on_cluster
-from walrusmq.broker.handlers.partition_changes import Change, Outcome, carry_out, refuse, topic_with
+from walrusmq.broker.handlers.guards.needs import ALTER, on_cluster
+from walrusmq.broker.handlers.steps.partition_changes import Change, Outcome, carry_out, refuse, topic_with
 from walrusmq.broker.metadata.commands import AUTO_COPIES, COPIES_LEVEL, AssignPartition
 from walrusmq.broker.metadata.members import possible_copies
 from walrusmq.broker.metadata.placement import checked_copies, checked_nodes, with_copies

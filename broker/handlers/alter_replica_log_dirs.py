@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context, Services
-from walrusmq.broker.handlers.needs import ALTER, CLUSTER, in_handler
+from walrusmq.broker.handlers.guards.needs import ALTER, CLUSTER, in_handler
 from walrusmq.broker.partitions.partition_sizes import held_of
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from walrusmq.broker.groups.assignors import PartitionId
-from walrusmq.broker.groups.share_group import STATES_PER_REQUEST
-from walrusmq.broker.groups.share_state import NO_OFFSET
+from walrusmq.broker.groups.assigned.assignors import PartitionId
+from walrusmq.broker.groups.share.share_group import STATES_PER_REQUEST
+from walrusmq.broker.groups.share.share_state import NO_OFFSET
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import READ, each_topic, on_group
+from walrusmq.broker.handlers.guards.needs import READ, each_topic, on_group
 from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import InvalidGroupId, InvalidRequest, KafkaError, UnknownTopicOrPartition

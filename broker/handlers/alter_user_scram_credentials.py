@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import ALTER, on_cluster
+from walrusmq.broker.handlers.guards.needs import ALTER, on_cluster
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials, check_hashing, checked_mechanism, setting
 from walrusmq.broker.server.handling import handles

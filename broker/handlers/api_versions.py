@@ -7,7 +7,7 @@ from typing import Any
 
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import NO_RIGHTS
+from walrusmq.broker.handlers.guards.needs import NO_RIGHTS
 from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
 from walrusmq.broker.security.gateway_tokens import TOKEN_BYTES, Client
 from walrusmq.broker.server.handling import EncodedResponse, handles

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
-from walrusmq.broker.groups import consumer_requests
-from walrusmq.broker.groups.consumer_requests import refused_description
+from walrusmq.broker.groups.consumer import consumer_requests
+from walrusmq.broker.groups.consumer.consumer_requests import refused_description
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import DESCRIBE, GROUP, TOPIC, each_name
-from walrusmq.broker.handlers.response_sizes import ResponseSize
+from walrusmq.broker.handlers.guards.needs import DESCRIBE, GROUP, TOPIC, each_name
+from walrusmq.broker.handlers.guards.response_sizes import ResponseSize
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import InvalidGroupId, KafkaError, NotCoordinator
 from walrusmq.protocol.messages.consumer_group_describe import (

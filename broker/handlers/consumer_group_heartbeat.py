@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from walrusmq.broker.groups import consumer_requests
-from walrusmq.broker.groups.consumer_members import JOIN_EPOCH
-from walrusmq.broker.groups.consumer_requests import Client, check_heartbeat, refused_heartbeat
-from walrusmq.broker.groups.subscriptions import Viewer
+from walrusmq.broker.groups.assigned.consumer_members import JOIN_EPOCH
+from walrusmq.broker.groups.assigned.subscriptions import Viewer
+from walrusmq.broker.groups.consumer import consumer_requests
+from walrusmq.broker.groups.consumer.consumer_requests import Client, check_heartbeat, refused_heartbeat
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import DESCRIBE, READ, TOPIC, on_group
+from walrusmq.broker.handlers.guards.needs import DESCRIBE, READ, TOPIC, on_group
 from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import KafkaError, NotCoordinator, UnsupportedVersion

@@ -7,10 +7,10 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeVar
 
 from walrusmq.broker.data_folder import NodeIdentity
-from walrusmq.broker.handlers.failover_waits import FailoverWaits
-from walrusmq.broker.handlers.fetch_sessions import FetchPlan, FetchSessions, PartitionKey
-from walrusmq.broker.handlers.image_cache import MAX_ENCODED_RESPONSES, ImageCache
-from walrusmq.broker.handlers.listed_nodes import ListedNodes
+from walrusmq.broker.handlers.cluster_view.failover_waits import FailoverWaits
+from walrusmq.broker.handlers.cluster_view.image_cache import MAX_ENCODED_RESPONSES, ImageCache
+from walrusmq.broker.handlers.cluster_view.listed_nodes import ListedNodes
+from walrusmq.broker.handlers.records.fetch_sessions import FetchPlan, FetchSessions, PartitionKey
 from walrusmq.broker.metadata.commands import AllocateProducerIds
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.producer_ids import ProducerIds
@@ -27,7 +27,7 @@ from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.tasks import SharedWork
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.runtime.waits import Deadlines
-from walrusmq.segments.append_queue import AppendQueue
+from walrusmq.segments.leader.append_queue import AppendQueue
 from walrusmq.segments.store import SegmentStore
 
 if TYPE_CHECKING:

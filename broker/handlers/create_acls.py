@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from walrusmq.broker.handlers.acl_checks import NO_AUTHORIZER, UNKNOWN, refuse_unknown
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import ALTER, on_cluster
+from walrusmq.broker.handlers.guards.needs import ALTER, on_cluster
+from walrusmq.broker.handlers.steps.acl_checks import NO_AUTHORIZER, UNKNOWN, refuse_unknown
 from walrusmq.broker.security.acl_changes import MAX_CHANGED_ACLS, add_acls, check_acl
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.acls import Acl

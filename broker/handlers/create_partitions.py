@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import ALTER, each_topic
+from walrusmq.broker.handlers.guards.needs import ALTER, each_topic
 from walrusmq.broker.metadata.commands import CreatePartitions
 from walrusmq.broker.metadata.image import ClusterImage, TopicImage
 from walrusmq.broker.metadata.members import possible_copies

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 
 from walrusmq.broker.handlers.context import Context, Services
-from walrusmq.broker.handlers.needs import CREATE, DESCRIBE_CONFIGS, TOPIC, each_topic
+from walrusmq.broker.handlers.guards.needs import CREATE, DESCRIBE_CONFIGS, TOPIC, each_topic
 from walrusmq.broker.metadata.commands import CreateTopic
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.topic_ids import new_topic_id

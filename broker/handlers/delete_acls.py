@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import Any
 
-from walrusmq.broker.handlers.acl_checks import (
+from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.guards.needs import ALTER, on_cluster
+from walrusmq.broker.handlers.steps.acl_checks import (
     NO_AUTHORIZER,
     filter_of,
     is_unknown_filter,
     matching_acls,
     refuse_unknown,
 )
-from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import ALTER, on_cluster
 from walrusmq.broker.metadata.acls import ChangeAcls
 from walrusmq.broker.security.acl_changes import MAX_CHANGED_ACLS, remove_acls
 from walrusmq.broker.server.handling import handles

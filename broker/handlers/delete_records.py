@@ -7,7 +7,7 @@ from functools import partial
 from typing import NamedTuple
 
 from walrusmq.broker.handlers.context import Context, Services
-from walrusmq.broker.handlers.needs import DELETE, each_topic
+from walrusmq.broker.handlers.guards.needs import DELETE, each_topic
 from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.topics import is_internal
@@ -20,8 +20,8 @@ from walrusmq.protocol.messages.delete_records import (
     DeleteRecordsResponse,
     DeleteRecordsTopicResult,
 )
-from walrusmq.segments.commit import settles
-from walrusmq.segments.partition import Partition
+from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.sync.commit import settles
 
 #: Stands for the high watermark: delete everything that consumers can see.
 ALL = -1

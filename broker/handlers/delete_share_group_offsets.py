@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import DELETE, READ, each_topic, on_group
+from walrusmq.broker.handlers.guards.needs import DELETE, READ, each_topic, on_group
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import InvalidGroupId, KafkaError, UnknownTopicOrPartition
 from walrusmq.protocol.messages.delete_share_group_offsets import (

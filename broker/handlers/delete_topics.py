@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import CLUSTER, DELETE, DESCRIBE, TOPIC, in_handler
+from walrusmq.broker.handlers.guards.needs import CLUSTER, DELETE, DESCRIBE, TOPIC, in_handler
 from walrusmq.broker.metadata.commands import DeleteTopic
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import propose_each

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from walrusmq.broker.handlers.acl_checks import filter_of, is_unknown_filter, matching_acls, refuse_unknown
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import DESCRIBE, on_cluster
+from walrusmq.broker.handlers.guards.needs import DESCRIBE, on_cluster
+from walrusmq.broker.handlers.steps.acl_checks import filter_of, is_unknown_filter, matching_acls, refuse_unknown
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.describe_acls import (

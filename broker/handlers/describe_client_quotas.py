@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import IntEnum
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import DESCRIBE_CONFIGS, on_cluster
+from walrusmq.broker.handlers.guards.needs import DESCRIBE_CONFIGS, on_cluster
 from walrusmq.broker.metadata.quotas import DEFAULT
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import InvalidRequest, KafkaError, UnsupportedVersion

@@ -5,10 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from walrusmq.broker.handlers.addresses import address_of, controller_for_clients, node_addresses
+from walrusmq.broker.handlers.cluster_view.addresses import address_of, controller_for_clients, node_addresses
+from walrusmq.broker.handlers.cluster_view.copy_counts import count_copies
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.copy_counts import count_copies
-from walrusmq.broker.handlers.needs import CLUSTER, DESCRIBE, NOT_ASKED_FOR, TOPIC, cluster_operations, in_handler
+from walrusmq.broker.handlers.guards.needs import (
+    CLUSTER,
+    DESCRIBE,
+    NOT_ASKED_FOR,
+    TOPIC,
+    cluster_operations,
+    in_handler,
+)
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import KafkaError, MismatchedEndpointType, UnsupportedEndpointType
 from walrusmq.protocol.messages.describe_cluster import (

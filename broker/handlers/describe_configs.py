@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context, Services
-from walrusmq.broker.handlers.needs import DESCRIBE_CONFIGS, each_config_resource
-from walrusmq.broker.handlers.response_sizes import ResponseSize
+from walrusmq.broker.handlers.guards.needs import DESCRIBE_CONFIGS, each_config_resource
+from walrusmq.broker.handlers.guards.response_sizes import ResponseSize
 from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.broker.metadata.config_changes import no_configs_of
 from walrusmq.broker.metadata.topics import cluster_defaults, describe_topic_configs, missing_topic

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from walrusmq.broker.groups.classic_group import ClassicGroup
-from walrusmq.broker.groups.group_messages import described
+from walrusmq.broker.groups.classic.classic_group import ClassicGroup
+from walrusmq.broker.groups.classic.group_messages import described
 from walrusmq.broker.groups.members import GroupState
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import DESCRIBE, GROUP, each_name
-from walrusmq.broker.handlers.response_sizes import ResponseSize
+from walrusmq.broker.handlers.guards.needs import DESCRIBE, GROUP, each_name
+from walrusmq.broker.handlers.guards.response_sizes import ResponseSize
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.describe_groups import (

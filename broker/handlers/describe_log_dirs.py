@@ -6,7 +6,7 @@ import logging
 from collections.abc import Iterable
 
 from walrusmq.broker.handlers.context import Context, Services
-from walrusmq.broker.handlers.needs import DESCRIBE, on_cluster
+from walrusmq.broker.handlers.guards.needs import DESCRIBE, on_cluster
 from walrusmq.broker.partitions.partition_sizes import held_of
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import READ, each_topic
+from walrusmq.broker.handlers.guards.needs import READ, each_topic
 from walrusmq.broker.metadata.topics import missing_topic
 from walrusmq.broker.partitions.led_partitions import NO_EPOCH
 from walrusmq.broker.server.handling import handles

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from walrusmq.broker.groups.assignors import PartitionId
-from walrusmq.broker.groups.share_group import ShareGroup
-from walrusmq.broker.groups.share_state import NO_OFFSET, ShareState
+from walrusmq.broker.groups.assigned.assignors import PartitionId
+from walrusmq.broker.groups.share.share_group import ShareGroup
+from walrusmq.broker.groups.share.share_state import NO_OFFSET, ShareState
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import DESCRIBE, GROUP, TOPIC, in_handler
-from walrusmq.broker.handlers.response_sizes import ResponseSize
+from walrusmq.broker.handlers.guards.needs import DESCRIBE, GROUP, TOPIC, in_handler
+from walrusmq.broker.handlers.guards.response_sizes import ResponseSize
 from walrusmq.broker.metadata.offset_gaps import gaps_of
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import KafkaError

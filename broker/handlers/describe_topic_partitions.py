@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from bisect import bisect_left
 
+from walrusmq.broker.handlers.cluster_view.partition_placement import Placements
 from walrusmq.broker.handlers.context import Context, NodeAddress
-from walrusmq.broker.handlers.needs import DESCRIBE, TOPIC, in_handler
-from walrusmq.broker.handlers.partition_placement import Placements
+from walrusmq.broker.handlers.guards.needs import DESCRIBE, TOPIC, in_handler
 from walrusmq.broker.metadata.holders import shortage
 from walrusmq.broker.metadata.image import PartitionImage, TopicImage
 from walrusmq.broker.metadata.members import is_draining

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import DESCRIBE, TOPIC, TRANSACTIONAL_ID, each_name
-from walrusmq.broker.handlers.response_sizes import ResponseSize
+from walrusmq.broker.handlers.guards.needs import DESCRIBE, TOPIC, TRANSACTIONAL_ID, each_name
+from walrusmq.broker.handlers.guards.response_sizes import ResponseSize
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.describe_transactions import (

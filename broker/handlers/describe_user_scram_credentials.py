@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import DESCRIBE, on_cluster
+from walrusmq.broker.handlers.guards.needs import DESCRIBE, on_cluster
 from walrusmq.broker.metadata.users import Users
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode

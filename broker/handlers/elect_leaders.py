@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from functools import partial
 
 from walrusmq.broker.handlers.context import Context, Services
-from walrusmq.broker.handlers.needs import ALTER, on_cluster
-from walrusmq.broker.handlers.partition_changes import Change, Outcome, carry_out, refuse, topic_with
+from walrusmq.broker.handlers.guards.needs import ALTER, on_cluster
+from walrusmq.broker.handlers.steps.partition_changes import Change, Outcome, carry_out, refuse, topic_with
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.placement import can_lead_again
 from walrusmq.broker.replication.closing import closers, members_of

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from walrusmq.broker.coordination.effects import OldConnection
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import WRITE, on_transactional_id
-from walrusmq.broker.handlers.transaction_requests import client_of, code_of, coordinator_for
+from walrusmq.broker.handlers.guards.needs import WRITE, on_transactional_id
+from walrusmq.broker.handlers.steps.transaction_requests import client_of, code_of, coordinator_for
 from walrusmq.broker.server.handling import CLOSE_CONNECTION, handles
 from walrusmq.broker.transactions.transaction import Identity
 from walrusmq.protocol.errors import KafkaError

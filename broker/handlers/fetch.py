@@ -8,11 +8,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from walrusmq.broker.handlers.addresses import addresses_of, leader_hint
+from walrusmq.broker.handlers.cluster_view.addresses import addresses_of, leader_hint
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.fetch_errors import FetchErrors, read_refusal
-from walrusmq.broker.handlers.fetch_progress import FetchProgress
-from walrusmq.broker.handlers.fetch_sessions import (
+from walrusmq.broker.handlers.guards.needs import in_handler
+from walrusmq.broker.handlers.records.fetch_errors import FetchErrors, read_refusal
+from walrusmq.broker.handlers.records.fetch_progress import FetchProgress
+from walrusmq.broker.handlers.records.fetch_sessions import (
     FINAL_EPOCH,
     INITIAL_EPOCH,
     NO_SESSION,
@@ -23,8 +24,7 @@ from walrusmq.broker.handlers.fetch_sessions import (
     WantedPartition,
     has_nothing_new,
 )
-from walrusmq.broker.handlers.needs import in_handler
-from walrusmq.broker.handlers.stale_clients import (
+from walrusmq.broker.handlers.records.stale_clients import (
     GATEWAY_CLIENT_ID,
     epoch_to_check,
     has_only_rotated,
@@ -46,8 +46,8 @@ from walrusmq.protocol.messages.fetch import (
 )
 from walrusmq.runtime.time_slicer import Steps, run_to_end
 from walrusmq.runtime.waits import Deferred
+from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log.open_log import OpenLog
-from walrusmq.segments.partition import Partition
 
 #: The first version that names topics by id (KIP-516).
 FIRST_VERSION_WITH_IDS = 13
@@ -469,7 +469,7 @@ class Fetch:
             self._check_records(requested, offset)
 
     def _check_records(self, requested: WantedPartition, offset: int) -> None:
-        from walrusmq.segments.unreadable import look_for_unreadable
+        from walrusmq.segments.leader.unreadable import look_for_unreadable
 
         partition = self._partition(requested)
         if partition is not None:

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from walrusmq.broker.coordination.state_log import state_partition
-from walrusmq.broker.handlers.addresses import addresses_of
+from walrusmq.broker.handlers.cluster_view.addresses import addresses_of
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import DESCRIBE, in_handler
+from walrusmq.broker.handlers.guards.needs import DESCRIBE, in_handler
 from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.server.handling import handles

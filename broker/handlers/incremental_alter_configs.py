@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from walrusmq.broker.handlers.alter_configs import alter_resources
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import ALTER_CONFIGS, each_config_resource
+from walrusmq.broker.handlers.guards.needs import ALTER_CONFIGS, each_config_resource
 from walrusmq.broker.metadata.config_changes import Alteration, Change
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.messages.incremental_alter_configs import (

@@ -6,7 +6,7 @@ from collections.abc import Coroutine
 from typing import Any
 
 from walrusmq.broker.handlers.context import Context, Services
-from walrusmq.broker.handlers.needs import Whole, producer_refusal
+from walrusmq.broker.handlers.guards.needs import Whole, producer_refusal
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
@@ -37,7 +37,7 @@ def init_producer_id(
 
 async def _transactional(key: str, request: InitProducerIdRequest, context: Context) -> InitProducerIdResponse:
     # imported here, so that idempotent producers don't wait for the coordinator's code to load
-    from walrusmq.broker.handlers.transaction_requests import client_of, code_of, coordinator_for
+    from walrusmq.broker.handlers.steps.transaction_requests import client_of, code_of, coordinator_for
     from walrusmq.broker.transactions.transaction import Identity
 
     expected = Identity(request.producer_id, request.producer_epoch)

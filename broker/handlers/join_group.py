@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from walrusmq.broker.groups import classic_requests
-from walrusmq.broker.groups.classic_group import ClassicGroup
-from walrusmq.broker.groups.consumer_group import ConsumerGroup
-from walrusmq.broker.groups.group_messages import refused_join
+from walrusmq.broker.groups.classic.classic_group import ClassicGroup
+from walrusmq.broker.groups.classic.group_messages import refused_join
+from walrusmq.broker.groups.consumer import classic_requests
+from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import READ, on_group
+from walrusmq.broker.handlers.guards.needs import READ, on_group
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import InconsistentGroupProtocol, KafkaError, NotCoordinator, UnknownMemberId
 from walrusmq.protocol.messages.join_group import JoinGroupRequest, JoinGroupResponse

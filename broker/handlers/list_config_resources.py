@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import DESCRIBE_CONFIGS, on_cluster
+from walrusmq.broker.handlers.guards.needs import DESCRIBE_CONFIGS, on_cluster
 from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.broker.metadata.config_changes import KINDS_ELSEWHERE
 from walrusmq.broker.metadata.image import ClusterImage

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import CLUSTER, DESCRIBE, GROUP, in_handler
+from walrusmq.broker.handlers.guards.needs import CLUSTER, DESCRIBE, GROUP, in_handler
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.list_groups import ListedGroup, ListGroupsRequest, ListGroupsResponse

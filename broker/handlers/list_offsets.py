@@ -6,8 +6,8 @@ from bisect import bisect_right
 from typing import NamedTuple
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import DESCRIBE, each_topic
-from walrusmq.broker.handlers.stale_clients import epoch_to_check, forward_refused
+from walrusmq.broker.handlers.guards.needs import DESCRIBE, each_topic
+from walrusmq.broker.handlers.records.stale_clients import epoch_to_check, forward_refused
 from walrusmq.broker.metadata.image import PartitionImage
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import InvalidRequest, KafkaError, NotLeaderOrFollower, UnsupportedVersion
@@ -19,7 +19,7 @@ from walrusmq.protocol.messages.list_offsets import (
     ListOffsetsTopicResponse,
 )
 from walrusmq.runtime.time_slicer import Steps
-from walrusmq.segments.partition import Partition
+from walrusmq.segments.leader.partition import Partition
 
 LATEST = -1
 EARLIEST = -2

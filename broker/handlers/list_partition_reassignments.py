@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import DESCRIBE, on_cluster
+from walrusmq.broker.handlers.guards.needs import DESCRIBE, on_cluster
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.messages.list_partition_reassignments import (

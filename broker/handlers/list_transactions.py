@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import DESCRIBE, TRANSACTIONAL_ID, in_handler
-from walrusmq.broker.handlers.response_sizes import ResponseSize
+from walrusmq.broker.handlers.guards.needs import DESCRIBE, TRANSACTIONAL_ID, in_handler
+from walrusmq.broker.handlers.guards.response_sizes import ResponseSize
 from walrusmq.broker.server.handling import handles
 from walrusmq.broker.transactions.transaction import State
 from walrusmq.protocol.errors import ErrorCode, KafkaError

@@ -6,9 +6,10 @@ import copy
 from collections.abc import Coroutine, Iterable
 from typing import Any, TypeAlias
 
-from walrusmq.broker.handlers.addresses import controller_for_clients, is_cut_off, node_addresses
+from walrusmq.broker.handlers.cluster_view.addresses import controller_for_clients, is_cut_off, node_addresses
+from walrusmq.broker.handlers.cluster_view.partition_placement import NO_LEADER, Placements
 from walrusmq.broker.handlers.context import Context, NodeAddress
-from walrusmq.broker.handlers.needs import (
+from walrusmq.broker.handlers.guards.needs import (
     CLUSTER,
     CREATE,
     DESCRIBE,
@@ -17,7 +18,6 @@ from walrusmq.broker.handlers.needs import (
     cluster_operations,
     in_handler,
 )
-from walrusmq.broker.handlers.partition_placement import NO_LEADER, Placements
 from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL, CreateTopic
 from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.broker.metadata.proposer import propose_each

@@ -11,10 +11,10 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from walrusmq.broker.coordination.state_log import state_partition
-from walrusmq.broker.groups.consumer_group import ConsumerGroup
+from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup
 from walrusmq.broker.groups.offsets import NO_EXPIRY_MS, CommittedOffset, TopicPartition
 from walrusmq.broker.handlers.context import Context, Services
-from walrusmq.broker.handlers.needs import READ, each_topic, on_group
+from walrusmq.broker.handlers.guards.needs import READ, each_topic, on_group
 from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.server.handling import handles
@@ -33,8 +33,8 @@ from walrusmq.protocol.messages.txn_offset_commit import (
     TxnOffsetCommitRequestTopic,
 )
 from walrusmq.runtime.time_slicer import batches
-from walrusmq.segments.admission import Origin
-from walrusmq.segments.commit import settles
+from walrusmq.segments.leader.tickets import Origin
+from walrusmq.segments.sync.commit import settles
 
 #: Before this version, a member of an unknown group gets ILLEGAL_GENERATION.
 FIRST_VERSION_THAT_MISSES_GROUPS = 9

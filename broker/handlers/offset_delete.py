@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from walrusmq.broker.groups.members import CONSUMER_PROTOCOL_TYPE
-from walrusmq.broker.groups.share_group import ShareGroup
+from walrusmq.broker.groups.share.share_group import ShareGroup
 from walrusmq.broker.handlers.context import Context, Services
-from walrusmq.broker.handlers.needs import DELETE, READ, each_topic, on_group
+from walrusmq.broker.handlers.guards.needs import DELETE, READ, each_topic, on_group
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, GroupIdNotFound, KafkaError, NonEmptyGroup
 from walrusmq.protocol.messages.offset_delete import (

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection
 
-from walrusmq.broker.groups.consumer_group import ConsumerGroup
+from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup
 from walrusmq.broker.groups.offsets import CommittedOffset, OffsetsByTopic, TopicPartition
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import DESCRIBE, GROUP, TOPIC, in_handler
-from walrusmq.broker.handlers.response_sizes import ResponseSize
+from walrusmq.broker.handlers.guards.needs import DESCRIBE, GROUP, TOPIC, in_handler
+from walrusmq.broker.handlers.guards.response_sizes import ResponseSize
 from walrusmq.broker.server.handling import CLOSE_CONNECTION, handles
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.offset_fetch import (

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.fetch_sessions import PartitionKey
-from walrusmq.broker.handlers.needs import CLUSTER_ACTION, DESCRIBE, each_topic
-from walrusmq.broker.handlers.stale_clients import Entry, epoch_to_check, forward_refused
+from walrusmq.broker.handlers.guards.needs import CLUSTER_ACTION, DESCRIBE, each_topic
+from walrusmq.broker.handlers.records.fetch_sessions import PartitionKey
+from walrusmq.broker.handlers.records.stale_clients import Entry, epoch_to_check, forward_refused
 from walrusmq.broker.partitions.epoch_ends import end_of_epoch
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import KafkaError

@@ -7,12 +7,12 @@ from functools import partial
 from itertools import islice
 from typing import Any
 
-from walrusmq.broker.handlers.addresses import NOBODY, addresses_of, leader_hint
+from walrusmq.broker.handlers.cluster_view.addresses import NOBODY, addresses_of, leader_hint
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.dropped_records import records_in, report_dropped
-from walrusmq.broker.handlers.needs import WRITE, each_topic, on_transactional_id
-from walrusmq.broker.handlers.produce_fast_path import ProduceFastPath, longest_wait_s, origin_of
-from walrusmq.broker.handlers.stale_clients import (
+from walrusmq.broker.handlers.guards.needs import WRITE, each_topic, on_transactional_id
+from walrusmq.broker.handlers.records.dropped_records import records_in, report_dropped
+from walrusmq.broker.handlers.records.produce_fast_path import ProduceFastPath, longest_wait_s, origin_of
+from walrusmq.broker.handlers.records.stale_clients import (
     FIRST_PRODUCE_WITH_LEADERS,
     count_forwarded,
     is_batch_redirected,
@@ -62,10 +62,10 @@ from walrusmq.protocol.records.header import codec_in
 from walrusmq.protocol.records.legacy import NotOneBatch
 from walrusmq.runtime.time_slicer import Steps
 from walrusmq.runtime.waits import Deferred
-from walrusmq.segments.admission import FencedTransaction
-from walrusmq.segments.partition import Appended, Partition
-from walrusmq.segments.preparation import RecordsRefused
-from walrusmq.segments.queued_batches import QueuedBatch
+from walrusmq.segments.leader.partition import Appended, Partition
+from walrusmq.segments.leader.preparation import RecordsRefused
+from walrusmq.segments.leader.queued_batches import QueuedBatch
+from walrusmq.segments.leader.tickets import FencedTransaction
 
 #: From this version on topics have ids and no names (KIP-516).
 FIRST_VERSION_WITH_IDS = 13

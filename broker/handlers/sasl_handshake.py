@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import NO_RIGHTS
+from walrusmq.broker.handlers.guards.needs import NO_RIGHTS
 from walrusmq.broker.server.handling import Route, fast_path, handles
 from walrusmq.broker.server.login import BareMessages
 from walrusmq.protocol.errors import ErrorCode, KafkaError

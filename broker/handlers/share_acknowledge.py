@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.share_requests import NEEDS, Outcomes, begin, endpoints, note_leader
+from walrusmq.broker.handlers.steps.share_requests import NEEDS, Outcomes, begin, endpoints, note_leader
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.share_acknowledge import (

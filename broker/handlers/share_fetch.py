@@ -7,7 +7,8 @@ from contextlib import suppress
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.fetch import MAX_WAIT_MS
-from walrusmq.broker.handlers.share_requests import (
+from walrusmq.broker.handlers.records.stale_clients import GATEWAY_CLIENT_ID
+from walrusmq.broker.handlers.steps.share_requests import (
     NEEDS,
     RECORD_LIMIT,
     Outcomes,
@@ -16,7 +17,6 @@ from walrusmq.broker.handlers.share_requests import (
     endpoints,
     note_leader,
 )
-from walrusmq.broker.handlers.stale_clients import GATEWAY_CLIENT_ID
 from walrusmq.broker.server.handling import handles
 from walrusmq.broker.server.response_writer import release
 from walrusmq.broker.shares.deliveries import Member

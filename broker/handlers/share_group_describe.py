@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from walrusmq.broker.groups.share_requests import describe, refused_description
+from walrusmq.broker.groups.share.share_requests import describe, refused_description
 from walrusmq.broker.handlers.consumer_group_describe import INDEX_BYTES, describe_each
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import DESCRIBE, GROUP, TOPIC, each_name
-from walrusmq.broker.handlers.response_sizes import ResponseSize
+from walrusmq.broker.handlers.guards.needs import DESCRIBE, GROUP, TOPIC, each_name
+from walrusmq.broker.handlers.guards.response_sizes import ResponseSize
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.messages.share_group_describe import (
     DescribedGroup,

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from walrusmq.broker.groups import classic_requests
-from walrusmq.broker.groups.classic_group import ClassicGroup
-from walrusmq.broker.groups.consumer_group import ConsumerGroup
+from walrusmq.broker.groups.classic.classic_group import ClassicGroup
+from walrusmq.broker.groups.consumer import classic_requests
+from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import READ, on_group
+from walrusmq.broker.handlers.guards.needs import READ, on_group
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.sync_group import SyncGroupRequest, SyncGroupResponse

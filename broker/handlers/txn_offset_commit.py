@@ -5,9 +5,9 @@ from __future__ import annotations
 from walrusmq.broker.coordination.effects import OldConnection
 from walrusmq.broker.coordination.state_log import coordinator_error
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import READ, WRITE, each_topic, on_group, on_transactional_id
+from walrusmq.broker.handlers.guards.needs import READ, WRITE, each_topic, on_group, on_transactional_id
 from walrusmq.broker.handlers.offset_commit import Accepted, check_offsets, fail, store
-from walrusmq.broker.handlers.transaction_requests import recoverable_code
+from walrusmq.broker.handlers.steps.transaction_requests import recoverable_code
 from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.server.handling import CLOSE_CONNECTION, handles
@@ -18,7 +18,7 @@ from walrusmq.protocol.messages.txn_offset_commit import (
     TxnOffsetCommitResponsePartition,
     TxnOffsetCommitResponseTopic,
 )
-from walrusmq.segments.admission import Origin
+from walrusmq.segments.leader.tickets import Origin
 
 FIRST_VERSION_WITH_ABORTABLE = 4
 FIRST_VERSION_THAT_ADDS = 5

@@ -7,7 +7,7 @@ the producer and aborts the transaction in all its partitions, so that none is e
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.needs import ALTER, CLUSTER_ACTION, on_cluster
+from walrusmq.broker.handlers.guards.needs import ALTER, CLUSTER_ACTION, on_cluster
 from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
 from walrusmq.broker.partitions.led_partitions import NO_EPOCH
 from walrusmq.broker.server.handling import handles

@@ -11,8 +11,8 @@ import logging
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from walrusmq.broker.handlers.cluster_view.copy_counts import SEGMENTS_PER_STEP, ConfigOf, Copies
 from walrusmq.broker.handlers.context import Services
-from walrusmq.broker.handlers.copy_counts import SEGMENTS_PER_STEP, ConfigOf, Copies
 from walrusmq.broker.metadata.commands import COPIES_LEVEL
 from walrusmq.broker.metadata.holders import live_holders, wanted_holders
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.object_store.assembly import ObjectStore
     from walrusmq.broker.overview.own_activity import OwnActivity
     from walrusmq.broker.overview.pages import OverviewPages
-    from walrusmq.broker.partitions.assembly import PartitionManager
+    from walrusmq.broker.partition_services import PartitionManager
     from walrusmq.broker.server.dispatcher import Dispatcher
     from walrusmq.broker.server.encryption import Encryption
     from walrusmq.broker.server.listener import Listener

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import walrusmq
 from walrusmq.broker.handlers import HANDLER_MODULES
-from walrusmq.broker.handlers.copy_counts import CopyCounts, count_copies
+from walrusmq.broker.handlers.cluster_view.copy_counts import CopyCounts, count_copies
 from walrusmq.consensus.raft.types import Role
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.metrics import LoopLag, Metrics, catalogue

@@ -13,7 +13,7 @@ from walrusmq.metrics import catalogue
 
 if TYPE_CHECKING:
     from walrusmq.broker.groups.coordinator import GroupCoordinator
-    from walrusmq.broker.groups.share_state import ShareState
+    from walrusmq.broker.groups.share.share_state import ShareState
     from walrusmq.broker.handlers.context import Services
     from walrusmq.metrics.counters import Reading
     from walrusmq.runtime.time_slicer import Steps
@@ -63,7 +63,7 @@ class ShareMetrics:
         coordinator = self._coordinator()
         if coordinator is None:
             return []
-        from walrusmq.broker.groups.share_group import ShareGroup
+        from walrusmq.broker.groups.share.share_group import ShareGroup
 
         stored: Stored = []
         for shard in coordinator.shards.loaded:

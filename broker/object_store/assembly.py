@@ -32,7 +32,7 @@ from walrusmq.runtime.tasks import Tasks
 
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
-    from walrusmq.broker.partitions.assembly import PartitionManager
+    from walrusmq.broker.partition_services import PartitionManager
     from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.store")

@@ -11,7 +11,7 @@ from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
 from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.broker.object_store.claim import sealed_segments
 from walrusmq.broker.object_store.snapshot_objects import in_words
-from walrusmq.broker.replication.transfers import SegmentName, find_sealed, name_of
+from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.runtime.time_slicer import batches
 from walrusmq.runtime.work_queue import WorkQueue
 
@@ -20,9 +20,9 @@ if TYPE_CHECKING:
 
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.health import Health
-    from walrusmq.broker.partitions.assembly import PartitionManager
-    from walrusmq.segments.local_segments import LocalSegment
-    from walrusmq.segments.partition import Partition
+    from walrusmq.broker.partition_services import PartitionManager
+    from walrusmq.segments.leader.partition import Partition
+    from walrusmq.segments.sealed.local_segments import LocalSegment
 
 logger = logging.getLogger("walrusmq.store")
 

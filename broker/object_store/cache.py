@@ -19,7 +19,7 @@ from walrusmq.runtime.files import Buffer
 from walrusmq.runtime.whole_files import write_exactly
 from walrusmq.segments.log.handles import LogFile
 from walrusmq.segments.log.indexes import SegmentIndexes
-from walrusmq.segments.shared import StoreResources
+from walrusmq.segments.resources import StoreResources
 
 MIN_COST_BYTES = 64 << 10
 """What a small block counts as, so that the number of files is bounded too."""

@@ -17,7 +17,7 @@ from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, Refused, 
 from walrusmq.broker.object_store.turns import OtherWriter, Turns, random_name
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.tasks import SharedWork
-from walrusmq.segments.local_segments import LocalSegment
+from walrusmq.segments.sealed.local_segments import LocalSegment
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.store_claim import is_in_folder
 from walrusmq.broker.object_store.bucket import StoreError
-from walrusmq.broker.replication.transfers import SegmentName, find_sealed
+from walrusmq.broker.repair.transfers import SegmentName, find_sealed
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.work_queue import WorkQueue
 from walrusmq.segments.log.producer_files import save_producers
@@ -23,9 +23,9 @@ if TYPE_CHECKING:
     from walrusmq.broker.object_store.claim import Claim
     from walrusmq.broker.object_store.downloads import Downloads
     from walrusmq.broker.object_store.health import Health
-    from walrusmq.broker.partitions.assembly import PartitionManager
+    from walrusmq.broker.partition_services import PartitionManager
     from walrusmq.runtime.time_slicer import Steps
-    from walrusmq.segments.partition import Partition
+    from walrusmq.segments.leader.partition import Partition
 
 logger = logging.getLogger("walrusmq.store")
 

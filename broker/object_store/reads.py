@@ -18,17 +18,17 @@ from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.runtime.tasks import SharedWork, Tasks
 from walrusmq.runtime.whole_files import read_exactly
-from walrusmq.segments.committed_reads import RecordsWithAborts, cut_committed
-from walrusmq.segments.lookups import first_in_log
-from walrusmq.segments.reading import NOTHING_HERE, cut_region
+from walrusmq.segments.reads.committed_reads import RecordsWithAborts, cut_committed
+from walrusmq.segments.reads.lookups import first_in_log
+from walrusmq.segments.reads.reading import NOTHING_HERE, cut_region
 
 if TYPE_CHECKING:
     from walrusmq.broker.object_store.cache import BlockCache, CachedBlock
     from walrusmq.broker.object_store.downloads import Downloads
     from walrusmq.broker.object_store.health import Health
-    from walrusmq.segments.partition import Partition
+    from walrusmq.segments.leader.partition import Partition
+    from walrusmq.segments.resources import StoreResources
     from walrusmq.segments.segment import SealedSegment
-    from walrusmq.segments.shared import StoreResources
 
 logger = logging.getLogger("walrusmq.store")
 

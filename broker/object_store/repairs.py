@@ -21,25 +21,25 @@ from walrusmq.broker.object_store.bucket import ObjectMissing, StoreError
 from walrusmq.broker.object_store.claim import sealed_segments
 from walrusmq.broker.object_store.objects import DamagedObject
 from walrusmq.broker.object_store.old_folders import original_of
-from walrusmq.broker.partitions.holder_changes import refusals
-from walrusmq.broker.replication.transfers import SegmentName, find_sealed, name_of
+from walrusmq.broker.repair.holder_changes import refusals
+from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
 from walrusmq.runtime.tasks import SharedWork
 from walrusmq.runtime.throttle import Throttle
 from walrusmq.runtime.work_queue import WorkQueue
-from walrusmq.segments.compacted_files import salvage
-from walrusmq.segments.copied_files import LogCopy
 from walrusmq.segments.log.abort_files import write_aborts
 from walrusmq.segments.log.partition_folder import ABORTS
+from walrusmq.segments.sealed.compacted_files import salvage
+from walrusmq.segments.sealed.copied_files import LogCopy
 
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.claim import Claim
     from walrusmq.broker.object_store.downloads import Downloads
     from walrusmq.broker.object_store.health import Health
-    from walrusmq.broker.partitions.holder_changes import HolderChanges
+    from walrusmq.broker.repair.holder_changes import HolderChanges
     from walrusmq.runtime.files import Files
-    from walrusmq.segments.local_segments import LocalSegment
+    from walrusmq.segments.sealed.local_segments import LocalSegment
 
 logger = logging.getLogger("walrusmq.store")
 

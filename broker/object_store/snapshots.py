@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.object_store.claim import Claim
     from walrusmq.broker.object_store.health import Health
     from walrusmq.broker.object_store.old_folders import OldFolders
-    from walrusmq.broker.partitions.assembly import PartitionManager
+    from walrusmq.broker.partition_services import PartitionManager
     from walrusmq.segments.segment import PartitionKey, SealedSegment
 
 logger = logging.getLogger("walrusmq.store")

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
-    from walrusmq.broker.replication.transfers import SegmentName
+    from walrusmq.broker.repair.transfers import SegmentName
     from walrusmq.runtime.time_slicer import Steps
 
 PATIENCE_S = 20.0

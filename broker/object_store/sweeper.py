@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.metadata.store_claim import SEGMENTS, ClaimStore, begun_at
 from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, StoreError
 from walrusmq.broker.object_store.claim import Claim, named_objects
-from walrusmq.broker.replication.transfers import find_sealed, name_of
+from walrusmq.broker.repair.transfers import find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.time_slicer import batches
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.health import Health
     from walrusmq.broker.object_store.repairs import Repairs
-    from walrusmq.segments.local_segments import LocalSegment
+    from walrusmq.segments.sealed.local_segments import LocalSegment
 
 logger = logging.getLogger("walrusmq.store")
 

@@ -30,7 +30,7 @@ from walrusmq.broker.object_store.claim import Claim, sealed_segments
 from walrusmq.broker.object_store.objects import LogBlocks
 from walrusmq.broker.object_store.stand_ins import StandIns, Turn
 from walrusmq.broker.object_store.turns import random_name
-from walrusmq.broker.replication.transfers import SegmentName, find_sealed, name_of
+from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.background import Background
@@ -41,9 +41,9 @@ if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.downloads import Downloads
     from walrusmq.broker.object_store.health import Health
-    from walrusmq.broker.partitions.assembly import PartitionManager
+    from walrusmq.broker.partition_services import PartitionManager
     from walrusmq.runtime.files import Buffer, Files
-    from walrusmq.segments.local_segments import LocalSegment
+    from walrusmq.segments.sealed.local_segments import LocalSegment
 
 logger = logging.getLogger("walrusmq.store")
 

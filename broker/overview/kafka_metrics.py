@@ -6,7 +6,7 @@ There may be tens of thousands of series. So the text is written here, in turns,
 from __future__ import annotations
 
 from walrusmq.broker.cluster.registration import advertised_addresses
-from walrusmq.broker.handlers.copy_counts import ConfigOf, Copies
+from walrusmq.broker.handlers.cluster_view.copy_counts import ConfigOf, Copies
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.overview.cluster_activity import ClusterActivity

@@ -12,7 +12,7 @@ from typing import Any
 
 from walrusmq.broker.cluster.registration import advertised_addresses
 from walrusmq.broker.data_folder import NodeIdentity
-from walrusmq.broker.handlers.copy_counts import ConfigOf, CopyCounts, count_copies
+from walrusmq.broker.handlers.cluster_view.copy_counts import ConfigOf, CopyCounts, count_copies
 from walrusmq.broker.metadata.acls import ChangeAcls
 from walrusmq.broker.metadata.commands import (
     AssignPartition,

@@ -38,10 +38,10 @@ if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import PeerHandler
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.groups.group import Group
-    from walrusmq.broker.groups.share_group import ShareGroup
+    from walrusmq.broker.groups.share.share_group import ShareGroup
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.partitions.led_partitions import Topic
-    from walrusmq.broker.partitions.sealed_copies import SealedCopies
+    from walrusmq.broker.repair.assembly import SealedCopies
     from walrusmq.broker.server.listener import Listener
     from walrusmq.broker.transactions.coordinator import TransactionCoordinator
     from walrusmq.consensus.transport.hello import Peer

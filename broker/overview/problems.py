@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 from copy import copy
 from dataclasses import replace
 
-from walrusmq.broker.handlers.copy_counts import CopyCounts
+from walrusmq.broker.handlers.cluster_view.copy_counts import CopyCounts
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.overview.cluster_activity import ClusterActivity
 from walrusmq.broker.overview.lag import BEHIND_S, Lag, roughly

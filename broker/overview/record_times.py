@@ -16,8 +16,8 @@ from walrusmq.protocol.messages.internal.describe_record_times import (
 )
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.runtime.files import Files
-from walrusmq.segments.local_segments import LocalSegment
-from walrusmq.segments.partition import Partition
+from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.sealed.local_segments import LocalSegment
 from walrusmq.segments.segment import SealedSegment
 from walrusmq.segments.store import SegmentStore
 

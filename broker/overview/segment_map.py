@@ -7,7 +7,7 @@ from collections.abc import Container
 from heapq import nlargest
 from typing import TYPE_CHECKING, Any
 
-from walrusmq.broker.handlers.copy_counts import ConfigOf, Copies, Sums, holders_of, sum_by_holders
+from walrusmq.broker.handlers.cluster_view.copy_counts import ConfigOf, Copies, Sums, holders_of, sum_by_holders
 from walrusmq.broker.metadata.members import possible_copies
 from walrusmq.broker.metadata.offset_gaps import gaps_of
 from walrusmq.broker.metadata.topics import is_internal

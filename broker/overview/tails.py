@@ -18,7 +18,7 @@ from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.time_slicer import Steps
-from walrusmq.segments.partition import Partition
+from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.segment import Abort
 
 logger = logging.getLogger("walrusmq.overview")

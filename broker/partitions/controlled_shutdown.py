@@ -7,7 +7,7 @@ import asyncio
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.runtime.time_slicer import TimeSlicer, batches
-from walrusmq.segments.partition import Partition
+from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.store import SegmentStore
 
 IN_USE_MS = 10_000

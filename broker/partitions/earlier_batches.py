@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.settings import Settings
     from walrusmq.runtime.clock import Clock
-    from walrusmq.segments.partition import Partition
+    from walrusmq.segments.leader.partition import Partition
 
 logger = logging.getLogger("walrusmq.partitions")
 

@@ -14,7 +14,7 @@ from operator import attrgetter
 from walrusmq.broker.metadata.image_parts import PartitionImage
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
-from walrusmq.segments.partition import Partition
+from walrusmq.segments.leader.partition import Partition
 
 READ_TIMEOUT_S = 0.2
 """How long another node may take to send a batch. Without it, the later of the two possible ends counts."""

@@ -33,11 +33,11 @@ from walrusmq.broker.settings import Settings
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.time_slicer import batches
-from walrusmq.segments.folder_use import Restored
 from walrusmq.segments.log.partition_folder import LOG
+from walrusmq.segments.restarts.folder_use import Restored
+from walrusmq.segments.restarts.unrecorded import FoundSegments, set_aside_later_logs
 from walrusmq.segments.segment import SealedSegment, place_of
 from walrusmq.segments.store import SegmentStore
-from walrusmq.segments.unrecorded import FoundSegments, set_aside_later_logs
 
 logger = logging.getLogger("walrusmq.partitions")
 

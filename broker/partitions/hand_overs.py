@@ -40,17 +40,17 @@ from walrusmq.protocol.messages.internal.hand_over_batches import (
 )
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.runtime.tasks import Tasks
-from walrusmq.segments.admission import MARKER, Origin, Ticket
+from walrusmq.segments.leader.partition import Appended
+from walrusmq.segments.leader.preparation import RecordsOutOfTime, RecordsWithoutKey
+from walrusmq.segments.leader.queued_batches import HandedOver, QueuedBatch
+from walrusmq.segments.leader.tickets import MARKER, Origin, Ticket
 from walrusmq.segments.log.producers import REFUSAL_MS, is_behind
-from walrusmq.segments.partition import Appended
-from walrusmq.segments.preparation import RecordsOutOfTime, RecordsWithoutKey
-from walrusmq.segments.queued_batches import HandedOver, QueuedBatch
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import SendRequest
     from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
     from walrusmq.broker.partitions.earlier_batches import EarlierBatches
-    from walrusmq.segments.partition import Partition
+    from walrusmq.segments.leader.partition import Partition
 
 logger = logging.getLogger("walrusmq.partitions")
 

@@ -12,7 +12,6 @@ from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_he
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.files import OsFiles
-from walrusmq.segments.folder_use import TOPICS_FOLDER
 from walrusmq.segments.log.abort_files import decode_aborts
 from walrusmq.segments.log.damage import LogPlace, next_whole_batch, scan_in_order
 from walrusmq.segments.log.index_files import Columns, decode_blocks
@@ -20,6 +19,7 @@ from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.journal_files import JOURNAL_FILES, JournalFile, load_journal
 from walrusmq.segments.log.partition_folder import ABORTS, INDEX, LOG, TIMES, TOPIC_NAME_FILE, parse_folder_name
 from walrusmq.segments.log.transactions import NO_ABORTS, AbortFinder, Aborts, marker_at
+from walrusmq.segments.restarts.folder_use import TOPICS_FOLDER
 from walrusmq.segments.segment import NO_TIMESTAMP
 
 

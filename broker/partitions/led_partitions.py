@@ -44,9 +44,9 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import TimeSlicer
-from walrusmq.segments.append_queue import AppendQueue
+from walrusmq.segments.leader.append_queue import AppendQueue
+from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log_config import LogConfig
-from walrusmq.segments.partition import Partition
 from walrusmq.segments.segment import OpenSegment, SealedSegment, place_of
 from walrusmq.segments.store import SegmentStore
 

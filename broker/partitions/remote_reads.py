@@ -17,14 +17,14 @@ from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.messages.internal.find_timestamp import FindTimestampRequest, FindTimestampResponse
 from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest, ReadSegmentResponse
 from walrusmq.runtime.tasks import Tasks
-from walrusmq.segments.committed_reads import RecordsWithAborts
-from walrusmq.segments.partition import Partition
+from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.reads.committed_reads import RecordsWithAborts
 from walrusmq.segments.segment import Abort, SealedSegment
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import SendRequest
     from walrusmq.protocol.frames import FileRegion
-    from walrusmq.segments.shared import RemoteReader
+    from walrusmq.segments.resources import RemoteReader
 
 logger = logging.getLogger("walrusmq.partitions")
 

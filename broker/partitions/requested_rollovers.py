@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from walrusmq.broker.metadata.commands import RolloverReason
 from walrusmq.broker.metadata.members import is_draining
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from walrusmq.broker.data_folder import NodeIdentity
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.proposer import Proposer
-    from walrusmq.broker.partitions.failover import Failover
     from walrusmq.broker.partitions.led_partitions import LedPartitions
     from walrusmq.broker.partitions.rollovers import Rollovers
     from walrusmq.consensus.transport.hello import Peer
@@ -34,10 +33,20 @@ ASK_TIMEOUT_MS = 12_000
 POLL_S = 0.05
 
 
+class UncleanFailover(Protocol):
+    """What an unclean election needs of the failover, which is in the layer above."""
+
+    unclean: set[tuple[tuple[bytes, int], int]]
+    """The segments that may be closed although records may be lost, as (partition, segment id)."""
+
+    def look(self) -> None:
+        """Close the segments that have lost their leader."""
+
+
 class RequestedRollovers:
     """Carries out rollover requests. Used on the event loop."""
 
-    failover: Callable[[], Failover]
+    failover: Callable[[], UncleanFailover]
     """Set before the start."""
 
     def __init__(

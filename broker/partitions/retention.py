@@ -1,7 +1,7 @@
 """Retention: deletes a partition's oldest segments once they exceed ``retention.ms`` or ``retention.bytes``.
 
-It only proposes the new log start. Once that command is applied, ``segments/partition_log.py`` removes the leader's
-files, and the ``inventory`` those on other nodes.
+It only proposes the new log start. Once that command is applied, ``segments/leader/partition_log.py`` removes the
+leader's files, and the ``inventory`` those on other nodes.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.chain import expired
-from walrusmq.segments.partition import Partition
+from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.segment import SealedSegment, place_of
 
 logger = logging.getLogger("walrusmq.retention")

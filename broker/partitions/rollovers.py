@@ -1,6 +1,7 @@
 """Rollovers: seal the open segment at an exact end, record it in the metadata log, and open the next.
 
-``segments/sealing.py`` does the work on the files. With several copies, ``seals`` finds the nodes and records them.
+``segments/leader/sealing.py`` does the work on the files. With several copies, ``replication/seals.py`` finds the nodes
+and records them.
 """
 
 from __future__ import annotations
@@ -22,8 +23,8 @@ from walrusmq.protocol.errors import KafkaError, NotEnoughReplicas, NotEnoughRep
 from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentRequest, OfferSegmentResponse
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.ranked_slots import RankedSlots
+from walrusmq.segments.leader.sealing import SegmentGone, seal
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
-from walrusmq.segments.sealing import SegmentGone, seal
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import SendRequest
@@ -31,8 +32,8 @@ if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.proposer import Proposer
     from walrusmq.metrics import Metrics
-    from walrusmq.segments.append_queue import AppendQueue
-    from walrusmq.segments.partition import Partition
+    from walrusmq.segments.leader.append_queue import AppendQueue
+    from walrusmq.segments.leader.partition import Partition
     from walrusmq.segments.segment import OpenTransaction, SealedSegment
 
 logger = logging.getLogger("walrusmq.rollovers")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from walrusmq.segments.partition import Partition
+from walrusmq.segments.leader.partition import Partition
 
 MAX_TOPICS = 250
 """How many topics get their own series. A scrape writes them in one turn of the event loop."""

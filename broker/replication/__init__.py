@@ -1,7 +1,9 @@
-"""Moves the bytes of segments between nodes. The layer above decides what goes where.
+"""Keeps the copies of open segments, and ends a segment whose leader is lost. ``assembly`` builds the parts.
 
-- An open segment: its leader's ``stream`` sends each batch to the ``followers``, and keeps their ``progress``.
-  ``rejoins`` says when a node that has failed is tried again.
-- Closing it: ``questions`` asks the other nodes, and ``answers`` does their part. ``closing`` finds a safe end.
-- ``copy_reads`` reads the files of another node's copy. ``transfers`` completes this node's copy of a sealed segment.
+- While the leader lives: its ``stream`` sends each batch to the ``followers``, and keeps their ``progress``.
+  ``member_changes`` starts a rollover when other members are wanted. ``rejoins`` says when a node that has failed
+  is tried again.
+- When the leader is lost: the ``failover`` asks the members, and ``closing`` picks the segment's end.
+- Either way, ``seals`` records the end and the next members. ``questions`` asks the other nodes, and ``answers`` does
+  their part.
 """

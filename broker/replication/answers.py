@@ -10,7 +10,7 @@ from functools import partial
 
 from walrusmq.broker.metadata.image import PartitionImage, TopicImage
 from walrusmq.broker.node_parts import NodeParts
-from walrusmq.broker.replication.copy_reads import CopyReads, LogName
+from walrusmq.broker.repair.copy_reads import CopyReads, LogName
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import (
@@ -31,7 +31,7 @@ from walrusmq.protocol.messages.internal.close_segments import (
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.tasks import SharedWork
-from walrusmq.segments.follower_log import FollowerLog, GotBadBytes
+from walrusmq.segments.follower.follower_log import FollowerLog, GotBadBytes
 from walrusmq.segments.log.partition_folder import LOG, PRODUCERS
 from walrusmq.segments.log.producer_files import parse_producers
 from walrusmq.segments.log.producers import Snapshot

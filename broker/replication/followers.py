@@ -18,7 +18,7 @@ from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.internal.stream_batches import Chunk, StreamBatchesRequest, StreamBatchesResponse
 from walrusmq.runtime.tasks import Tasks
-from walrusmq.segments.follower_log import FollowerLog
+from walrusmq.segments.follower.follower_log import FollowerLog
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.segment import PartitionKey
 from walrusmq.segments.store import SegmentStore

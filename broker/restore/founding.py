@@ -31,9 +31,9 @@ from walrusmq.consensus.raft.types import Snapshot
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.background import Background
 from walrusmq.runtime.whole_files import write_whole
-from walrusmq.segments.folder_use import METADATA_FOLDER, TOPICS_FOLDER
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
 from walrusmq.segments.log.producer_files import write_producers
+from walrusmq.segments.restarts.folder_use import METADATA_FOLDER, TOPICS_FOLDER
 
 if TYPE_CHECKING:
     from walrusmq.broker.coordination.records import StateRecord

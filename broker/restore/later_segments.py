@@ -17,8 +17,8 @@ from walrusmq.broker.object_store.objects import DamagedObject, is_table, table_
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
 from walrusmq.protocol.records.markers import Marker, read_marker
-from walrusmq.segments.copied_files import MAX_BATCH_BYTES
 from walrusmq.segments.log.transactions import Transactions
+from walrusmq.segments.sealed.copied_files import MAX_BATCH_BYTES
 from walrusmq.segments.segment import NO_TIMESTAMP, Abort, OpenSegment, OpenTransaction, SealedSegment
 
 if TYPE_CHECKING:

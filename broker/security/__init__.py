@@ -6,5 +6,5 @@
 - ``gateway_tokens`` tells a node for whom a gateway acts.
 - ``meters`` finds a client's quota, and how long it must pause.
 
-``handlers/needs.py`` and ``handlers/throttling.py`` apply these to requests.
+``handlers/guards/needs.py`` and ``handlers/guards/throttling.py`` apply these to requests.
 """

@@ -64,7 +64,7 @@ def handles(request: type, *, needs: Any = None) -> Callable[[FunctionType], Fun
     A request may have 100,000 elements: a coroutine function goes through them with `TimeSlicer.each`, so that nothing
     holds up the event loop.
 
-    ``needs`` are the rights that the request needs: see ``handlers/needs.py``.
+    ``needs`` are the rights that the request needs: see ``handlers/guards/needs.py``.
     """
 
     def register(function: FunctionType) -> FunctionType:

@@ -21,8 +21,8 @@ from walrusmq.protocol.errors import SaslAuthenticationFailed
 from walrusmq.protocol.scram import Credential, ScramMechanism
 from walrusmq.runtime.background import FairThreads
 from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.fair_share import Shares
 from walrusmq.runtime.log_budget import LogBudget
-from walrusmq.runtime.shares import Shares
 
 if TYPE_CHECKING:
     from walrusmq.broker.server.tokens import IssuerKeys

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from mmap import MAP_PRIVATE, mmap
 from typing import Protocol, TypeVar
 
-from walrusmq.runtime.shares import Shares
+from walrusmq.runtime.fair_share import Shares
 from walrusmq.runtime.time_slicer import Steps
 
 #: All connections share one receive buffer: its content is handled before anything else is read.

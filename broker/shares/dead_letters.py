@@ -34,9 +34,9 @@ from walrusmq.protocol.records.record_bytes import unpack, walk
 from walrusmq.protocol.records.scan import DamagedLog, scan_headers
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.waits import Deferred
+from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.queued_batches import QueuedBatch
 from walrusmq.segments.log.producers import UNKNOWN_SENDER
-from walrusmq.segments.partition import Partition
-from walrusmq.segments.queued_batches import QueuedBatch
 
 logger = logging.getLogger("walrusmq.shares")
 

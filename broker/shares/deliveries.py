@@ -7,7 +7,7 @@ from collections.abc import Hashable, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
-from walrusmq.broker.groups.share_state import ShareKey
+from walrusmq.broker.groups.share.share_state import ShareKey
 from walrusmq.broker.groups.share_store import ShareStore
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions

@@ -8,7 +8,7 @@ from functools import partial
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.settings import group_configs
 from walrusmq.broker.shares.share_partition import MAX_WINDOW, Rules
-from walrusmq.segments.partition import Partition
+from walrusmq.segments.leader.partition import Partition
 
 _UNIT_MS = {"D": 86_400_000, "H": 3_600_000, "M": 60_000, "S": 1000}
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from walrusmq.broker.groups.share_state import NO_OFFSET, ShareKey
+from walrusmq.broker.groups.share.share_state import NO_OFFSET, ShareKey
 from walrusmq.broker.groups.share_store import ShareStore
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.shares.dead_letters import MAX_LETTERS_AT_ONCE, DeadLetters
@@ -27,8 +27,8 @@ from walrusmq.protocol.errors import (
 from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.tasks import Tasks
-from walrusmq.segments.commit import Acknowledged, settles
-from walrusmq.segments.partition import Partition
+from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.sync.commit import Acknowledged, settles
 
 logger = logging.getLogger("walrusmq.shares")
 

@@ -17,7 +17,7 @@ from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.header import CONTROL, TRANSACTIONAL, BatchHeader
 from walrusmq.protocol.records.legacy import LOG_OVERHEAD_BYTES
 from walrusmq.protocol.records.scan import DamagedLog, scan_headers
-from walrusmq.segments.partition import Partition
+from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.segment import Abort
 
 MAX_READ_BYTES = 1 << 22

@@ -37,7 +37,7 @@ from walrusmq.protocol.errors import (
     TransactionAbortable,
     TransactionalIdNotFound,
 )
-from walrusmq.runtime.shares import Shares
+from walrusmq.runtime.fair_share import Shares
 from walrusmq.runtime.tasks import SharedWork, Tasks
 from walrusmq.runtime.time_slicer import Steps, batches
 from walrusmq.runtime.waits import Deadlines, Deferred

@@ -29,10 +29,10 @@ from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.batcher import Batcher
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import batches
-from walrusmq.segments.admission import MARKER
-from walrusmq.segments.commit import Acknowledged
-from walrusmq.segments.partition import Appended, Partition
-from walrusmq.segments.queued_batches import QueuedBatch
+from walrusmq.segments.leader.partition import Appended, Partition
+from walrusmq.segments.leader.queued_batches import QueuedBatch
+from walrusmq.segments.leader.tickets import MARKER
+from walrusmq.segments.sync.commit import Acknowledged
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.cluster import Cluster

@@ -30,7 +30,7 @@ from walrusmq.protocol.messages.internal.claim_transactions import (
 from walrusmq.protocol.records.markers import NO_NUMBER, Marker
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import batches
-from walrusmq.segments.commit import settles
+from walrusmq.segments.sync.commit import settles
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.cluster import Cluster
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.partitions.led_partitions import LedPartitions
     from walrusmq.broker.transactions.coordinator import TransactionCoordinator
     from walrusmq.broker.transactions.markers import Markers
-    from walrusmq.segments.partition import Partition
+    from walrusmq.segments.leader.partition import Partition
 
 logger = logging.getLogger("walrusmq.transactions")
 

@@ -23,7 +23,7 @@ from walrusmq.broker.transactions.transaction import (
     transaction_record,
 )
 from walrusmq.protocol.errors import ConcurrentTransactions, KafkaError, PolicyViolation
-from walrusmq.runtime.shares import Shares
+from walrusmq.runtime.fair_share import Shares
 from walrusmq.runtime.time_slicer import Steps
 
 logger = logging.getLogger("walrusmq.transactions")

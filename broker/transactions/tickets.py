@@ -38,14 +38,14 @@ from walrusmq.protocol.messages.internal.issue_tickets import (
 from walrusmq.runtime.backoff import doubling_pauses_s
 from walrusmq.runtime.batcher import Batcher
 from walrusmq.runtime.tasks import Tasks
-from walrusmq.segments.admission import TICKET_MS, Origin, Ticket
+from walrusmq.segments.leader.tickets import TICKET_MS, Origin, Ticket
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.cluster import Cluster
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.transactions.coordinator import TransactionCoordinator
     from walrusmq.consensus.transport.hello import Peer
-    from walrusmq.segments.partition import Partition
+    from walrusmq.segments.leader.partition import Partition
 
 logger = logging.getLogger("walrusmq.transactions")
 

@@ -9,7 +9,7 @@ from urllib.request import urlopen
 import pytest
 from support.embedded import running_node
 
-from walrusmq.broker.groups.share_state import RecordState, Run, ShareState, pack_runs
+from walrusmq.broker.groups.share.share_state import RecordState, Run, ShareState, pack_runs
 from walrusmq.cli import main
 from walrusmq.client import Consumer
 from walrusmq.testing.contents import Span

@@ -37,7 +37,7 @@ MODULES = {
     "segments": "facts",
     "metrics": "catalogue",
     "protocol": "error_codes",
-    "runtime": "shares",
+    "runtime": "fair_share",
 }
 """One module from each folder."""
 PLACES = {"cli": "walrusmq/cli", "client": "walrusmq/client", "runtime": "walrusmq/runtime"}

@@ -18,10 +18,10 @@ from support.segment_stores import Image, StillClock, a_partition, a_store, appe
 
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError, NotLeaderOrFollower
 from walrusmq.protocol.records.batch import Producer, decode_batches
-from walrusmq.segments import thresholds
+from walrusmq.segments.leader import thresholds
+from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log import index_files
 from walrusmq.segments.log_config import Durability, LogConfig
-from walrusmq.segments.partition import Partition
 from walrusmq.segments.store import SegmentStore
 
 pytestmark = pytest.mark.slow

@@ -24,10 +24,10 @@ from support.waiting import until
 
 from walrusmq.protocol.errors import KafkaStorageError, NotEnoughReplicasAfterAppend
 from walrusmq.protocol.records.batch import Producer
+from walrusmq.segments.leader.partition import Partition, SegmentStopped
+from walrusmq.segments.leader.sealing import seal
 from walrusmq.segments.log import index_files
 from walrusmq.segments.log_config import Durability, LogConfig
-from walrusmq.segments.partition import Partition, SegmentStopped
-from walrusmq.segments.sealing import seal
 
 NEVER = LogConfig(durability=Durability.NEVER)
 

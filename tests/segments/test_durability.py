@@ -19,8 +19,8 @@ from support.segment_stores import (
     values,
 )
 
+from walrusmq.segments.leader.sealing import seal
 from walrusmq.segments.log_config import Durability, LogConfig
-from walrusmq.segments.sealing import seal
 
 INTERVAL = LogConfig(durability=Durability.INTERVAL)
 NEVER = LogConfig(durability=Durability.NEVER)

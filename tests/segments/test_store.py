@@ -29,8 +29,8 @@ from support.segment_stores import (
 
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.runtime.files import OsFiles
+from walrusmq.segments.leader.sealing import seal
 from walrusmq.segments.log_config import Durability, LogConfig
-from walrusmq.segments.sealing import seal
 from walrusmq.segments.segment import OpenSegment
 from walrusmq.segments.store import SegmentStore
 

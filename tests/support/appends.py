@@ -9,8 +9,8 @@ from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import Producer
-from walrusmq.segments.admission import Origin
-from walrusmq.segments.partition import Appended, Partition
+from walrusmq.segments.leader.partition import Appended, Partition
+from walrusmq.segments.leader.tickets import Origin
 from walrusmq.segments.store import SegmentStore
 
 

@@ -10,10 +10,10 @@ from types import SimpleNamespace
 from support.image_commands import Applied, create, register, topic_id
 
 from walrusmq.broker.coordination.effects import NO_PRODUCER_ID, Alarm, Reply, Work, Write
-from walrusmq.broker.groups import classic_requests, consumer_requests
-from walrusmq.broker.groups.classic_group import ClassicGroup
-from walrusmq.broker.groups.consumer_group import ConsumerGroup
-from walrusmq.broker.groups.consumer_rules import ConsumerRules
+from walrusmq.broker.groups.assigned.consumer_rules import ConsumerRules
+from walrusmq.broker.groups.classic.classic_group import ClassicGroup
+from walrusmq.broker.groups.consumer import classic_requests, consumer_requests
+from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup
 from walrusmq.broker.groups.members import GroupLimits
 from walrusmq.broker.groups.offsets import GROUP_RECORDS
 from walrusmq.broker.groups.shard import GroupShard

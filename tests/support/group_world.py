@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from walrusmq.broker.coordination.effects import Reply
-from walrusmq.broker.groups.classic_group import ClassicGroup
-from walrusmq.broker.groups.group_messages import Store
+from walrusmq.broker.groups.classic.classic_group import ClassicGroup
+from walrusmq.broker.groups.classic.group_messages import Store
 from walrusmq.broker.groups.members import (
     PENDING_BYTES,
     GroupLimits,

@@ -10,10 +10,10 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from walrusmq.broker.data_folder import NodeIdentity
+from walrusmq.broker.handlers.cluster_view.failover_waits import FailoverWaits
+from walrusmq.broker.handlers.cluster_view.image_cache import MAX_ENCODED_RESPONSES, ImageCache
+from walrusmq.broker.handlers.cluster_view.listed_nodes import ListedNodes
 from walrusmq.broker.handlers.context import Services
-from walrusmq.broker.handlers.failover_waits import FailoverWaits
-from walrusmq.broker.handlers.image_cache import MAX_ENCODED_RESPONSES, ImageCache
-from walrusmq.broker.handlers.listed_nodes import ListedNodes
 from walrusmq.broker.metadata.command_encoding import decode_command, encode_command
 from walrusmq.broker.metadata.commands import CommandListener, RegisterNode
 from walrusmq.broker.metadata.image import ClusterImage

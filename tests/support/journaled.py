@@ -10,9 +10,9 @@ from support.crash_disk import CrashDisk
 from support.segment_stores import Image, a_partition, a_store, acknowledged, append, read_batches
 
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.sealing import seal
 from walrusmq.segments.log.journal_files import JOURNAL_FILES
-from walrusmq.segments.partition import Partition
-from walrusmq.segments.sealing import seal
 
 
 class WorstLuck(random.Random):

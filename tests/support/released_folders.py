@@ -28,7 +28,7 @@ from walrusmq.protocol.messages.offset_for_leader_epoch import (
 )
 from walrusmq.protocol.records.batch import decode_batches
 from walrusmq.runtime.files import OsFiles
-from walrusmq.segments.folder_use import USE_FILE
+from walrusmq.segments.restarts.folder_use import USE_FILE
 
 RELEASES = Path(__file__).parent.parent / "data" / "releases"
 TOPIC, BROKER = 2, 4

@@ -11,10 +11,10 @@ from pathlib import Path
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import Producer, Record, RecordBatch, decode_batches, encode_batch
 from walrusmq.runtime.files import Files, OsFiles
-from walrusmq.segments.folder_use import note_use
+from walrusmq.segments.leader.partition import Appended, Partition
+from walrusmq.segments.leader.sealing import seal
 from walrusmq.segments.log_config import LogConfig
-from walrusmq.segments.partition import Appended, Partition
-from walrusmq.segments.sealing import seal
+from walrusmq.segments.restarts.folder_use import note_use
 from walrusmq.segments.segment import OpenSegment, OpenTransaction, SealedSegment
 from walrusmq.segments.store import SegmentStore
 

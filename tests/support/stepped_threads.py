@@ -17,7 +17,8 @@ import pytest
 
 from walrusmq.runtime import background
 from walrusmq.runtime.time_slicer import TimeSlicer
-from walrusmq.segments import append_queue, commit
+from walrusmq.segments.leader import append_queue
+from walrusmq.segments.sync import commit
 
 MAX_STEPS = 20_000
 """A wait that takes more steps counts as a hang."""

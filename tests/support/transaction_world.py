@@ -20,7 +20,7 @@ from walrusmq.broker.transactions.shard import Request, TransactionShard
 from walrusmq.broker.transactions.transaction import MAX_EPOCH, NOBODY, TRANSACTION_RECORDS, Identity, Transaction
 from walrusmq.protocol.errors import ConcurrentTransactions, CoordinatorNotAvailable, KafkaError, NotCoordinator
 from walrusmq.protocol.records.markers import NO_NUMBER, Marker, is_later
-from walrusmq.runtime.shares import Shares
+from walrusmq.runtime.fair_share import Shares
 from walrusmq.runtime.time_slicer import run_to_end
 
 IDS = ("a", "b")

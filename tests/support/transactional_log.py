@@ -14,8 +14,8 @@ from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.batch import Producer, Record, decode_batches, encode_batch
 from walrusmq.protocol.records.header import TRANSACTIONAL
 from walrusmq.protocol.records.markers import Marker, encode_marker, next_number
-from walrusmq.segments.admission import MARKER, TICKET_MS, Origin, Ticket
-from walrusmq.segments.partition import Appended, Partition
+from walrusmq.segments.leader.partition import Appended, Partition
+from walrusmq.segments.leader.tickets import MARKER, TICKET_MS, Origin, Ticket
 
 READ_COMMITTED = 1
 MAX_EMPTY_FETCHES = 200

@@ -11,5 +11,5 @@
   it is sick, from what the ``watched_files`` have seen. The ``recovery_table`` tells a crash from damage.
 - Clients' regular expressions are ``patterns``, with their ``character_classes``.
 - Network: an ``address``, ``sockets``, and ``tls``.
-- Limits: those of the ``process``, fair ``shares`` for clients, and the ``log_budget`` for floods of log lines.
+- Limits: those of the ``process``, a ``fair_share`` for each client, and the ``log_budget`` for floods of lines.
 """

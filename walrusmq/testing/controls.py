@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any, Literal, TypeVar
 
 from walrusmq.broker.coordination.records import partition_for
-from walrusmq.broker.groups.share_state import ShareState
+from walrusmq.broker.groups.share.share_state import ShareState
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC, is_internal
@@ -22,7 +22,7 @@ from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
 from walrusmq.protocol.errors import CoordinatorLoadInProgress, NotCoordinator, NotLeaderOrFollower
 from walrusmq.runtime.clock import perf_counter
-from walrusmq.segments.partition import Partition
+from walrusmq.segments.leader.partition import Partition
 from walrusmq.testing import faults, maintenance, shares
 from walrusmq.testing.contents import POLL_S, Contents, Group, Member, Span, View, no_group
 from walrusmq.testing.faults import Fault, Request

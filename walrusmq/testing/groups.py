@@ -5,11 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.coordination.records import partition_for
-from walrusmq.broker.groups import consumer_requests, share_requests
-from walrusmq.broker.groups.classic_group import ClassicGroup
-from walrusmq.broker.groups.consumer_group import ConsumerGroup
-from walrusmq.broker.groups.consumer_members import ConsumerMember
-from walrusmq.broker.groups.share_group import ShareGroup
+from walrusmq.broker.groups.assigned.consumer_members import ConsumerMember
+from walrusmq.broker.groups.classic.classic_group import ClassicGroup
+from walrusmq.broker.groups.consumer import consumer_requests
+from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup
+from walrusmq.broker.groups.share import share_requests
+from walrusmq.broker.groups.share.share_group import ShareGroup
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
 from walrusmq.client.committed import decode_assignment
 from walrusmq.client.metadata import TopicPartition
@@ -18,7 +19,7 @@ from walrusmq.testing.shares import stored_states
 
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
-    from walrusmq.segments.partition import Partition
+    from walrusmq.segments.leader.partition import Partition
 
 __tracebackhide__ = True
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Services
 from walrusmq.protocol.errors import NotLeaderOrFollower, UnknownTopicOrPartition
-from walrusmq.segments.partition import Partition
+from walrusmq.segments.leader.partition import Partition
 
 __tracebackhide__ = True
 

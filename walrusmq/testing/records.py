@@ -13,8 +13,8 @@ from walrusmq.client.records import Record
 from walrusmq.protocol.errors import NotLeaderOrFollower
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.batch import decode_batches
-from walrusmq.segments.committed_reads import CommittedRead
-from walrusmq.segments.partition import Partition
+from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.reads.committed_reads import CommittedRead
 from walrusmq.testing.contents import Span, View
 
 __tracebackhide__ = True

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.groups.share_group import ShareGroup
-from walrusmq.broker.groups.share_state import NO_OFFSET, RecordState, ShareState
+from walrusmq.broker.groups.share.share_group import ShareGroup
+from walrusmq.broker.groups.share.share_state import NO_OFFSET, RecordState, ShareState
 from walrusmq.client.metadata import TopicPartition
 
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
-    from walrusmq.segments.partition import Partition
+    from walrusmq.segments.leader.partition import Partition
 
 __tracebackhide__ = True
 

@@ -10,7 +10,7 @@ from walrusmq.broker.transactions.transaction import State
 
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
-    from walrusmq.segments.partition import Partition
+    from walrusmq.segments.leader.partition import Partition
 
 __tracebackhide__ = True
 

@@ -9,8 +9,8 @@ from support.embedded import running_node
 from support.embedded_clusters import members, three_nodes
 from support.waiting import until
 
-from walrusmq.broker.cluster.admission import MAX_NODE_ID
 from walrusmq.broker.cluster.errors import JoinRefused
+from walrusmq.broker.cluster.joins import MAX_NODE_ID
 from walrusmq.broker.cluster.removal import DONE
 from walrusmq.broker.node import Node
 

@@ -11,8 +11,8 @@ from support.embedded import Wire, running_node
 from support.embedded_clusters import members, three_nodes, voters
 from support.waiting import until
 
-from walrusmq.broker.cluster.admission import Admission
 from walrusmq.broker.cluster.errors import RemovedFromCluster
+from walrusmq.broker.cluster.joins import Admission
 from walrusmq.broker.cluster.removal import DONE, Outcome, Removal
 from walrusmq.broker.metadata.commands import NEVER_REGISTERED, ResourceType, SetConfigs, UnregisterNode
 from walrusmq.consensus.raft.configuration import AddLearner, PromoteLearners, RemoveMember

@@ -16,7 +16,7 @@ from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.node import Node
 from walrusmq.protocol.errors import CorruptMessage, KafkaStorageError
-from walrusmq.segments.partition import Partition
+from walrusmq.segments.leader.partition import Partition
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.parametrize("where", ["open", "sealed", "remote"])]
 

@@ -20,7 +20,7 @@ from walrusmq.broker.node import Node
 from walrusmq.consensus.errors import MetadataDamaged
 from walrusmq.protocol.messages.produce import PartitionProduceData
 from walrusmq.protocol.records.batch import Producer
-from walrusmq.segments import thresholds
+from walrusmq.segments.leader import thresholds
 from walrusmq.segments.log import index_files
 from walrusmq.segments.log.expected_files import EXPECTED_FILE
 

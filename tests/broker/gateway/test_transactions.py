@@ -13,7 +13,7 @@ from support.embedded import Wire, running_node
 from support.waiting import PATIENCE_S, until
 from support.wire_transactions import Route, WireProducer
 
-from walrusmq.broker.handlers.failover_waits import FailoverWaits
+from walrusmq.broker.handlers.cluster_view.failover_waits import FailoverWaits
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.describe_transactions import DescribeTransactionsRequest

@@ -11,7 +11,7 @@ from support.seeds import seeds
 from walrusmq.broker.coordination.effects import NO_PRODUCER_ID, OldConnection, Reply, Work, Write
 from walrusmq.broker.coordination.live_records import LiveRecords
 from walrusmq.broker.groups import pending_offsets
-from walrusmq.broker.groups.consumer_rules import ConsumerRules
+from walrusmq.broker.groups.assigned.consumer_rules import ConsumerRules
 from walrusmq.broker.groups.members import GroupLimits
 from walrusmq.broker.groups.offsets import GROUP_RECORDS, CommittedOffset
 from walrusmq.broker.groups.shard import MAX_CONNECTIONS_KEPT, GroupShard, Removal
@@ -21,7 +21,7 @@ from walrusmq.protocol.errors import NotCoordinator
 from walrusmq.protocol.records.batch import Record
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.time_slicer import run_to_end
-from walrusmq.segments.admission import Origin, Ticket
+from walrusmq.segments.leader.tickets import Origin, Ticket
 
 GROUPS = ("g", "h")
 KEYS = [("t", 0), ("t", 1)]

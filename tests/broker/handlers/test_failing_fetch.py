@@ -11,7 +11,7 @@ from support.embedded_clusters import leading, put, roll, three_nodes
 from support.reading import found_in, only_partition
 from support.waiting import until
 
-from walrusmq.broker.handlers import fetch_errors
+from walrusmq.broker.handlers.records import fetch_errors
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.fetch import FetchPartition
 from walrusmq.protocol.messages.metadata import MetadataRequest

@@ -12,7 +12,7 @@ from support.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.reading import found_in
 from support.waiting import until
 
-from walrusmq.broker.handlers.fetch_sessions import FINAL_EPOCH, INITIAL_EPOCH
+from walrusmq.broker.handlers.records.fetch_sessions import FINAL_EPOCH, INITIAL_EPOCH
 from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.broker.node import Node
 from walrusmq.protocol.error_codes import ErrorCode

@@ -216,7 +216,7 @@ async def test_producer_ids_are_unique_across_restarts(tmp_path: Path) -> None:
 async def test_a_batch_waits_for_earlier_ones_that_the_last_leader_hands_over(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("walrusmq.segments.append_queue.MAX_EARLY_S", 3600)
+    monkeypatch.setattr("walrusmq.segments.leader.append_queue.MAX_EARLY_S", 3600)
 
     async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as other:
         await create_topic(wire, "t")

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from support.handler_fakes import FakeConnection, FakeContext, FakeNode, answer
 
-from walrusmq.broker.handlers.image_cache import MAX_ENCODED_RESPONSES
+from walrusmq.broker.handlers.cluster_view.image_cache import MAX_ENCODED_RESPONSES
 from walrusmq.broker.handlers.metadata import MIN_PARTITIONS_TO_KEEP, metadata
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition, RolloverReason, RolloverSegment
 from walrusmq.broker.server.handling import EncodedResponse

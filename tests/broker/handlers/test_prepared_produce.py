@@ -25,7 +25,7 @@ from walrusmq.protocol.records.batch import Producer, Record, decode_batches, en
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.crc import crc32c
 from walrusmq.protocol.records.header import CODEC_AT
-from walrusmq.segments import append_queue
+from walrusmq.segments.leader import append_queue
 
 NOW_MS = 1_700_000_000_000
 VERSION = 12

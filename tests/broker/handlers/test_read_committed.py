@@ -18,7 +18,7 @@ from walrusmq.broker.node import Node
 from walrusmq.protocol.messages.describe_producers import DescribeProducersRequest, TopicRequest
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest
 from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
-from walrusmq.segments.partition import Partition
+from walrusmq.segments.leader.partition import Partition
 
 Setup = tuple[Node, Wire, Partition]
 

@@ -8,8 +8,8 @@ from support.embedded_clusters import leading, put, roll, three_nodes
 from support.group_members import commit, join_request, loaded, make_coordinator
 from support.waiting import until
 
-from walrusmq.broker.groups.share_group import STATES_PER_REQUEST
-from walrusmq.broker.groups.share_state import RecordState, Run, ShareKey
+from walrusmq.broker.groups.share.share_group import STATES_PER_REQUEST
+from walrusmq.broker.groups.share.share_state import RecordState, Run, ShareKey
 from walrusmq.broker.metadata.commands import COPIES_LEVEL
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.protocol.errors import ErrorCode, FencedLeaderEpoch, FencedStateEpoch, GroupIdNotFound

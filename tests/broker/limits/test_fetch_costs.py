@@ -6,8 +6,8 @@ import pytest
 from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.waiting import until
 
-from walrusmq.broker.handlers import fetch_sessions
-from walrusmq.broker.handlers.fetch_sessions import FetchSessions, PartitionKey, WantedPartition
+from walrusmq.broker.handlers.records import fetch_sessions
+from walrusmq.broker.handlers.records.fetch_sessions import FetchSessions, PartitionKey, WantedPartition
 from walrusmq.broker.server.response_writer import REFILL_BYTES
 from walrusmq.protocol.errors import FetchSessionIdNotFound
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic

@@ -18,8 +18,8 @@ from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch
 from walrusmq.runtime.files import Buffer, OsFiles
-from walrusmq.segments import slow_writes
-from walrusmq.segments.partition import SLOW_WRITE_S
+from walrusmq.segments.leader import slow_writes
+from walrusmq.segments.leader.partition import SLOW_WRITE_S
 
 VERSION = 12
 STALL_S = 0.2
@@ -29,7 +29,7 @@ STALL_S = 0.2
 def slow_writes_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """Restore the real threshold, which conftest.py turns off."""
     monkeypatch.setattr(slow_writes, "SLOW_WRITE_S", SLOW_WRITE_S)
-    monkeypatch.setattr("walrusmq.segments.partition.SLOW_WRITE_S", SLOW_WRITE_S)
+    monkeypatch.setattr("walrusmq.segments.leader.partition.SLOW_WRITE_S", SLOW_WRITE_S)
 
 
 class StallingFiles(OsFiles):

@@ -13,7 +13,7 @@ from support.waiting import until
 
 from walrusmq import Admin
 from walrusmq.broker.monitoring import catching_up
-from walrusmq.broker.partitions.inventory import Inventory
+from walrusmq.broker.repair.inventory import Inventory
 from walrusmq.runtime.time_slicer import run_to_end
 from walrusmq.segments.log_config import LogConfig
 

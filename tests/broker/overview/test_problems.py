@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 from support.made_up_images import image_with
 
-from walrusmq.broker.handlers.copy_counts import count_copies
+from walrusmq.broker.handlers.cluster_view.copy_counts import count_copies
 from walrusmq.broker.overview.problems import FAILOVER_S, Health, warnings
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.messages.internal.describe_activity import DescribeActivityResponse, Repair

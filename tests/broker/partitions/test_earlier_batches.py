@@ -15,7 +15,7 @@ from walrusmq.broker.partitions import earlier_batches
 from walrusmq.consensus.transport.errors import PeerUnreachable
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.records.batch import Producer
-from walrusmq.segments import append_queue
+from walrusmq.segments.leader import append_queue
 from walrusmq.segments.log.open_log import OpenLog
 
 RETRY = ErrorCode.NOT_LEADER_OR_FOLLOWER

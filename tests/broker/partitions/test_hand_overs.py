@@ -18,7 +18,7 @@ from walrusmq.consensus.transport.errors import ConnectionLost, PeerUnreachable
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.internal.hand_over_batches import BatchOutcome, HandOverBatchesResponse
 from walrusmq.protocol.records.batch import Producer, decode_batches
-from walrusmq.segments.queued_batches import QueuedBatch
+from walrusmq.segments.leader.queued_batches import QueuedBatch
 
 STORED, NOT_LEADER, TIMED_OUT = ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.REQUEST_TIMED_OUT
 

@@ -14,7 +14,7 @@ from support.waiting import until
 
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
 from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record, encode_batch
-from walrusmq.segments.partition import Partition
+from walrusmq.segments.leader.partition import Partition
 from walrusmq.testing.maintenance import roll_over, seal_expired
 
 DAY_MS = 86_400_000

@@ -20,11 +20,13 @@ from support.waiting import until
 
 from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.protocol.records.batch import Record, encode_batch
-from walrusmq.segments import compaction, follower_log, thresholds
+from walrusmq.segments.follower import follower_log
+from walrusmq.segments.leader import thresholds
+from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition_log import PartitionLog
 from walrusmq.segments.log import indexes
 from walrusmq.segments.log.transactions import Aborts, Transactions
-from walrusmq.segments.partition import Partition
-from walrusmq.segments.partition_log import PartitionLog
+from walrusmq.segments.sealed import compaction
 
 pytestmark = pytest.mark.slow
 

@@ -17,7 +17,7 @@ from support.transactional_producer import TransactionalProducer
 from support.waiting import until
 
 from walrusmq.broker.data_folder import DataFolderError
-from walrusmq.broker.groups.share_state import Run, ShareKey
+from walrusmq.broker.groups.share.share_state import Run, ShareKey
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.object_store import snapshot_objects

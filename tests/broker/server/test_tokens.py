@@ -15,7 +15,7 @@ from support.embedded import Wire
 from support.logins import Issuer, log_in, login_settings, node_with_logins
 from support.waiting import until
 
-from walrusmq.broker.assembly.admittance import login_rules
+from walrusmq.broker.assembly.logins import login_rules
 from walrusmq.broker.node import Node
 from walrusmq.broker.server import tokens
 from walrusmq.broker.server.mechanisms import Refused

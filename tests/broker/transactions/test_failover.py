@@ -14,7 +14,7 @@ from support.waiting import until
 from walrusmq.broker.coordination.state_log import state_partition
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.broker.node import Node
-from walrusmq.broker.partitions.member_changes import wanted_change
+from walrusmq.broker.replication.member_changes import wanted_change
 
 pytestmark = pytest.mark.slow
 

@@ -16,7 +16,7 @@ from support.reading import only_partition
 from support.waiting import until
 from support.wire_transactions import Route, WireProducer
 
-from walrusmq.broker.handlers.produce_fast_path import ProduceFastPath
+from walrusmq.broker.handlers.records.produce_fast_path import ProduceFastPath
 from walrusmq.broker.node import Node
 from walrusmq.broker.transactions import overdue
 from walrusmq.protocol.errors import ErrorCode
@@ -24,7 +24,7 @@ from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.protocol.records.header import TRANSACTIONAL
 from walrusmq.protocol.records.markers import Marker
-from walrusmq.segments.admission import Origin, Ticket
+from walrusmq.segments.leader.tickets import Origin, Ticket
 
 ONE_COPY = {"default_replication_factor": 1, "transaction_state_log_replication_factor": 1}
 both_protocols = pytest.mark.parametrize("adds", [False, True], ids=["first protocol", "second protocol"])

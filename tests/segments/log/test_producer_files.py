@@ -11,11 +11,11 @@ from support.segment_stores import NOW_MS, Image, a_partition, a_store, append, 
 
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.runtime.files import OsFiles
+from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log.partition_folder import PRODUCERS, PartitionFolder
 from walrusmq.segments.log.producer_files import load_producers, read_producers, write_producers
 from walrusmq.segments.log.producers import ProducerBatch, Producers, ProducerSnapshot
 from walrusmq.segments.log_config import Durability, LogConfig
-from walrusmq.segments.partition import Partition
 from walrusmq.segments.store import SegmentStore
 
 NEVER = LogConfig(durability=Durability.NEVER)

@@ -25,11 +25,11 @@ from support.segment_stores import (
 
 from walrusmq.protocol.errors import KafkaStorageError, OutOfOrderSequenceNumber
 from walrusmq.protocol.records.batch import Producer
-from walrusmq.segments import thresholds
+from walrusmq.segments.leader import thresholds
+from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log import index_files
 from walrusmq.segments.log.checkpoint import read_checkpoint
 from walrusmq.segments.log_config import Durability, LogConfig
-from walrusmq.segments.partition import Partition
 from walrusmq.segments.store import SegmentStore
 
 NEVER = LogConfig(durability=Durability.NEVER)

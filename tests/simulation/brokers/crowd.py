@@ -18,7 +18,7 @@ from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from walrusmq.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from walrusmq.protocol.records import batch
-from walrusmq.segments.shared import FILE_THREADS
+from walrusmq.segments.resources import FILE_THREADS
 
 if TYPE_CHECKING:
     from simulation.brokers.world import BrokerWorld

@@ -66,7 +66,7 @@ def play(script: Script, edits: tuple[Edit, ...] = (), show: Callable[[str], Non
 
 
 ANSWERS = "broker.replication.answers:Answers"
-FAILOVER = "broker.partitions.failover:Failover"
+FAILOVER = "broker.replication.failover:Failover"
 FOLLOWERS = "broker.replication.followers:Followers"
 IMAGE = "broker.metadata.image_state:ImageState"
 
@@ -167,7 +167,7 @@ OPEN_SEGMENTS = (
         "a seal has too few holders",
         scenarios.the_leader_and_a_follower_die,
         checks.ENOUGH_COPIES,
-        (Edit("broker.partitions.seals:Seals.record", "min(needed, len(old.members))", "1"),),
+        (Edit("broker.replication.seals:Seals.record", "min(needed, len(old.members))", "1"),),
     ),
     Mistake(
         "holders don't sync",
@@ -213,7 +213,7 @@ OPEN_SEGMENTS = (
         (
             Edit("broker.replication.questions:Questions._send", "if response.has_advanced:", "if False:"),
             Edit(f"{ANSWERS}._begin", "(segment, closer, work)", "object()"),
-            Edit("segments.offers:Offers.take", "if snapshot and self", "if False and self"),
+            Edit("segments.follower.offers:Offers.take", "if snapshot and self", "if False and self"),
             Edit("broker.partitions.rollovers:Rollovers.__init__", "CLOSES_AT_ONCE", "10_000"),
         ),
     ),
@@ -226,7 +226,7 @@ SEALED_SEGMENTS = (
         checks.HOLDERS,
         (
             Edit(
-                "broker.partitions.holder_changes:HolderChanges.ask",
+                "broker.repair.holder_changes:HolderChanges.ask",
                 "size_bytes=segment.size_bytes",
                 "size_bytes=0 if new else segment.size_bytes",
             ),
@@ -251,7 +251,7 @@ SEALED_SEGMENTS = (
         "a new copy isn't kept for its proposal",
         scenarios.a_repair_arrives_after_an_inventory,
         checks.HOLDERS,
-        (Edit("broker.replication.transfers:Transfers.kept_generations", "each.current == current.segment", "False"),),
+        (Edit("broker.repair.transfers:Transfers.kept_generations", "each.current == current.segment", "False"),),
     ),
     Mistake(
         "a node removes files before it has caught up",

@@ -461,7 +461,7 @@ class StoreMistake(NamedTuple):
 
 
 TRUSTS_THE_OBJECT = Edit(
-    "broker.partitions.inventory:Inventory._is_last_copy", "not await stored.is_intact(segment)", "False"
+    "broker.repair.inventory:Inventory._is_last_copy", "not await stored.is_intact(segment)", "False"
 )
 STORE_MISTAKES = (
     StoreMistake(

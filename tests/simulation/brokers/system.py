@@ -27,9 +27,9 @@ from simulation.brokers import tcp, threads
 from simulation.brokers.process import Running
 from simulation.events import US_PER_S
 
-from walrusmq.broker.cluster import admission, heartbeats
+from walrusmq.broker.cluster import heartbeats, joins
 from walrusmq.broker.metadata.proposer import Proposer
-from walrusmq.broker.partitions import scrubber
+from walrusmq.broker.repair import scrubber
 from walrusmq.broker.server import request_memory
 from walrusmq.broker.transactions import overdue
 from walrusmq.consensus import metadata_log, reserve
@@ -38,8 +38,8 @@ from walrusmq.consensus.transport.limits import TransportTimes
 from walrusmq.metrics import loop_lag
 from walrusmq.protocol.errors import RequestTimedOut
 from walrusmq.runtime import clock
-from walrusmq.segments import commit
 from walrusmq.segments.log import index_files, journal_files
+from walrusmq.segments.sync import commit
 
 PACKAGES = ("broker", "consensus", "segments", "runtime", "metrics")
 NOT_SIMULATED = ("walrusmq.broker.overview.pages", "walrusmq.metrics.exporter", "walrusmq.runtime.loop_thread")
@@ -154,7 +154,7 @@ def _economise() -> None:
 
     heartbeats.HEARTBEAT_S = 0.3
     RaftConfig.__init__.__kwdefaults__["heartbeat_s"] = 0.2
-    metadata_log.EXPIRY_EVERY_S = admission.VOTER_CHECK_S = 0.25
+    metadata_log.EXPIRY_EVERY_S = joins.VOTER_CHECK_S = 0.25
     scrubber.PAUSE_BYTES = 6 << 20
     loop_lag.TICK_SECONDS = 60.0
     overdue.OVERDUE_MS, overdue.CHECK_S = 1_000, 1.0  # so that live transactions are asked about too

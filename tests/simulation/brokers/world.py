@@ -43,9 +43,11 @@ from simulation.trace import Trace
 from simulation.violations import Violation
 from support.buckets import MemoryBucket
 
-from walrusmq.broker.replication.transfers import SegmentName
+from walrusmq.broker.repair.transfers import SegmentName
 from walrusmq.consensus.metadata_log import MetadataLog
-from walrusmq.segments import follower_log, journal, thresholds
+from walrusmq.segments.follower import follower_log
+from walrusmq.segments.leader import thresholds
+from walrusmq.segments.sync import journal
 
 STARTS = "a new cluster starts"
 WRITABLE = "once the faults end, every partition takes records"

@@ -1,0 +1,155 @@
+"""The cleaner compacts the partitions that this node leads, one at a time, the dirtiest first."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Iterator
+from typing import TYPE_CHECKING, TypeVar
+
+from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.runtime.tasks import Tasks
+
+if TYPE_CHECKING:
+    from walrusmq.broker.compaction.compaction_rounds import CompactionRounds
+    from walrusmq.broker.metadata.image import ClusterImage
+    from walrusmq.broker.partitions.led_partitions import LedPartitions
+    from walrusmq.broker.repair.holder_changes import HolderChanges
+    from walrusmq.broker.settings import Settings
+    from walrusmq.metrics import Metrics
+    from walrusmq.runtime.clock import Clock
+    from walrusmq.segments.leader.partition import Partition
+    from walrusmq.segments.log_config import Compaction
+    from walrusmq.segments.store import SegmentStore
+
+logger = logging.getLogger("walrusmq.cleaner")
+
+T = TypeVar("T")
+
+#: The minimum interval between checks, whatever ``log.cleaner.backoff.ms`` says.
+SHORTEST_BACKOFF_S = 0.01
+#: How long a partition that couldn't be compacted is left alone.
+RETRY_AFTER_FAILURE_S = 60.0
+
+
+class Cleaner:
+    """Checks for partitions to compact every ``log.cleaner.backoff.ms``."""
+
+    def __init__(
+        self,
+        settings: Settings,
+        clock: Clock,
+        image: ClusterImage,
+        changes: Callable[[], HolderChanges],
+        store: SegmentStore,
+        led: LedPartitions,
+        metrics: Metrics,
+    ) -> None:
+        self._settings = settings
+        self._clock = clock
+        self._image = image
+        self._changes = changes
+        self._store = store
+        self._led = led
+        self._metrics = metrics
+        self._tasks = Tasks(logger)
+        self._is_at_work = asyncio.Lock()
+        self._rounds: CompactionRounds | None = None
+        self._failed_until_s: dict[Partition, float] = {}
+        self._waiting: set[Partition] = set()
+        """The partitions that were already logged as waiting for a dead node."""
+
+    def start(self) -> None:
+        """Start the periodic check."""
+        self._tasks.every(self._backoff_s, self._look, "a compaction round")
+
+    async def stop(self) -> None:
+        """Abandon the current round, and stop."""
+        await self._tasks.end()
+        if self._rounds is not None:
+            await self._rounds.stop()
+
+    async def compact_all(self) -> None:
+        """Compact every partition that has new sealed segments, however little of its log is new.
+
+        Raises the error if a partition can't be compacted.
+        """
+        async with self._is_at_work:
+            for partition, rules in self._compacted():
+                due = await self._loaded_rounds().due(partition, rules._replace(min_dirty_share=-1.0))
+                if due is not None:
+                    await self._loaded_rounds().run(due)
+
+    def _backoff_s(self) -> float:
+        return max(self._settings.log_cleaner_backoff_ms / 1000, SHORTEST_BACKOFF_S)
+
+    async def _look(self) -> None:
+        async with self._is_at_work:
+            self._failed_until_s = {each: until_s for each, until_s in self._failed_until_s.items() if not each.is_gone}
+            self._waiting = {each for each in self._waiting if not each.is_gone}
+            if requested := list(self._compacted()):
+                await self._compact(requested)
+
+    def _compacted(self) -> Iterator[tuple[Partition, Compaction]]:
+        """The partitions of compacted topics, except those that failed recently."""
+        now_s = self._clock.monotonic()
+        for partition in self._led:
+            rules = partition.config.compaction
+            if rules is None or now_s < self._failed_until_s.get(partition, 0.0):
+                continue
+            if self._is_whole(partition):
+                yield partition, rules
+
+    def _is_whole(self, partition: Partition) -> bool:
+        """Whether all sealed segments are here. If not, the reconciler brings them."""
+        elsewhere = [each for each in partition.chain.sealed if each.size_bytes and not self._store.holds(each)]
+        unreadable = [
+            each for each in elsewhere if not (each.stored_key or any(map(self._image.is_live, each.members)))
+        ]
+        down = {node for segment in unreadable for node in segment.members}
+        if not down:
+            self._waiting.discard(partition)
+        elif partition not in self._waiting:
+            self._waiting.add(partition)
+            logger.warning(
+                "%s can't be compacted until node %s is back, because that node holds some of its segments",
+                partition,
+                ", ".join(map(str, sorted(down))),
+            )
+        return not elsewhere
+
+    async def _compact(self, requested: list[tuple[Partition, Compaction]]) -> None:
+        rounds = self._loaded_rounds()
+        rounds.forget_closed()
+        due = [
+            each
+            for partition, rules in requested
+            if (each := await self._tried(partition, rounds.due(partition, rules))) is not None
+        ]
+        for each in sorted(due, key=lambda each: each.plan.dirty_share, reverse=True):
+            await self._tried(each.partition, rounds.run(each))
+
+    def _loaded_rounds(self) -> CompactionRounds:
+        if self._rounds is None:
+            from walrusmq.broker.compaction.compaction_rounds import CompactionRounds
+
+            self._rounds = CompactionRounds(self._clock, self._image, self._changes(), self._store, self._metrics)
+        return self._rounds
+
+    async def _tried(self, partition: Partition, work: Awaitable[T]) -> T | None:
+        """Return the result of ``work``. If it fails, return None and skip the partition for a while."""
+        try:
+            return await work
+        except Exception as error:
+            if not partition.is_gone:
+                self._metrics.compaction_failures += 1
+                self._failed_until_s[partition] = self._clock.monotonic() + RETRY_AFTER_FAILURE_S
+                logger.error(
+                    "%s can't be compacted, retrying in %d s: %s",
+                    partition,
+                    RETRY_AFTER_FAILURE_S,
+                    error,
+                    exc_info=None if isinstance(error, KafkaError | OSError | DamagedLog) else error,
+                )
+            return None

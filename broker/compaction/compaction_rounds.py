@@ -1,0 +1,278 @@
+"""Compaction rounds for a partition: decides when one is due, and runs it on a background thread.
+
+Other holders copy each rewritten segment. It takes effect once the metadata log records it, so
+a round can be interrupted at any moment.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import NamedTuple, TypeVar
+
+from walrusmq.broker.metadata.commands import Confirmation
+from walrusmq.broker.metadata.holders import wanted_holders
+from walrusmq.broker.metadata.image import ClusterImage, StaleCompaction, StaleMove
+from walrusmq.broker.metadata.members import min_insync
+from walrusmq.broker.repair.holder_changes import Answers, HolderChanges, refusals
+from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
+from walrusmq.metrics import Metrics
+from walrusmq.protocol.errors import NotEnoughReplicas, UnknownTopicId
+from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.runtime.background import Background, Pace
+from walrusmq.runtime.clock import Clock
+from walrusmq.runtime.files import Files
+from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
+from walrusmq.segments.log_config import FOREVER, Compaction
+from walrusmq.segments.sealed.compacted_files import (
+    CompactedFiles,
+    first_timestamp,
+    read_cleaned_offset,
+    write_cleaned_offset,
+)
+from walrusmq.segments.sealed.compaction import (
+    DEFAULT_MAX_KEYS,
+    CleaningPlan,
+    CompactionRules,
+    NewestOffsets,
+    plan_cleaning,
+)
+from walrusmq.segments.sealed.local_segments import LocalSegment
+from walrusmq.segments.segment import SealedSegment
+from walrusmq.segments.store import SegmentStore
+
+logger = logging.getLogger("walrusmq.cleaner")
+
+T = TypeVar("T")
+
+
+class DueRound(NamedTuple):
+    """A partition that is to be compacted, and how."""
+
+    partition: Partition
+    rules: Compaction
+    plan: CleaningPlan
+    cleaned_offset: int
+
+
+class _SegmentsGone(Exception):
+    """The segments were removed, or the partition moved. The round ends, and the next one starts afresh."""
+
+
+class _WhileLed(Pace):
+    """Ends a round when its partition leaves this node.
+
+    Before `COPIES_LEVEL`, the next leader reuses the round's generation numbers. If the partition comes back, those
+    files hold live records.
+    """
+
+    def __init__(self, pace: Pace, partition: Partition) -> None:
+        super().__init__()
+        self._pace = pace
+        self._partition = partition
+
+    def step(self) -> None:
+        self._pace.step()
+        if self._partition.is_gone:
+            raise _SegmentsGone
+
+
+class CompactionRounds:
+    """Each call may raise KafkaError, OSError, DamagedLog, and WorkStopped once `stop` was called."""
+
+    def __init__(
+        self, clock: Clock, image: ClusterImage, changes: HolderChanges, store: SegmentStore, metrics: Metrics
+    ) -> None:
+        self._clock = clock
+        self._image = image
+        self._changes = changes
+        self._store = store
+        self._metrics = metrics
+        self._background = Background("walrus-cleaner")
+        self._pace = Pace()
+        self._cleaned_offsets: dict[Partition, tuple[int, int]] = {}
+        """With the leader epoch in which it was reached."""
+
+    async def stop(self) -> None:
+        """Abandon the current round, and stop the thread."""
+        self._pace.stop()
+        await self._background.stop()
+
+    def forget_closed(self) -> None:
+        """Forget the partitions that are gone."""
+        self._cleaned_offsets = {each: offset for each, offset in self._cleaned_offsets.items() if not each.is_gone}
+
+    async def due(self, partition: Partition, rules: Compaction) -> DueRound | None:
+        """The round that is due for a partition, if any."""
+        if not partition.chain.sealed or partition.is_gone or len(self._image.live_nodes) < self._needed(partition):
+            return None
+        folder, now_ms = partition.log.folder, self._clock.now_ms()
+        cleaned_offset, epoch = self._cleaned_offsets.get(partition, (0, None))
+        if epoch != partition.leader_epoch:
+            epoch = partition.leader_epoch
+            cleaned_offset = await self._background.run(partial(read_cleaned_offset, self._store.files, folder, epoch))
+            self._cleaned_offsets[partition] = cleaned_offset, epoch
+        stable_offset = partition.last_stable_offset
+        if partition.config.is_stored:  # a restore aborts these, even if the open segment has committed them
+            crossing = self._image.partition(partition.topic_id, partition.index).open.transactions
+            stable_offset = min([stable_offset, *(each.first_offset for each in crossing)])
+        sealed = [segment for segment in partition.chain.sealed if segment.end_offset <= stable_offset]
+        if rules.min_lag_ms:
+            sealed = await self._background.run(partial(_dated, self._store.files, folder, sealed, cleaned_offset))
+        plan = plan_cleaning(sealed, cleaned_offset, now_ms, rules.min_lag_ms)
+        if not plan.dirty:
+            return None
+        if plan.dirty_share <= rules.min_dirty_share:
+            if rules.max_lag_ms == FOREVER:
+                return None
+            work = partial(first_timestamp, self._store.files, folder, plan.dirty[0])
+            if await self._background.run(work) > now_ms - rules.max_lag_ms:  # without a timestamp, it may be overdue
+                return None
+        return DueRound(partition, rules, plan, cleaned_offset)
+
+    async def run(self, due: DueRound) -> None:
+        """Compact a partition as far as its keys fit in memory."""
+        partition = due.partition
+        if partition.is_gone:
+            return
+        before, epoch = list(partition.chain.sealed), partition.leader_epoch
+        began_s = self._clock.monotonic()
+        newest = NewestOffsets(DEFAULT_MAX_KEYS)
+        files = self._files_of(partition, due.rules)
+        try:
+            await self._read(partition, due.plan.dirty, partial(files.note, due.plan.dirty, due.cleaned_offset, newest))
+            segments = list(partition.chain.sealed)
+            for segment in segments:
+                if segment.first_offset < newest.end_offset:
+                    # keep the last segment, or readers would find nothing before an empty open segment
+                    await self._compact(partition, files, segment, newest, may_leave=segment is not segments[-1])
+        except _SegmentsGone:
+            return
+        cleaned_offset = max(newest.end_offset, due.cleaned_offset)
+        self._cleaned_offsets[partition] = cleaned_offset, epoch
+        await self._background.run(
+            partial(write_cleaned_offset, self._store.files, partition.log.folder, cleaned_offset, epoch)
+        )
+        old_bytes = _bytes_before(before, cleaned_offset)
+        new_bytes = _bytes_before(partition.chain.sealed, cleaned_offset)
+        self._metrics.compactions += 1
+        self._metrics.compaction_bytes += max(0, old_bytes - new_bytes)
+        if newest.unread:
+            logger.warning(
+                "%s: compaction kept %d batches that it can't read; the last is at %s",
+                partition,
+                newest.unread,
+                newest.why_unread,
+            )
+        logger.info(
+            "compacted %s up to offset %d in %.1f s: %d bytes of sealed segments became %d",
+            partition,
+            cleaned_offset,
+            self._clock.monotonic() - began_s,
+            old_bytes,
+            new_bytes,
+        )
+
+    def _files_of(self, partition: Partition, rules: Compaction) -> CompactedFiles:
+        partition.load()
+        now_ms, producers = self._clock.now_ms(), partition.producers
+        return CompactedFiles(
+            self._store.files,
+            partition.log.folder,
+            CompactionRules(
+                now_ms,
+                rules.delete_retention_ms,
+                producers.last_offsets(now_ms),
+                partition.config.max_unpacked_bytes,
+                producers.last_markers(now_ms),
+            ),
+            _WhileLed(self._pace, partition),
+            partition.crossing_aborts(),
+        )
+
+    async def _compact(
+        self,
+        partition: Partition,
+        files: CompactedFiles,
+        segment: SealedSegment,
+        newest: NewestOffsets,
+        *,
+        may_leave: bool,
+    ) -> None:
+        """Compact one segment. Raises _SegmentsGone."""
+        name = SegmentName(partition.topic_id, partition.index, segment.id)
+        current = find_sealed(self._image, name)
+        if partition.is_gone or current is None or current.segment.generation != segment.generation:
+            raise _SegmentsGone
+        confirmed = self._changes.own_confirmation()
+        try:
+            current, generation = await self._changes.begin_generation(current)
+            work = partial(files.compact, current.segment, newest, generation, may_leave=may_leave)
+            new = await self._read(partition, [current.segment], work)
+            if new is None:
+                self._changes.transfers.abandon(name, generation)
+                return
+            try:
+                await self._record(partition, current, new, confirmed)
+            except (StaleCompaction, StaleMove, UnknownTopicId):
+                await self._background.run(partial(partition.log.folder.remove_log, segment.id, generation))
+                raise
+        except (StaleCompaction, StaleMove, UnknownTopicId) as error:
+            raise _SegmentsGone from error
+        finally:
+            self._changes.transfers.kept_generations(name)
+
+    async def _record(self, partition: Partition, current: LocalSegment, new: SealedSegment, answers: Answers) -> None:
+        """Have the other wanted nodes copy a new generation, and record it. Raises KafkaError."""
+        image, changes = self._image, self._changes
+        if partition.is_gone or find_sealed(image, name_of(current)) != current:
+            raise StaleMove("the segment has changed")
+        if not new.size_bytes:
+            await changes.record(current, [], new=new)
+            return
+        unstored = replace(current.segment, stored_key="")  # the store has only the old generation
+        wanted = wanted_holders(image, image.partition(partition.topic_id, partition.index), unstored, partition.config)
+        answers |= await changes.ask(
+            current, [each for each in wanted if each not in answers and image.is_live(each)], new
+        )
+        holders = [each for each, answer in answers.items() if isinstance(answer, Confirmation)]
+        if partition.is_gone or find_sealed(image, name_of(current)) != current:
+            raise StaleMove("the segment has changed")
+        if len(holders) < self._needed(partition):
+            await changes.record(current, current.segment.members)  # so that no node keeps the new log
+            raise NotEnoughReplicas(f"too few nodes have copied the compacted segment {new.id}: {refusals(answers)}")
+        await changes.record(current, holders, answers, new)
+
+    def _needed(self, partition: Partition) -> int:
+        """How many nodes must have a new generation before it counts."""
+        return min_insync(self._image, self._image.partition(partition.topic_id, partition.index), partition.config)
+
+    async def _read(self, partition: Partition, segments: Sequence[SealedSegment], work: Callable[[], T]) -> T:
+        """Run work that reads these segments. Raises _SegmentsGone if it fails because one has changed or is mended."""
+        try:
+            return await self._background.run(work)
+        except (FileNotFoundError, DamagedLog) as error:
+            for segment in segments:
+                current = find_sealed(self._image, SegmentName(partition.topic_id, partition.index, segment.id))
+                if current is None or current.segment != segment or await self._changes.transfers.is_mended(current):
+                    raise _SegmentsGone from error
+            raise
+
+
+def _dated(
+    files: Files, folder: PartitionFolder, sealed: Sequence[SealedSegment], cleaned_offset: int
+) -> list[SealedSegment]:
+    """The segments. New ones without timestamps have their file's time instead. Raises OSError."""
+    return [
+        replace(segment, max_timestamp=files.modified_ms(folder.file(segment.id, LOG, segment.generation)))
+        if segment.max_timestamp < 0 < segment.size_bytes and segment.end_offset > cleaned_offset
+        else segment
+        for segment in sealed
+    ]
+
+
+def _bytes_before(sealed: Sequence[SealedSegment], offset: int) -> int:
+    return sum(segment.size_bytes for segment in sealed if segment.first_offset < offset)

@@ -1,0 +1,364 @@
+"""What consumer groups (KIP-848) and share groups (KIP-932) have in common: the broker assigns their partitions.
+
+That is membership, deadlines, the target, and the turns in which changes are stored. It has no I/O and no clock.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+
+from walrusmq.broker.coordination.effects import Reply, Work, Write
+from walrusmq.broker.coordination.records import StateRecord
+from walrusmq.broker.groups.assigned.consumer_members import (
+    AWAY_EPOCH,
+    JOIN_EPOCH,
+    ConsumerMember,
+    ConsumerRoster,
+    Progress,
+)
+from walrusmq.broker.groups.assigned.consumer_records import StoredGroup
+from walrusmq.broker.groups.assigned.consumer_rules import GroupRules
+from walrusmq.broker.groups.assigned.reconciliation import gone_away
+from walrusmq.broker.groups.assigned.targets import FIRST_EPOCH, Plan, Planner
+from walrusmq.broker.groups.assigned.turns import Request, Turns
+from walrusmq.broker.groups.classic.classic_group import ClassicGroup
+from walrusmq.broker.groups.members import GroupLimits, MemberSession, bytes_of_group
+from walrusmq.protocol.errors import (
+    GroupMaxSizeReached,
+    KafkaError,
+    NotCoordinator,
+    UnreleasedInstanceId,
+)
+from walrusmq.runtime.time_slicer import Steps
+
+#: The heartbeat interval after a change. Once the group is stable, it doubles until it is the configured one.
+QUICK_INTERVAL_MS = 100
+#: But a group sends at most 500 quick heartbeats a second.
+INTERVAL_MS_PER_MEMBER = 2
+#: A turn spends this many steps on a new target, well under 100 ms. The rest runs while the group answers as before.
+STEPS_PER_TURN = 30_000
+#: A turn takes no more requests once the changed members use this much memory. Their records take some milliseconds.
+BYTES_PER_TURN = 300_000
+#: The delay before a member is removed again, if its removal couldn't be stored.
+RETRY_MS = 1000
+#: What a consumer group needs more than an empty classic one, measured with Python 3.11.
+CONSUMER_GROUP_BYTES = 2000
+
+
+class AssignedGroup(ABC):
+    """One group. Its requests are steps that are passed to `submit`. Only they may change the members."""
+
+    def __init__(
+        self,
+        group_id: str,
+        limits: GroupLimits,
+        rules: GroupRules,
+        owner: str,
+        give_way: Callable[[AssignedGroup, ClassicGroup | None], None],
+        rebalanced: Callable[[], None],
+    ) -> None:
+        """``give_way`` puts another group, or none, in this one's place."""
+        self.group_id = group_id
+        self.rules = rules
+        self.members = ConsumerRoster(limits.memory)
+        self.planner = Planner(self.members, rules.topics, rules.assignors)
+        self.now_ms = 0
+        self.empty_since_ms: int | None = None
+        self.next_deadline_ms: int | None = None
+        self._limits = limits
+        self._owner = owner
+        self._give_way = give_way
+        self._rebalanced = rebalanced
+        self._turns = Turns()
+        self._stored: Plan | None = None
+        """The plan when the last turn ended. None until the group is stored."""
+        self._storing = self.planner.plan
+        self._update: Steps[None] | None = None
+        self._steps_left = STEPS_PER_TURN
+        self._sessions: dict[str, int] = {}
+        """When each member is removed, unless it reports before then."""
+        self._duties: dict[str, int] = {}
+        """When a member is removed that must give up partitions, or as a classic member join or sync."""
+        self._is_expiring = False
+        self._calm_epoch = self._counted_epoch = 0
+        self._calm_since_ms = 0
+        self._charged_bytes = 0
+        self._charge()
+
+    def restore(self, stored: StoredGroup, now_ms: int) -> Steps[None]:
+        """Make a new group the stored one. Its members' sessions begin anew."""
+        self.now_ms = now_ms
+        epoch, topics_hash = FIRST_EPOCH, 0
+        if stored.metadata is not None:
+            epoch, topics_hash = stored.metadata.epoch, stored.metadata.metadata_hash
+            self.empty_since_ms = stored.metadata.empty_since_ms if stored.metadata.empty_since_ms >= 0 else None
+        for member_id in stored.identities:
+            member = yield from stored.member(member_id)
+            self.members.restore(member)
+            epoch = max(epoch, member.epoch)
+        yield from self._start_from_members(epoch, topics_hash)
+        self._stored, self._counted_epoch = self.planner.plan, epoch
+
+    @property
+    def generation(self) -> int:
+        """The group's epoch."""
+        return self.planner.plan.epoch
+
+    @property
+    def has_members(self) -> bool:
+        """Whether it has members, or may have some when the current turn ends."""
+        return bool(self.members) or self._turns.is_busy
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether nobody is in the group or about to be."""
+        return not self.has_members
+
+    def take_effects(self) -> list[Reply | Write | Work]:
+        """Return the effects since the last call, in order."""
+        effects, self._turns.effects = self._turns.effects, []
+        return effects
+
+    def submit(self, request: Request, now_ms: int) -> None:
+        """Run a request when it is its turn."""
+        self.now_ms = now_ms
+        self._turns.add(request, self)
+
+    def tick(self, now_ms: int) -> None:
+        """Remove the members whose deadlines have passed."""
+        if self.next_deadline_ms is None or now_ms < self.next_deadline_ms:
+            return
+        self.next_deadline_ms = None
+        if not self._is_expiring:
+            self._is_expiring = True
+            self.submit(Request(self._expire()), now_ms)
+
+    def admit(self, joining: ConsumerMember) -> ConsumerMember:
+        """Add a member. If it is already there, or takes a static member's seat, it keeps the partitions.
+
+        Raises UnreleasedInstanceId, GroupMaxSizeReached.
+        """
+        namesake = self.members.get(joining.member_id)
+        old = self.members.static(joining.instance_id) or namesake
+        if old is None or old.seat != joining.seat:
+            if old is None and len(self.members) >= self.rules.max_size:
+                raise GroupMaxSizeReached(f"group {self.group_id} has {len(self.members)} members, which is the limit")
+            self._limits.memory.check(joining.client_host, joining.size_bytes)
+            self.members.put(joining)
+            self.planner.raise_epoch()
+            return joining
+        # A classic member can't say that it leaves for a while, so in that protocol the newest instance always wins.
+        if old is not namesake and old.classic is None and joining.classic is None and old.epoch != AWAY_EPOCH:
+            raise UnreleasedInstanceId(f"member {old.member_id} still has the instance id {old.instance_id}")
+        position = old if old is namesake and old.epoch != AWAY_EPOCH else replace(gone_away(old), epoch=JOIN_EPOCH)
+        member = replace(
+            joining,
+            epoch=position.epoch,
+            previous_epoch=position.previous_epoch,
+            progress=position.progress,
+            assigned=position.assigned,
+            revoking=position.revoking,
+        )
+        self.change(old, member)
+        return member
+
+    def change(self, old: ConsumerMember, new: ConsumerMember) -> None:
+        """Replace a member with its successor in the same seat. Raises GroupMaxSizeReached."""
+        wants_other_target = (old.subscription, old.assignor) != (new.subscription, new.assignor)
+        more_bytes = new.size_bytes - (old.size_bytes if old.client_host == new.client_host else 0)
+        if more_bytes > 0 or wants_other_target:
+            self._limits.memory.check(new.client_host, max(more_bytes, 0))
+        if new.member_id != old.member_id:
+            if new.member_id in self.members:
+                self.remove(new.member_id)
+            self.members.remove(old.member_id)
+        self.members.put(new)
+        if wants_other_target:
+            self.planner.raise_epoch()
+
+    def remove(self, member_id: str) -> None:
+        """Remove a member. The others get its partitions."""
+        self.members.remove(member_id)
+        self.planner.raise_epoch()
+
+    def catch_up(self) -> Steps[None]:
+        """Bring the target up to date, if that is quick. If not, the work goes on between the turns."""
+        if self._update is not None or not self.planner.is_outdated:
+            return
+        update = self._update = self._updating()
+        for _ in update:
+            yield
+            self._steps_left -= 1
+            if self._steps_left <= 0:
+                self._turns.effects.append(Work(self._continue(update)))
+                return
+
+    def touch(self, member: ConsumerMember, now_ms: int) -> None:
+        """Extend a member's session."""
+        timing = member.classic or self.rules.timing(self.group_id)
+        self._sessions[member.member_id] = self._arm(now_ms + timing.session_timeout_ms)
+
+    def sessions(self) -> Iterator[MemberSession]:
+        """The running sessions."""
+        timeout_ms, interval_ms = self.rules.timing(self.group_id)
+        for member in list(self.members.values()):
+            if (deadline_ms := self._sessions.get(member.member_id)) is None:
+                continue
+            if member.classic is None:
+                yield MemberSession(member.member_id, deadline_ms, timeout_ms, 2 * interval_ms)
+            else:
+                yield MemberSession.of_classic(member.member_id, deadline_ms, member.classic.session_timeout_ms)
+
+    def shorten_session(self, member_id: str, deadline_ms: int) -> None:
+        """End a member's session by this time, unless it reports."""
+        self._sessions[member_id] = self._arm(min(self._sessions[member_id], deadline_ms))
+
+    def set_rebalance_deadline(self, member: ConsumerMember) -> None:
+        """Remove a member after its rebalance timeout, unless it is released. An earlier deadline stays."""
+        self._arm(self._duties.setdefault(member.member_id, self.now_ms + member.rebalance_timeout_ms))
+
+    def release(self, member: ConsumerMember) -> None:
+        """A member has met its rebalance deadline."""
+        self._duties.pop(member.member_id, None)
+
+    def heartbeat_interval_ms(self) -> int:
+        """The time until a member's next heartbeat: as long as the group has been calm, within bounds."""
+        if self.generation != self._calm_epoch or not self._is_calm:
+            self._calm_epoch, self._calm_since_ms = self.generation, self.now_ms
+        quick_ms = max(QUICK_INTERVAL_MS, INTERVAL_MS_PER_MEMBER * len(self.members))
+        configured_ms = self.rules.timing(self.group_id).heartbeat_interval_ms
+        return min(max(quick_ms, self.now_ms - self._calm_since_ms), configured_ms)
+
+    @property
+    def has_room(self) -> bool:
+        """Whether this turn's batch can take the changes of another request."""
+        return self._stored is not None and self.members.changed_bytes < BYTES_PER_TURN
+
+    def retire(self) -> None:
+        """End the group: fail the waiting requests, and give back its memory."""
+        self._turns.end(self._gone())
+        self.members.clear()
+        self._limits.memory.give_back(self._owner, self._charged_bytes)
+        self._update = self.next_deadline_ms = None
+
+    def changes(self) -> Steps[list[StateRecord]]:
+        """The records that store this turn's changes."""
+        yield from self.catch_up()
+        members, plan, stored = self.members, self.planner.plan, self._stored
+        self._storing = plan
+        if not members and members.before:
+            self.empty_since_ms = self.now_ms
+        records = []
+        if stored is None or (plan.epoch, plan.topics_hash) != (stored.epoch, stored.topics_hash):
+            records.append(self._epoch_record(plan))
+        for member_id, old in members.before.items():
+            records += yield from self._member_records(member_id, old, members.get(member_id))
+        return records
+
+    def keep(self, now_ms: int | None) -> None:
+        """This turn's changes are stored. Without a time, there were none."""
+        if self._stored is None and now_ms is None:
+            self._step_back()
+            return
+        changed, self._stored = list(self.members.before), self._storing
+        self.members.keep_changes()
+        self._end_turn(changed, now_ms)
+        if self._counted_epoch != self.generation and self.members and self._is_calm:
+            self._counted_epoch = self.generation
+            self._rebalanced()
+
+    def undo(self, error: KafkaError, now_ms: int) -> None:
+        """This turn's changes were refused: go back to what is stored."""
+        if self._stored is None:
+            self._step_back()
+            return
+        changed = list(self.members.before)
+        self.members.undo_changes()
+        self.planner.restore(self._stored)
+        self._update = None
+        self._end_turn(changed, now_ms)
+        for member in filter(None, map(self.members.get, changed)):
+            if member.progress is Progress.REVOKING:
+                self.set_rebalance_deadline(member)
+            elif member.classic is None:
+                self.release(member)
+            for deadlines in (self._sessions, self._duties):
+                if member.member_id in deadlines:
+                    deadlines[member.member_id] = self._arm(max(deadlines[member.member_id], now_ms + RETRY_MS))
+
+    def tombstones(self) -> list[StateRecord]:
+        """The records that delete the group, but not its offsets."""
+        return [self._epoch_record(None)]
+
+    @abstractmethod
+    def _epoch_record(self, plan: Plan | None) -> StateRecord:
+        """The record of the group's epoch. Without a plan, it deletes the group."""
+
+    @abstractmethod
+    def _member_records(
+        self, member_id: str, old: ConsumerMember | None, new: ConsumerMember | None
+    ) -> Steps[list[StateRecord]]:
+        """The records that turn a stored member into a new one. None stands for no member."""
+
+    @property
+    def _is_calm(self) -> bool:
+        """Whether all members that are present have reached their targets."""
+        settled = self.members.settled
+        return settled[self.generation] + settled[AWAY_EPOCH] == len(self.members)
+
+    def _start_from_members(self, epoch: int, topics_hash: int) -> Steps[None]:
+        for member in self.members.values():
+            self.touch(member, self.now_ms)
+            if member.progress is Progress.REVOKING:
+                self.set_rebalance_deadline(member)
+            yield
+        yield from self.planner.start_from_members(epoch, topics_hash)
+        self._charge()
+
+    def _end_turn(self, changed: list[str], now_ms: int | None) -> None:
+        self.now_ms, self._steps_left = now_ms or self.now_ms, STEPS_PER_TURN
+        for member_id in changed:
+            if member_id not in self.members:
+                self._sessions.pop(member_id, None)
+                self._duties.pop(member_id, None)
+
+    def _expire(self) -> Steps[None]:
+        self._is_expiring = False
+        for member_id in list(self.members):
+            deadline_ms = self._sessions[member_id]
+            deadline_ms = min(deadline_ms, self._duties.get(member_id, deadline_ms))
+            if deadline_ms <= self.now_ms and self.has_room:
+                self.remove(member_id)
+            else:
+                self._arm(deadline_ms)
+            yield
+
+    def _arm(self, deadline_ms: int) -> int:
+        if self.next_deadline_ms is None or deadline_ms < self.next_deadline_ms:
+            self.next_deadline_ms = deadline_ms
+        return deadline_ms
+
+    def _updating(self) -> Steps[None]:
+        yield from self.planner.update()
+        self._update = None
+        self._charge()
+
+    def _continue(self, update: Steps[None]) -> Steps[None]:
+        while self._update is update and next(update, False) is None:
+            yield
+
+    def _charge(self) -> None:
+        """Charge the group's creator for the memory that isn't a member's."""
+        size_bytes = bytes_of_group(self.group_id) + CONSUMER_GROUP_BYTES + self.planner.size_bytes
+        self._limits.memory.take(self._owner, size_bytes)
+        self._limits.memory.give_back(self._owner, self._charged_bytes)
+        self._charged_bytes = size_bytes
+
+    def _step_back(self) -> None:
+        """The group was never stored."""
+        self._give_way(self, None)
+
+    def _gone(self) -> KafkaError:
+        return NotCoordinator(f"group {self.group_id} is gone, or has changed its type")

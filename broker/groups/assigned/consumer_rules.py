@@ -1,0 +1,64 @@
+"""What a node's settings and a group's configs say about consumer groups (KIP-848) and share groups."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from walrusmq.broker.groups.assigned.assignors import ASSIGNORS, SHARE_ASSIGNORS, Assignor
+from walrusmq.broker.groups.assigned.subscriptions import TopicChanges
+from walrusmq.broker.metadata.image_state import ImageState
+from walrusmq.broker.settings import Settings
+from walrusmq.broker.settings.group_configs import number
+
+#: If the settings leave no room for a heartbeat within a session, this many fit.
+HEARTBEATS_PER_SESSION = 3
+
+
+class Timing(NamedTuple):
+    """How often a group's members must report."""
+
+    session_timeout_ms: int
+    heartbeat_interval_ms: int
+
+
+class GroupRules:
+    """Shared by all groups of one type on a node."""
+
+    def __init__(
+        self, group_type: str, topics: TopicChanges, settings: Settings, assignors: Mapping[str, Assignor]
+    ) -> None:
+        self.image = topics.image
+        self.topics = topics
+        self.max_size: int = settings.value(f"group.{group_type}.max.size")
+        self.assignors = assignors
+        """Those that members may ask for. The first is the default."""
+        self._session_config = f"{group_type}.session.timeout.ms"
+        self._interval_config = f"{group_type}.heartbeat.interval.ms"
+        self._settings = settings
+
+    def timing(self, group_id: str) -> Timing:
+        """A group's times, as they are configured now."""
+        configs = self.image.group_configs.get(group_id, {})
+        session_ms = number(self._session_config, configs, self._settings)
+        interval_ms = number(self._interval_config, configs, self._settings)
+        if interval_ms >= session_ms:
+            interval_ms = max(session_ms // HEARTBEATS_PER_SESSION, 1)
+        return Timing(session_ms, interval_ms)
+
+
+class ConsumerRules(GroupRules):
+    """The rules of consumer groups. Those of share groups follow the same topics."""
+
+    def __init__(self, image: ImageState, settings: Settings) -> None:
+        # Kafka also takes the names of its Java classes
+        names = settings.group_consumer_assignors.lower().split(",")
+        short_names = (name.strip().rpartition(".")[2].removesuffix("assignor") for name in names)
+        assignors = {name: ASSIGNORS[name] for name in short_names if name in ASSIGNORS} or ASSIGNORS
+        super().__init__("consumer", TopicChanges(image), settings, assignors)
+        self.of_share_groups = GroupRules("share", self.topics, settings, SHARE_ASSIGNORS)
+        policy = settings.group_consumer_migration_policy.strip().lower()
+        self.may_upgrade = policy in ("bidirectional", "upgrade")
+        self.may_downgrade = policy in ("bidirectional", "downgrade")
+        self.may_mix = policy != "disabled"
+        """Whether classic members may join a consumer group."""

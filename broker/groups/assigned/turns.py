@@ -1,0 +1,140 @@
+"""Lets a group's requests take turns, and holds their replies until the changes are stored.
+
+A turn runs the waiting requests one after another, in steps, and then stores all their changes in one batch. The next
+turn begins when that write has settled. So a refused write is easy to undo, and nothing depends on it.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import Any, Protocol
+
+from walrusmq.broker.coordination.effects import Reply, Work, Write
+from walrusmq.broker.coordination.records import StateRecord
+from walrusmq.broker.groups.classic.generations import TOO_LARGE
+from walrusmq.broker.groups.offsets import GROUP_RECORDS
+from walrusmq.protocol.errors import CoordinatorNotAvailable, GroupMaxSizeReached, KafkaError
+from walrusmq.runtime.time_slicer import Steps
+
+#: The limit on the requests that wait for their turn in one group.
+MAX_WAITING = 10_000
+
+
+@dataclass(slots=True)
+class Request:
+    """``steps`` return the response, or raise a KafkaError before they change anything. ``refused`` answers that."""
+
+    steps: Steps[Any]
+    to: object = None
+    """None for the group's own work, and once the request has been answered."""
+    refused: Callable[[KafkaError], Any] = lambda error: error
+    response: Any = None
+
+
+class Changing(Protocol):
+    """The state that the requests change."""
+
+    @property
+    def has_room(self) -> bool:
+        """Whether this turn's batch can take the changes of another request."""
+
+    def changes(self) -> Steps[list[StateRecord]]:
+        """The records that store this turn's changes."""
+
+    def keep(self, now_ms: int | None) -> None:
+        """They are stored. Without a time, there were none."""
+
+    def undo(self, error: KafkaError, now_ms: int) -> None:
+        """They were refused."""
+
+
+class Turns:
+    """The requests of one group."""
+
+    def __init__(self) -> None:
+        self.effects: list[Reply | Write | Work] = []
+        self.is_busy = False
+        self._waiting: deque[Request] = deque()
+        self._in_turn: list[Request] = []
+        self._delay: KafkaError | None = None
+        """Set while a write that has timed out is still pending. Requests get it at once."""
+
+    def add(self, request: Request, state: Changing) -> None:
+        """Queue a request. Its answer comes as a Reply."""
+        if request.to is not None and (self._delay is not None or len(self._waiting) >= MAX_WAITING):
+            self._refuse([request], self._delay or CoordinatorNotAvailable("too many requests wait for the group"))
+            return
+        self._waiting.append(request)
+        self._begin(state)
+
+    def refuse_all(self, error: KafkaError) -> None:
+        """Answer all requests with an error. Those that haven't begun never will."""
+        own_work = deque(request for request in self._waiting if request.to is None)
+        self._refuse((*self._in_turn, *self._waiting), error)
+        self._waiting = own_work
+
+    def end(self, error: KafkaError) -> None:
+        """Like `refuse_all`, for a group that is gone."""
+        self.refuse_all(error)
+        self._waiting.clear()
+
+    def _begin(self, state: Changing) -> None:
+        if self._waiting and not self.is_busy:
+            self.is_busy = True
+            self.effects.append(Work(self._turn(state)))
+
+    def _turn(self, state: Changing) -> Steps[None]:
+        yield  # the group may be gone by now, and then these steps are abandoned
+        for _ in range(len(self._waiting)):
+            request = self._waiting.popleft()
+            self._in_turn.append(request)
+            try:
+                request.response = yield from request.steps
+            except KafkaError as error:
+                request.response = request.refused(error)
+            yield
+            if not state.has_room:
+                break
+        records = []
+        for record in (yield from state.changes()):
+            records.append((yield from GROUP_RECORDS.prepare(record)))
+        if records:
+            self.effects.append(Write(records, lambda *outcome: self._written(state, *outcome), self._timed_out))
+        else:
+            self._answer()
+            state.keep(None)
+            self._begin(state)
+
+    def _written(self, state: Changing, outcome: int | KafkaError, now_ms: int) -> None:
+        self._delay = None
+        if isinstance(outcome, KafkaError):
+            self._refuse(self._in_turn, self._refusal(outcome))
+            self._answer()
+            state.undo(outcome, now_ms)
+        else:
+            self._answer()
+            state.keep(now_ms)
+        self._begin(state)
+
+    def _refusal(self, error: KafkaError) -> KafkaError:
+        if error.code not in TOO_LARGE:
+            return error
+        # among several requests, the one that is too large is found when they retry
+        kind = GroupMaxSizeReached if len(self._in_turn) == 1 else CoordinatorNotAvailable
+        return kind(f"the change to the group is too large to be stored: {error}")
+
+    def _timed_out(self, error: KafkaError, _: int) -> None:
+        self._delay = error
+        self.refuse_all(error)
+
+    def _answer(self) -> None:
+        self.effects += [Reply(request.to, request.response) for request in self._in_turn if request.to is not None]
+        self._in_turn, self.is_busy = [], False
+
+    def _refuse(self, requests: Iterable[Request], error: KafkaError) -> None:
+        for request in requests:
+            if request.to is not None:
+                self.effects.append(Reply(request.to, request.refused(error)))
+                request.to = None

@@ -1,0 +1,223 @@
+"""Counts the partitions and segments that lack copies, for metrics, the overview and commands. No I/O.
+
+Partitions are judged by their `Placement`, so every count agrees with what Metadata tells clients.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from walrusmq.broker.handlers.cluster_view.partition_placement import NO_LEADER, Placements
+from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
+from walrusmq.broker.metadata.members import min_insync, possible_copies
+from walrusmq.broker.metadata.store_claim import is_in_folder
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
+from walrusmq.broker.replication.closing import is_enough, members_of
+from walrusmq.runtime.time_slicer import Steps, batches
+from walrusmq.segments.log_config import LogConfig
+from walrusmq.segments.segment import STORE, SealedSegment
+
+SEGMENTS_PER_STEP = 500
+
+ConfigOf = Callable[[TopicImage], LogConfig]
+Sums = dict[tuple[int, ...], list[int]]
+"""By their holders: how many sealed segments, and their bytes."""
+
+
+class OpenCopies(NamedTuple):
+    """The copies of a partition's open segment."""
+
+    has_leader: bool
+    replicas: int
+    in_sync: tuple[int, ...]
+    """The live nodes that write it."""
+    isr_size: int
+    """How many live nodes Metadata names as in sync. That leaves out those that still lack sealed segments."""
+    min_insync: int
+    awaited: tuple[int, ...]
+    """The dead nodes without which it stays unwritable. Empty if it is writable, or a rollover will make it so."""
+
+    @property
+    def is_under_replicated(self) -> bool:
+        return len(self.in_sync) < self.replicas
+
+    @property
+    def is_under_min_insync(self) -> bool:
+        return len(self.in_sync) < self.min_insync
+
+
+class Copies:
+    """Judges partitions during one pass over an image. Thousands of them share a few answers."""
+
+    def __init__(self, image: ClusterImage) -> None:
+        self._image = image
+        self._placements = Placements(image)
+        self._known: dict[object, OpenCopies] = {}
+
+    def of_open(self, partition: PartitionImage, config: LogConfig) -> OpenCopies:
+        """The state of the open segment."""
+        key = (
+            partition.open.members, partition.open.is_synced, partition.member_incarnations, partition.copies,
+            config.min_insync_replicas, config.allows_unclean_election,
+            partition.holder_sets if partition.open.is_shared else None,
+        )  # fmt: skip
+        known = self._known.get(key)
+        if known is None:
+            placement, needed = self._placements.of(partition), min_insync(self._image, partition, config)
+            known = self._known[key] = OpenCopies(
+                has_leader=placement.leader_id != NO_LEADER,
+                replicas=len(placement.replica_nodes),
+                in_sync=tuple(placement.writing_nodes),
+                isr_size=sum(map(self._image.is_live, placement.isr_nodes)),
+                min_insync=needed,
+                awaited=self._awaited(partition, config, needed),
+            )
+        return known
+
+    def _awaited(self, partition: PartitionImage, config: LogConfig, needed: int) -> tuple[int, ...]:
+        image, members = self._image, partition.open.members
+        dead = tuple(each for each in members if each in image.nodes and not image.is_live(each))
+        if not any(map(image.is_live, members)):
+            return dead
+        if dead and image.is_fenced(partition) and not config.allows_unclean_election:
+            closing = members_of(image, partition)
+            if not is_enough(closing, closing.running, needed):
+                return dead
+        if len(image.live_nodes) < needed:
+            return tuple(node.id for node in image.nodes.values() if not node.is_live)
+        return ()
+
+
+def holders_of(segment: SealedSegment) -> tuple[int, ...]:
+    """Its nodes, and `STORE` if it is stored."""
+    return (*segment.members, STORE) if segment.stored_key else segment.members
+
+
+def sum_by_holders(sealed: list[SealedSegment], sums: Sums) -> Steps[None]:
+    """Add the segments that have bytes. The list may change between steps."""
+    for part in batches(sealed[:], SEGMENTS_PER_STEP):
+        for segment in part:
+            if segment.size_bytes:
+                holders = holders_of(segment)
+                alike = sums.get(holders) or sums.setdefault(holders, [0, 0])
+                alike[0] += 1
+                alike[1] += segment.size_bytes
+        yield
+
+
+@dataclass(slots=True)
+class CopyCounts:
+    """The whole cluster's. Partitions are counted by their open segments, and ``segments`` are sealed ones."""
+
+    partitions_without_leader: int = 0
+    partitions_under_min_insync: int = 0
+    under_replicated_partitions: int = 0
+    short_internal_partitions: int = 0
+    """Those of them that store groups or transactions, and can still be written."""
+    unwritable_partitions: int = 0
+    """Those without a leader, or under ``min.insync.replicas``."""
+    unwritable_group_partitions: int = 0
+    """Those of them that store consumer groups."""
+    unwritable_transaction_partitions: int = 0
+    """Those of them that store transactions."""
+    unreadable_segments: int = 0
+    under_replicated_segments: int = 0
+    """Those that can be read, but have too few live copies."""
+    repair_bytes: int = 0
+    """The size of the copies that they lack."""
+    stored_segments: int = 0
+    stored_bytes: int = 0
+    upload_bytes: int = 0
+    """The size of the segments that belong in the object store, and aren't there yet."""
+    segments_in_one_rack: int = 0
+    """Open and sealed segments with several copies in a single rack, although the cluster has others."""
+    awaited_nodes: set[int] = field(default_factory=set)
+    """The dead nodes that partitions and unreadable segments wait for."""
+    lacking_topics: dict[str, None] = field(default_factory=dict)
+    unavailable_topics: dict[str, None] = field(default_factory=dict)
+    """Those of them that can't be fully written or read."""
+    single_copy_topics: dict[str, None] = field(default_factory=dict)
+    """The topics with a partition that is meant to have only one copy."""
+    held_segments: Counter[int] = field(default_factory=Counter)
+    """By node: the open segments that it is a member of, and the sealed ones that it holds, unless they are empty."""
+
+
+def count_copies(image: ClusterImage, config_of: ConfigOf) -> Steps[CopyCounts]:
+    """One pass over all partitions and segments."""
+    counts, copies = CopyCounts(), Copies(image)
+    placed: Counter[tuple[int, ...]] = Counter()
+    is_moving = bool(image.store_line.origins or image.store_line.former_folder)  # other folders may have its segments
+    for topic in list(image.topics.values()):
+        config = config_of(topic)
+        by_copies: dict[int, Sums] = {}
+        for partition in topic.partitions:
+            opened = copies.of_open(partition, config)
+            if opened.is_under_replicated or not opened.has_leader:
+                _count_open(counts, topic, opened)
+            placed[partition.open.members] += 1
+            sums = by_copies.setdefault(partition.copies, {})
+            if partition.sealed:
+                yield from sum_by_holders(partition.sealed, sums)
+            else:
+                yield
+        if 1 in by_copies:
+            counts.single_copy_topics[topic.name] = None
+        for wanted, sums in by_copies.items():
+            placed.update({holders: segments for holders, (segments, _) in sums.items()})
+            _count_sealed(counts, image, topic, sums, possible_copies(image, wanted))
+            if config.is_stored:
+                counts.upload_bytes += sum(size for holders, (_, size) in sums.items() if STORE not in holders)
+        for partition in topic.partitions if config.is_stored and is_moving else ():
+            for part in batches(partition.sealed[:], SEGMENTS_PER_STEP):
+                counts.upload_bytes += sum(
+                    each.size_bytes
+                    for each in part
+                    if each.stored_key and not is_in_folder(each.stored_key, image.store.folder)
+                )
+                yield
+    racks = {node.id: node.rack for node in image.nodes.values()}
+    has_racks = len(set(racks.values()) - {None}) > 1
+    for members, segments in placed.items():
+        counts.held_segments.update(dict.fromkeys(members, segments))
+        used = set(map(racks.get, members))
+        if has_racks and len(members) > 1 and len(used) == 1 and None not in used:
+            counts.segments_in_one_rack += segments
+    del counts.held_segments[STORE]
+    return counts
+
+
+def _count_open(counts: CopyCounts, topic: TopicImage, opened: OpenCopies) -> None:
+    counts.lacking_topics[topic.name] = None
+    counts.under_replicated_partitions += opened.is_under_replicated
+    counts.partitions_under_min_insync += opened.is_under_min_insync
+    counts.partitions_without_leader += not opened.has_leader
+    if opened.is_under_min_insync or not opened.has_leader:
+        counts.unavailable_topics[topic.name] = None
+        counts.unwritable_partitions += 1
+        counts.unwritable_group_partitions += topic.name == OFFSETS_TOPIC
+        counts.unwritable_transaction_partitions += topic.name == TRANSACTIONS_TOPIC
+        counts.awaited_nodes.update(opened.awaited)
+    elif topic.name in (OFFSETS_TOPIC, TRANSACTIONS_TOPIC):
+        counts.short_internal_partitions += 1
+
+
+def _count_sealed(counts: CopyCounts, image: ClusterImage, topic: TopicImage, sums: Sums, wanted: int) -> None:
+    for holders, (segments, size_bytes) in sums.items():
+        if STORE in holders:
+            counts.stored_segments += segments
+            counts.stored_bytes += size_bytes
+            continue
+        live = sum(map(image.is_live, holders))
+        if live >= wanted:
+            continue
+        counts.lacking_topics[topic.name] = None
+        if live:
+            counts.under_replicated_segments += segments
+            counts.repair_bytes += (wanted - live) * size_bytes
+        else:
+            counts.unavailable_topics[topic.name] = None
+            counts.unreadable_segments += segments
+            counts.awaited_nodes.update(holders)

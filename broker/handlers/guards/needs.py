@@ -1,0 +1,257 @@
+"""The rights that a request needs. Each handler declares them, and a guard enforces them before the handler runs.
+
+    @handles(OffsetCommitRequest, needs=(on_group(READ), each_topic(READ)))
+
+Needs are checked in their order. ``on_…`` refuses the whole request. ``each_…`` takes the refused items out of it, and
+adds their errors to the handler's response. So the handler never sees them, and can't reveal whether they exist. A
+handler whose rights depend on what it finds says so with `in_handler`, and asks ``context.access`` itself.
+
+A node without an authorizer has no guards.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable
+from functools import partial
+from types import CoroutineType
+from typing import Any, NamedTuple
+
+from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.guards.refused_responses import first_list, has_field, refused, with_refused_parts
+from walrusmq.broker.handlers.records.dropped_records import report_dropped_topic
+from walrusmq.broker.server.handling import CLOSE_CONNECTION, NO_RESPONSE, Function, Remember, Route, when_ready
+from walrusmq.protocol.acls import CLUSTER_NAME, Operation, ResourceType
+from walrusmq.protocol.errors import KafkaError, UnknownTopicId
+from walrusmq.runtime.time_slicer import Steps, run_to_end
+
+READ, WRITE, CREATE, DELETE = Operation.READ, Operation.WRITE, Operation.CREATE, Operation.DELETE
+ALTER, DESCRIBE, CLUSTER_ACTION = Operation.ALTER, Operation.DESCRIBE, Operation.CLUSTER_ACTION
+DESCRIBE_CONFIGS, ALTER_CONFIGS = Operation.DESCRIBE_CONFIGS, Operation.ALTER_CONFIGS
+IDEMPOTENT_WRITE = Operation.IDEMPOTENT_WRITE
+TOPIC, GROUP, CLUSTER = ResourceType.TOPIC, ResourceType.GROUP, ResourceType.CLUSTER
+TRANSACTIONAL_ID = ResourceType.TRANSACTIONAL_ID
+
+#: In place of the authorized operations, if the client didn't ask for them (KIP-430).
+NOT_ASKED_FOR = -0x8000_0000
+#: By Kafka's number for a type of resource with configs. The configs of all other types belong to the cluster.
+_CONFIG_OWNERS = {2: TOPIC, 32: GROUP}
+
+Check = Callable[[Any, Context], KafkaError | None]
+"""Takes a request or one of its items, and returns the reason to refuse it."""
+Refuse = Callable[[Any, KafkaError, Context], Any]
+"""Makes the response that refuses a whole request, where `refused_responses` can't."""
+
+
+class Whole(NamedTuple):
+    """A right without which the whole request is refused."""
+
+    check: Check
+    refuse: Refuse | None = None
+    lists_items: bool = False
+    """Whether a refusal has an error for each item, even if it has one of its own."""
+
+
+class Each(NamedTuple):
+    """A right for each item in the request's first list."""
+
+    check: Check
+
+
+class InHandler(NamedTuple):
+    """Rights that the guard leaves to the handler."""
+
+    description: str
+
+
+Need = Whole | Each | InHandler
+
+
+def on_cluster(
+    operation: Operation, refuse: Refuse | None = None, *, lists_items: bool = False, or_else: Operation | None = None
+) -> Whole:
+    """The request needs this right on the cluster."""
+
+    def check(request: Any, context: Context) -> KafkaError | None:
+        has_other = or_else is not None and context.access.allows(or_else, CLUSTER)
+        return None if has_other else context.access.refusal(operation, CLUSTER)
+
+    return Whole(check, refuse, lists_items)
+
+
+def on_group(operation: Operation, refuse: Refuse | None = None) -> Whole:
+    """The request needs this right on its ``group_id``."""
+    return Whole(lambda request, context: context.access.refusal(operation, GROUP, request.group_id), refuse)
+
+
+def on_transactional_id(operation: Operation, refuse: Refuse | None = None) -> Whole:
+    """The request needs this right on its ``transactional_id``, if it has one."""
+
+    def check(request: Any, context: Context) -> KafkaError | None:
+        name = request.transactional_id
+        return None if name is None else context.access.refusal(operation, TRANSACTIONAL_ID, name)
+
+    return Whole(check, refuse)
+
+
+def each_topic(operation: Operation, *, or_on_cluster: Operation | None = None) -> Each:
+    """Each topic needs this right, unless the client has ``or_on_cluster``."""
+
+    def check(topic: Any, context: Context) -> KafkaError | None:
+        if or_on_cluster is not None and context.access.allows(or_on_cluster, CLUSTER):
+            return None
+        field = next(
+            name
+            for name in ("name", "topic", "topic_name", "topic_id")
+            if has_field(type(topic), name, context.api_version)
+        )
+        return topic_refusal(operation, getattr(topic, field), context)
+
+    return Each(check)
+
+
+def each_name(operation: Operation, resource_type: ResourceType) -> Each:
+    """Each name in the request's list needs this right."""
+    return Each(lambda name, context: context.access.refusal(operation, resource_type, name))
+
+
+def each_config_resource(operation: Operation) -> Each:
+    """Each resource needs this right: on its topic or group, or else on the cluster."""
+
+    def check(resource: Any, context: Context) -> KafkaError | None:
+        owner = _CONFIG_OWNERS.get(resource.resource_type, CLUSTER)
+        return context.access.refusal(operation, owner, CLUSTER_NAME if owner is CLUSTER else resource.resource_name)
+
+    return Each(check)
+
+
+def in_handler(description: str) -> InHandler:
+    """The handler checks these rights itself. On the gateway, so must whatever answers in its place."""
+    return InHandler(description)
+
+
+NO_RIGHTS = in_handler("none")
+
+
+def topic_refusal(operation: Operation, topic: str | bytes, context: Context) -> KafkaError | None:
+    """The reason to refuse an operation on the topic of this name or id. Rules can't cover an unknown id."""
+    if isinstance(topic, str):
+        return context.access.refusal(operation, TOPIC, topic)
+    known = context.node.image.topics.get(topic)
+    if known is None:
+        return UnknownTopicId("there is no topic with this id")
+    return context.access.refusal(operation, TOPIC, known.name)
+
+
+def producer_refusal(request: Any, context: Context) -> KafkaError | None:
+    """A producer id needs WRITE on the transactional id. Without one: WRITE on any topic, or IDEMPOTENT_WRITE."""
+    if request.transactional_id is not None:
+        return context.access.refusal(WRITE, TRANSACTIONAL_ID, request.transactional_id)
+    return None if context.access.allows_any(WRITE, TOPIC) else context.access.refusal(IDEMPOTENT_WRITE, CLUSTER)
+
+
+def cluster_operations(context: Context) -> int:
+    """The authorized operations on the cluster. As in Kafka, a client that may not describe it is told none."""
+    return context.access.operations(CLUSTER) if context.access.allows(DESCRIBE, CLUSTER) else 0
+
+
+def guard(route: Route) -> None:
+    """Make a route enforce its handler's needs. A handler that declares none serves only super users."""
+    declared = route.needs or Whole(_refuse_undeclared)
+    needs = [declared] if isinstance(declared, Whole | Each | InHandler) else declared
+    if checked := [need for need in needs if not isinstance(need, InHandler)]:
+        guarding = _Guard(route, checked)
+        route.function = partial(guarding.serve, route.function)
+        route.long_function = partial(guarding.serve_long, route.long_function)
+        if route.remember is not None:
+            route.remember = partial(guarding.remember, route.remember)
+
+
+def _refuse_undeclared(request: Any, context: Context) -> KafkaError:
+    return KafkaError(f"the handler of {type(request).__name__} doesn't declare which rights it needs")
+
+
+class _Guard:
+    """Stands in front of the functions of one route."""
+
+    def __init__(self, route: Route, needs: list[Whole | Each]) -> None:
+        self._route = route
+        self._needs = needs
+        self._was_all_allowed = False
+        """Of the last short request."""
+
+    def serve(self, handler: Function, request: Any, context: Context) -> Any:
+        self._was_all_allowed = True
+        if context.access.identity is None:
+            return handler(request, context)
+        return run_to_end(self._serve(handler, request, context))
+
+    async def serve_long(self, handler: Function, request: Any, context: Context) -> Any:
+        if context.access.identity is None:
+            outcome = handler(request, context)
+        else:
+            outcome = await context.slicer.run(self._serve(handler, request, context))
+        return await outcome if type(outcome) is CoroutineType else outcome
+
+    def remember(self, remember: Remember, request: Any, frame: memoryview, context: Context, route: Route) -> Any:
+        """A fast path repeats a request that was allowed. The node drops all of them when the rules change."""
+        return remember(request, frame, context, route) if self._was_all_allowed else None
+
+    def _serve(self, handler: Function, request: Any, context: Context) -> Steps[Any]:
+        refusals: list[Any] = []
+        for need in self._needs:
+            if isinstance(need, Each):
+                request = yield from self._without_refused(need, request, context, refusals)
+            elif (error := need.check(request, context)) is not None:
+                self._note(error, context)
+                return (yield from self._refusal(need, request, error, context))
+        outcome = handler(request, context)
+        return when_ready(outcome, partial(self._with_refusals, refusals)) if refusals else outcome
+
+    def _note(self, error: KafkaError, context: Context) -> None:
+        self._was_all_allowed = False
+        if not self._route.counts_errors:
+            context.node.metrics.count_error(self._route.api_key, error.code)
+
+    def _refusal(self, need: Whole, request: Any, error: KafkaError, context: Context) -> Steps[Any]:
+        if self._route.is_produce and not request.acks:
+            for topic in request.topic_data:
+                yield from report_dropped_topic(topic, error, context)
+            return CLOSE_CONNECTION
+        if need.refuse is not None:
+            return need.refuse(request, error, context)
+        response_class, version = self._route.response, self._route.version
+        response = yield from refused(response_class, request, error, version)
+        if need.lists_items and has_field(response_class, "error_code", version):
+            yield from with_refused_parts(response, request, error, version)
+        return response
+
+    def _without_refused(self, need: Each, request: Any, context: Context, refusals: list[Any]) -> Steps[Any]:
+        version = self._route.version
+        items, results = first_list(self._route.request, version), first_list(self._route.response, version)
+        assert items is not None, "a need for each item takes a request with a list"
+        assert results is not None
+        allowed = []
+        for item in getattr(request, items.name):
+            error = need.check(item, context)
+            if error is None:
+                allowed.append(item)
+            else:
+                self._note(error, context)
+                if self._route.is_produce and not request.acks:
+                    yield from report_dropped_topic(item, error, context)
+                refusals.append((yield from refused(results.type.element, item, error, version)))
+            yield
+        if refusals:
+            request = copy.copy(request)
+            setattr(request, items.name, allowed)
+        return request
+
+    def _with_refusals(self, refusals: list[Any], response: Any) -> Any:
+        if response is NO_RESPONSE or response is CLOSE_CONNECTION:
+            return CLOSE_CONNECTION  # the only way to tell a producer with acks=0
+        if not getattr(response, "error_code", 0):
+            results = first_list(self._route.response, self._route.version)
+            assert results is not None
+            getattr(response, results.name).extend(refusals)
+        return response

@@ -1,0 +1,33 @@
+"""Puts the checks of rights and quotas in front of the handlers, but only where there is something to check."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from walrusmq.broker.handlers.context import Context, Services
+from walrusmq.broker.handlers.guards.needs import guard
+from walrusmq.broker.server.dispatcher import NewRoute
+from walrusmq.broker.server.handling import FETCH_KEY, SHARE_FETCH_KEY, Function, Route
+
+
+def checked_route(node: Services, new_route: NewRoute, module: str, api_key: int, version: int) -> Route:
+    """A route for the present image. Routes and fast paths must be made anew when its ACLs or quotas change."""
+    route = new_route(module, api_key, version)
+    if node.authorizer is not None:
+        guard(route)
+    if node.logins is not None and api_key in (FETCH_KEY, SHARE_FETCH_KEY):
+        route.function = partial(_within_session, route.function)
+        route.long_function = partial(_within_session, route.long_function)
+    if node.image.quotas:
+        from walrusmq.broker.handlers.guards.throttling import throttle
+
+        throttle(route)
+    return route
+
+
+def _within_session(handler: Function, request: Any, context: Context) -> Any:
+    """A fetch mustn't wait for records that are written after its token or session has expired."""
+    if (login := context.connection.login) is not None:
+        request.max_wait_ms = login.limited_ms(request.max_wait_ms)
+    return handler(request, context)

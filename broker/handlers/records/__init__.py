@@ -1,0 +1,7 @@
+"""The parts of Produce and Fetch.
+
+- Produce: ``produce_fast_path`` skips decoding, and ``dropped_records`` reports what acks=0 hides. (Duplicate batches
+  are detected in ``segments/log/producers.py``.)
+- Fetch: ``fetch_sessions``; ``fetch_progress`` detects stuck consumers, and ``fetch_errors`` holds errors back.
+- Both: ``stale_clients`` says who is served by a former leader.
+"""

@@ -1,0 +1,85 @@
+"""How long a fetch holds back its errors, since some consumers retry without a pause.
+
+No client can mend a storage error, so it doesn't end the wait for records. Any other error goes out at once, for the
+client to act on. If the client only asks the same again, each repeat waits twice as long as the last.
+"""
+
+from __future__ import annotations
+
+from walrusmq.broker.handlers.cluster_view.addresses import leader_hint
+from walrusmq.broker.handlers.context import Context, FailedFetch
+from walrusmq.broker.handlers.guards.needs import CLUSTER, CLUSTER_ACTION, READ, topic_refusal
+from walrusmq.broker.handlers.records.fetch_sessions import TopicKey, WantedPartition
+from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.messages.fetch import PartitionData
+
+#: The longest that an error is held back. Then the consumer learns of it, and its next fetch sees whether it is over.
+MAX_HOLD_MS = 5_000
+#: The wait of the first repeat. It is short, because this node may be about to learn that it leads the partition.
+FIRST_HOLD_MS = 4
+#: A client that asks again within this time has no backoff of its own.
+AT_ONCE_S = 0.25
+#: The limit on connections whose last error is remembered. Beyond it, tracking starts over.
+MAX_CONNECTIONS = 10_000
+
+
+class FetchErrors:
+    """The errors of one fetch, which reads its partitions once or several times."""
+
+    __slots__ = ("_context", "_digest", "_reported", "_unreadable")
+
+    def __init__(self, context: Context) -> None:
+        self._context = context
+        reported = context.node.failed_fetches.get(context.connection.sender)
+        self._reported = (
+            reported if reported is not None and context.node.clock.monotonic() - reported.at_s <= AT_ONCE_S else None
+        )
+        self._digest = 0
+        """A hash of the errors that the client can act on, with what it asked and who leads. 0 if there are none."""
+        self._unreadable: set[int] = set()
+
+    def read_again(self) -> None:
+        """All partitions are about to be read again."""
+        self._digest = 0
+
+    def note(self, requested: WantedPartition, data: PartitionData) -> None:
+        """Look at what was read. A storage error stays until there are records: a new attempt may be under way."""
+        if data.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
+            self._unreadable.add(id(requested))
+        elif data.error_code:
+            leader = leader_hint(self._context, requested.topic, requested.index)
+            asked = requested.topic, requested.index, requested.fetch_offset, requested.current_leader_epoch
+            self._digest += hash((asked, data.error_code, leader))  # a sum, because clients shuffle their partitions
+        elif id(requested) in self._unreadable and not data.records and requested.fetch_offset < data.high_watermark:
+            data.error_code = int(ErrorCode.KAFKA_STORAGE_ERROR)
+            data.high_watermark = data.last_stable_offset = data.log_start_offset = -1
+
+    @property
+    def hold_ms(self) -> int:
+        """How long the fetch may wait for records of its other partitions."""
+        if not self._digest:
+            return MAX_HOLD_MS
+        return (
+            self._reported.next_hold_ms if self._reported is not None and self._reported.digest == self._digest else 0
+        )
+
+    def answered(self) -> None:
+        """The client is being told."""
+        if self._digest:
+            next_hold_ms = min(max(2 * self.hold_ms, FIRST_HOLD_MS), MAX_HOLD_MS)
+            node = self._context.node
+            if len(node.failed_fetches) >= MAX_CONNECTIONS:
+                node.failed_fetches.clear()
+            node.failed_fetches[self._context.connection.sender] = FailedFetch(
+                self._digest, node.clock.monotonic(), next_hold_ms
+            )
+
+
+def read_refusal(topic: TopicKey, context: Context, is_replica: bool = False) -> ErrorCode | None:
+    """The error for a topic that the client may not read."""
+    if context.access.identity is None:
+        return None
+    if is_replica:
+        return ErrorCode.TOPIC_AUTHORIZATION_FAILED if context.access.refusal(CLUSTER_ACTION, CLUSTER) else None
+    error = topic_refusal(READ, topic, context)
+    return None if error is None else error.code

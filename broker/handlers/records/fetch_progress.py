@@ -1,0 +1,37 @@
+"""Detects stuck consumers, which fetch the same offset again and again."""
+
+from __future__ import annotations
+
+from walrusmq.broker.handlers.records.fetch_sessions import PartitionKey
+
+#: How many repeats in a row count as stuck. One repeat may just be a consumer that dropped its buffer.
+REPEATS = 2
+#: The limit on tracked partitions per connection. Beyond it, tracking starts over.
+MAX_WATCHED_PARTITIONS = 1000
+
+
+class FetchProgress:
+    """One per connection that fetches."""
+
+    __slots__ = ("_offsets", "_repeats")
+
+    def __init__(self) -> None:
+        self._offsets: dict[PartitionKey, int] = {}
+        self._repeats: dict[PartitionKey, int] = {}
+
+    def is_stuck(self, key: PartitionKey, offset: int) -> bool:
+        """Record a fetch from ``offset``, and return whether the records there should be checked."""
+        offsets, repeats = self._offsets, self._repeats
+        if offsets.get(key) != offset:
+            if len(offsets) >= MAX_WATCHED_PARTITIONS:
+                offsets.clear()
+            offsets[key] = offset
+            if repeats:
+                repeats.pop(key, None)
+            return False
+        repeats[key] = repeats.get(key, 0) + 1
+        return repeats[key] % REPEATS == 0
+
+    def last_served(self, key: PartitionKey) -> int | None:
+        """The offset of the last fetch that returned records."""
+        return self._offsets.get(key)

@@ -1,0 +1,216 @@
+"""Builds and starts a node's partitions, replication, repair and compaction. Each start adds its stop to a stack."""
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING
+
+from walrusmq.broker.cluster.cluster import Cluster
+from walrusmq.broker.compaction.cleaner import Cleaner
+from walrusmq.broker.data_folder import DataFolder
+from walrusmq.broker.partitions.earlier_batches import EarlierBatches
+from walrusmq.broker.partitions.found_segments import StartupRepair
+from walrusmq.broker.partitions.hand_overs import HandOvers
+from walrusmq.broker.partitions.leases import Leases
+from walrusmq.broker.partitions.led_partitions import LedPartitions
+from walrusmq.broker.partitions.monitor import Monitor
+from walrusmq.broker.partitions.partition_sizes import holdings
+from walrusmq.broker.partitions.rebalancing import Rebalancing
+from walrusmq.broker.partitions.remote_reads import RemoteReads
+from walrusmq.broker.partitions.requested_rollovers import RequestedRollovers
+from walrusmq.broker.partitions.retention import Retention
+from walrusmq.broker.partitions.rollovers import Rollovers
+from walrusmq.broker.repair.read_errors import ReadErrors
+from walrusmq.runtime.tasks import Tasks
+from walrusmq.segments.store import SegmentStore
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from contextlib import AsyncExitStack
+
+    from walrusmq.broker.cluster.peer_handlers import PeerHandler
+    from walrusmq.broker.node_parts import NodeParts
+    from walrusmq.broker.repair.assembly import SealedCopies
+    from walrusmq.broker.repair.transfers import StoredLogs
+    from walrusmq.broker.replication.assembly import SharedSegments
+    from walrusmq.segments.leader.partition import Partition
+    from walrusmq.segments.resources import RemoteReader
+    from walrusmq.segments.restarts.folder_use import Restored
+
+logger = logging.getLogger("walrusmq.node")
+
+
+class PartitionManager:
+    """The parts that only a cluster needs are imported on first use."""
+
+    def __init__(self, parts: NodeParts, store: SegmentStore, cluster: Cluster) -> None:
+        me, settings, clock, slicer, _, metrics, image, proposer, *_ = self._parts = parts
+        self._store = store
+        self._cluster = cluster
+        self.leases = Leases(me, image, store.shared.lease, metrics, parts.lifecycle)
+        self.rollovers = Rollovers(me, image, proposer, metrics, store.appends, cluster.request)
+        earlier = EarlierBatches(image, settings, clock, cluster.request)
+        store.appends.look_for_earlier = earlier.look_for
+        self.hand_overs = HandOvers(image, cluster.request, earlier)
+        self.led = LedPartitions(me, image, settings, store, self.rollovers, slicer, self.hand_overs)
+        self._remote_reads = store.shared.elsewhere = RemoteReads(cluster.request, image.is_live)
+        self._sealed: SealedCopies | None = None
+        self.requested_rollovers = RequestedRollovers(me, image, proposer, self.led, self.rollovers, cluster.request)
+        self.retention = Retention(clock, proposer, self.led, self.rollovers, metrics, slicer)
+        self._monitor = Monitor(settings, clock, image, proposer, self.led, self.rollovers, self.retention)
+        self._rebalancing = Rebalancing(settings, image, proposer, self.requested_rollovers, slicer)
+        self.cleaner = Cleaner(settings, clock, image, lambda: self.sealed.changes, store, self.led, metrics)
+        self._shared: SharedSegments | None = None
+        self._follows_image = False
+        self.lacks_store: list[str] = []
+        """A line for operators, if the start has found stored segments, and no object store."""
+        self.led.sharing = self
+        self.rollovers.seals = lambda: self._shared_segments().seals
+        self.requested_rollovers.failover = lambda: self._shared_segments().failover
+        cluster.register_handlers(self._peer_handlers)
+
+    def use_object_store(self, reader: RemoteReader, logs: StoredLogs) -> None:
+        """Read and copy stored segments with these."""
+        self._remote_reads.stored, self.sealed.transfers.stored = reader, logs
+
+    def start_store(self, restored: Restored, opened: AsyncExitStack) -> None:
+        """Start the store, before the metadata log is open."""
+        self.led.is_starting = True
+        self._store.node_id = self._parts.me.node_id
+        self._store.start(is_restored=any(restored))
+        for stop in (self._store.stop, self._remote_reads.stop, self.hand_overs.finish):
+            opened.push_async_callback(stop)
+        opened.push_async_callback(self._stop_shared_segments)
+
+    async def open(self, restored: Restored, folder: DataFolder, opened: AsyncExitStack) -> None:
+        """Repair and open the partitions that this node leads, once it has registered."""
+        parts = self._parts
+        repair = StartupRepair(parts.me, parts.image, parts.proposer, self._store, parts.settings, parts.clock)
+        await repair.run(restored)
+        if any(restored):
+            folder.stamps.renew()
+        opened.push_async_callback(self._store.background.run, folder.stamps.renew)
+        self.led.open_all()
+        opened.push_async_callback(self.led.stop)
+        if repair.lacks_floors:
+            tasks = Tasks(logger)
+            tasks.run(repair.raise_floors_later(self.led, self.rollovers), "beginning new epochs after the restore")
+            opened.push_async_callback(tasks.end)
+
+    def follow_image(self) -> None:
+        """Open and close partitions as the image changes."""
+        self._parts.image.subscribe(self.led.follow)
+        self._parts.image.subscribe(self.leases.follow)
+        self._parts.disk.on_unreadable = ReadErrors(self._parts, self._store).found
+        self._follows_image = True
+        image = self._parts.image
+        if self._shared is not None or len(image.nodes) > 1 or image.removed_nodes:
+            self._shared_segments().start()
+
+    def share(self, partition: Partition) -> None:
+        """See `Sharing.share`."""
+        self._shared_segments().stream.share(partition)
+
+    def image_replaced(self) -> None:
+        """See `Sharing.image_replaced`."""
+        if self._shared is not None:
+            self._shared.catch_up()
+
+    def _shared_segments(self) -> SharedSegments:
+        if self._shared is None:
+            from walrusmq.broker.replication.assembly import SharedSegments
+
+            self._shared = SharedSegments(self._parts, self._store, self._cluster, self.led, self.rollovers)
+            if self._follows_image:
+                self._shared.start()
+        return self._shared
+
+    async def _stop_shared_segments(self) -> None:
+        self._follows_image = False
+        if self._shared is not None:
+            await self._shared.stop()
+
+    def start_background_work(self, opened: AsyncExitStack) -> None:
+        """Start the periodic checks, and the care of sealed segments once there are other holders."""
+        self._parts.image.subscribe(self._start_sealed)
+        opened.push_async_callback(self._stop_sealed)
+        self._start_sealed()
+        self._check_store_setting()
+        for work in (self._monitor, self._rebalancing, self.cleaner):
+            work.start()
+            opened.push_async_callback(work.stop)
+
+    def _check_store_setting(self) -> None:
+        image = self._parts.image
+        if not image.store.owner or self._parts.settings.remote_storage_url is not None:
+            return
+        if any(each.stored_key for _, _, partition in image.partitions() for each in partition.sealed):
+            self.lacks_store = [
+                "segments are in the object store, and this node has no remote.storage.url: set it again. To do "
+                "without the store, first set log.remote.storage.enable=false and remote.snapshot.interval.ms=0 for "
+                "all nodes, and let them come back"
+            ]
+            logger.error("%s", self.lacks_store[0])
+
+    async def move_active(self) -> None:
+        """Move the active partitions to other nodes, before a shutdown."""
+        from walrusmq.broker.partitions.controlled_shutdown import move_active_partitions
+
+        slicer, now_ms = self._parts.slicer, self._parts.clock.now_ms()
+        await move_active_partitions(self.led, self.rollovers, self._store, slicer, now_ms)
+
+    async def holdings(self) -> tuple[int, int]:
+        """Count the entries and bytes that this node holds."""
+        return await holdings(self._parts.image, self._store, self._parts.slicer)
+
+    def follower_backlogs(self) -> dict[int, tuple[int, float]]:
+        """See `Stream.backlogs`."""
+        return {} if self._shared is None else self._shared.stream.backlogs()
+
+    @property
+    def loaded_sealed(self) -> SealedCopies | None:
+        """Like `sealed`, but None on a node that hasn't needed it."""
+        return self._sealed
+
+    def catch_up(self) -> None:
+        """Catch up after a snapshot has replaced the image."""
+        self.led.catch_up()
+        self._start_sealed()
+        if self._sealed is not None:
+            self._sealed.catch_up()
+
+    @property
+    def sealed(self) -> SealedCopies:
+        """The parts that look after sealed segments."""
+        if self._sealed is None:
+            from walrusmq.broker.repair.assembly import SealedCopies
+
+            self._sealed = SealedCopies(self._parts, self._store, self._cluster.request, self.led.log_config)
+        return self._sealed
+
+    def _start_sealed(self, *_: object) -> None:
+        image = self._parts.image
+        if len(image.nodes) > 1 or image.removed_nodes or image.store.owner:
+            self.sealed.start()
+
+    async def _stop_sealed(self) -> None:
+        self._parts.image.unsubscribe(self._start_sealed)
+        if self._sealed is not None:
+            await self._sealed.stop()
+
+    def _peer_handlers(self) -> Mapping[type, PeerHandler]:
+        from walrusmq.broker.partitions.peer_requests import PeerRequests
+        from walrusmq.broker.repair.copy_reads import CopyReads
+        from walrusmq.protocol.messages.internal.read_copy import ReadCopyRequest
+
+        parts = self._parts
+
+        def is_leaving() -> bool:
+            own = parts.image.nodes.get(parts.me.node_id)
+            return own is None or own.is_leaving or parts.lifecycle.is_stopping
+
+        reads = PeerRequests(parts.image, parts.settings, self._store, self.led, self._cluster.has_applied, is_leaving)
+        handlers = {**reads.peer_handlers(), **self.requested_rollovers.peer_handlers(), **self.sealed.peer_handlers()}
+        handlers |= self._shared_segments().peer_handlers()
+        copy_reads = CopyReads(self._store, self._cluster.request)
+        return {**handlers, ReadCopyRequest: copy_reads.answer}

@@ -1,0 +1,74 @@
+"""Builds the parts that look after sealed segments. Only a node of a cluster, or one that compacts, loads them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from walrusmq.broker.repair.copy_reads import CopyReads
+from walrusmq.broker.repair.holder_changes import HolderChanges
+from walrusmq.broker.repair.inventory import Inventory
+from walrusmq.broker.repair.reconciler import Reconciler
+from walrusmq.broker.repair.repair_room import RepairRoom
+from walrusmq.broker.repair.scrubber import Scrubber
+from walrusmq.broker.repair.transfers import Transfers
+from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest
+from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from walrusmq.broker.cluster.peer_handlers import PeerHandler, SendRequest
+    from walrusmq.broker.metadata.image import TopicImage
+    from walrusmq.broker.node_parts import NodeParts
+    from walrusmq.segments.log_config import LogConfig
+    from walrusmq.segments.store import SegmentStore
+
+
+class SealedCopies:
+    """Used on the event loop."""
+
+    def __init__(
+        self, parts: NodeParts, store: SegmentStore, send_request: SendRequest,
+        log_config: Callable[[TopicImage], LogConfig],
+    ) -> None:  # fmt: skip
+        self._image = parts.image
+        self._store = store
+        copy_reads = CopyReads(store, send_request)
+        self.transfers = Transfers(parts, store, copy_reads, RepairRoom(parts, store, log_config).check)
+        self.changes = HolderChanges(parts, self.transfers, send_request)
+        self.reconciler = Reconciler(parts, self.changes, log_config)
+        self.inventory = Inventory(parts, store, self.changes, copy_reads, log_config)
+        self._scrubber = Scrubber(parts, store, self.transfers)
+        self.is_running = self._was_started = False
+
+    def peer_handlers(self) -> dict[type, PeerHandler]:
+        """The handlers, by request type."""
+        return {HoldSegmentRequest: self.transfers.answer, CopySegmentRequest: self.transfers.take_pushed}
+
+    def start(self) -> None:
+        """Start once the node has registered, and has put its files in order. A second call does nothing."""
+        if self._was_started:
+            return
+        self._was_started = self.is_running = self.transfers.is_serving = True
+        self._store.shared.mender = self.inventory.report_damage
+        self._image.subscribe(self._follow)
+        self._scrubber.start()
+        self.catch_up()
+
+    def catch_up(self) -> None:
+        """Look at everything, after a snapshot has replaced the image."""
+        if self.is_running:
+            self.inventory.catch_up()
+            self.reconciler.catch_up()
+
+    async def stop(self) -> None:
+        """Abandon all work."""
+        if self.is_running:
+            self._image.unsubscribe(self._follow)
+        self._was_started, self.is_running = True, False
+        for part in (self._scrubber, self.reconciler, self.inventory, self.transfers):
+            await part.stop()
+
+    def _follow(self, index: int, command: Any, result: Any) -> None:
+        self.inventory.follow(index, command, result)
+        self.reconciler.follow(index, command, result)

@@ -1,0 +1,73 @@
+"""Reads the files of another node's copy of a segment, and answers such reads.
+
+Every copy is a prefix of the same log, so any node's bytes continue any other's. The reader verifies them.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import NamedTuple
+
+from walrusmq.broker.cluster.peer_handlers import SendRequest
+from walrusmq.consensus.transport.hello import Peer
+from walrusmq.protocol.errors import InvalidRequest, KafkaStorageError, error_for
+from walrusmq.protocol.messages.internal.read_copy import ReadCopyRequest, ReadCopyResponse
+from walrusmq.segments.log.partition_folder import LOG
+from walrusmq.segments.sealed.copied_files import COPIED, copied_path, read_part
+from walrusmq.segments.store import SegmentStore
+
+TIMEOUT_MS = 10_000
+
+
+class LogName(NamedTuple):
+    """One generation of a segment's log."""
+
+    topic_id: bytes
+    partition: int
+    segment_id: int
+    generation: int = 0
+
+
+class CopyReads:
+    """Used on the event loop."""
+
+    def __init__(self, store: SegmentStore, send_request: SendRequest) -> None:
+        self._store = store
+        self._send_request = send_request
+
+    async def read(self, node_id: int, log: LogName, file: str, position: int, end: int = -1) -> bytes:
+        """The next part of a file on that node, or nothing at its end. Raises KafkaError, TransportError."""
+        return (await self._ask(node_id, ReadCopyRequest(**log._asdict(), file=file, position=position, end=end))).data
+
+    async def doubt(self, node_id: int, log: LogName) -> None:
+        """Tell a node that its copy of an open segment seems to be damaged. Raises KafkaError, TransportError."""
+        await self._ask(node_id, ReadCopyRequest(**log._asdict(), file=LOG, end=1, is_doubted=True))
+
+    async def written_ms(self, node_id: int, log: LogName) -> int:
+        """The time of a log on that node. Raises KafkaError, TransportError."""
+        return (await self._ask(node_id, ReadCopyRequest(**log._asdict(), file=LOG, end=0))).written_ms
+
+    async def _ask(self, node_id: int, request: ReadCopyRequest) -> ReadCopyResponse:
+        response: ReadCopyResponse = await self._send_request(node_id, request, TIMEOUT_MS)
+        if response.error_code:
+            raise error_for(response.error_code, f"node {node_id} says: {response.error_message}")
+        return response
+
+    async def answer(self, request: ReadCopyRequest, peer: Peer) -> ReadCopyResponse:
+        """Read a part of a file here. Raises InvalidRequest, KafkaStorageError."""
+        if request.file not in COPIED or request.position < 0 or 0 <= request.end < request.position:
+            raise InvalidRequest(f"a segment has no file {request.file!r}, or no position {request.position} in it")
+        store = self._store
+        if request.is_doubted:
+            store.verify_copy((request.topic_id, request.partition), request.segment_id)
+        folder = store.folder_of("", request.topic_id, request.partition)
+        path = copied_path(folder, request.segment_id, request.generation, request.file)
+        read = partial(read_part, store.files, path, request.position, None if request.end < 0 else request.end)
+        try:
+            if not request.end:
+                return ReadCopyResponse(
+                    written_ms=await store.shared.searches.run(partial(store.files.modified_ms, path))
+                )
+            return ReadCopyResponse(data=await store.shared.searches.run(read))
+        except OSError as error:
+            raise KafkaStorageError(str(error)) from error

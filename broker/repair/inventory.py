@@ -1,0 +1,365 @@
+"""Compares this node's files of sealed segments with the image: at the start, and whenever a command concerns one.
+
+A copy that is longer than its seal is cut, and one that is no longer needed is removed. Damage goes to ``mending``.
+While the node runs, the open segment's files and later ones are never touched.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from bisect import bisect_right
+from functools import partial
+from operator import attrgetter
+from typing import TYPE_CHECKING, Any
+
+from walrusmq.broker.metadata.commands import (
+    COPIES_LEVEL,
+    CompactSegment,
+    DeleteTopic,
+    MoveLogStart,
+    MoveSegment,
+    RolloverSegment,
+    SetHolders,
+)
+from walrusmq.broker.metadata.holders import shortage
+from walrusmq.broker.repair.mending import Mending
+from walrusmq.broker.repair.transfers import SegmentName, find_sealed
+from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.backoff import Backoff
+from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.work_queue import WorkQueue
+from walrusmq.segments.log.partition_folder import LOG, OF_A_SEGMENT, PartitionFolder
+from walrusmq.segments.sealed.copied_files import cut, first_offset_in
+from walrusmq.segments.segment import place_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from walrusmq.broker.metadata.image import PartitionImage, TopicImage
+    from walrusmq.broker.node_parts import NodeParts
+    from walrusmq.broker.repair.copy_reads import CopyReads
+    from walrusmq.broker.repair.holder_changes import HolderChanges
+    from walrusmq.segments.log_config import LogConfig
+    from walrusmq.segments.sealed.local_segments import LocalSegment
+    from walrusmq.segments.segment import SealedSegment
+    from walrusmq.segments.store import SegmentStore
+
+logger = logging.getLogger("walrusmq.repair")
+
+SEGMENTS_AT_ONCE = 50
+"""The commands about them share entries of the metadata log."""
+FIRST_RETRY_S = 0.25
+LAST_RETRY_S = 30.0
+"""The pause before another look at a segment that had to wait for something. It doubles each time."""
+URGENT, USUAL = 0, 1
+
+
+class _Notes:
+    """What is known about a segment whose files aren't in order yet."""
+
+    __slots__ = ("backoff", "damage", "may_be_unknown", "timer", "unneeded_since_s")
+
+    def __init__(self) -> None:
+        self.unneeded_since_s: dict[int, float | None] = {}
+        """By generation, for each log that may be here. None while it is needed."""
+        self.damage: dict[int, str] = {}
+        self.may_be_unknown = False
+        """Whether it was found after a restore: then compaction may not be why the metadata lacks it."""
+        self.timer: asyncio.TimerHandle | None = None
+        self.backoff = Backoff(FIRST_RETRY_S, LAST_RETRY_S)
+
+
+class Inventory:
+    """Used on the event loop."""
+
+    def __init__(
+        self, parts: NodeParts, store: SegmentStore, changes: HolderChanges, copy_reads: CopyReads,
+        log_config: Callable[[TopicImage], LogConfig],
+    ) -> None:  # fmt: skip
+        self._parts = parts
+        self._image = parts.image
+        self._store = store
+        self._transfers = changes.transfers
+        self._log_config = log_config
+        self._mending = Mending(parts, store, changes, copy_reads)
+        self._tasks = Tasks(logger)
+        self._looks = WorkQueue(self._look, SEGMENTS_AT_ONCE, logger, "checking a segment's files")
+        self._listings: WorkQueue[None] = WorkQueue(self._list_all, 1, logger, "listing the segments' files")
+        self._notes: dict[SegmentName, _Notes] = {}
+        self._mismatched: set[SegmentName] = set()
+        """The held segments whose files a listing found wrong, until they have been looked at."""
+        self._state: object = None
+        self._is_first_listing = True
+
+    async def stop(self) -> None:
+        """Abandon the work. The next start finds what is left."""
+        await self._listings.stop()
+        await self._looks.stop()
+        await self._tasks.end()
+        for notes in self._notes.values():
+            if notes.timer is not None:
+                notes.timer.cancel()
+
+    @property
+    def is_checking(self) -> bool:
+        """Whether the image may still name this node for files that it has lost."""
+        return bool(len(self._listings) or self._mismatched)
+
+    def catch_up(self) -> None:
+        """Look at all files: at the start, and after a snapshot has replaced the image."""
+        self._state = self._relevant_state()
+        self._listings.add(None)
+
+    def _relevant_state(self) -> object:
+        """What may change the verdict on any file, or the holders of any segment."""
+        return self._image.feature_level, len(self._image.removed_nodes), self._is_leaving()
+
+    def _is_leaving(self) -> bool:
+        me = self._image.nodes.get(self._parts.me.node_id)
+        return me is None or me.is_leaving
+
+    def follow(self, index: int, command: Any, result: Any) -> None:
+        """Look at the segments that an applied command concerns."""
+        match command:
+            case RolloverSegment() if not (
+                result.sealed.leader == self._parts.me.node_id and self._store.holds(result.sealed)
+            ):
+                self._changed(command, [result.sealed])
+            case RolloverSegment() if result.sealed.size_bytes and len(result.sealed.members) > 1:
+                # the leader's own file may have been deleted while it was open
+                self._add(SegmentName(command.topic_id, command.partition, result.sealed.id), ())
+            case SetHolders():
+                self._changed(command, [result.old])
+            case MoveSegment():
+                self._changed(command, [result])
+            case MoveLogStart() if self._store.get(command.topic_id, command.partition) is None:
+                self._tasks.run(self._dropped(command, result), "removing old segments")
+            case CompactSegment() if self._store.get(command.topic_id, command.partition) is None:
+                self._tasks.run(self._list(command.topic_id, command.partition), "listing a partition's files")
+            case DeleteTopic() | MoveLogStart():
+                self._tasks.run(self._look_at_kept(), "looking at the copies that were kept")
+            case _ if self._state != self._relevant_state():
+                self.catch_up()
+
+    def report_damage(self, folder: PartitionFolder, segment: SealedSegment, why: str) -> bool:
+        """See `StoreResources.report_damage`."""
+        name = SegmentName(folder.topic_id, folder.index, segment.id)
+        if self._image.feature_level < COPIES_LEVEL or self._mending.is_lost(name, segment):
+            return False
+        notes = self._notes.setdefault(name, _Notes())
+        if segment.generation not in notes.damage:
+            self._note_damage(folder, segment, notes, why)
+            self._looks.add(name, URGENT)
+        return True
+
+    def _note_damage(self, folder: PartitionFolder, segment: SealedSegment, notes: _Notes, why: str) -> None:
+        notes.damage[segment.generation] = why
+        self._parts.metrics.damaged_copies += 1
+        self._mending.log(logging.WARNING, "%s (%s) is damaged: %s", folder.log_of(segment), folder.topic, why)
+
+    def _changed(self, command: Any, segments: Iterable[SealedSegment]) -> None:
+        for segment in segments:
+            name = SegmentName(command.topic_id, command.partition, segment.id)
+            self._store.held.forget((*name, segment.generation))
+            self._add(name, [segment.generation])
+
+    async def _dropped(self, command: MoveLogStart, segments: Iterable[SealedSegment]) -> None:
+        async for segment in self._parts.slicer.each(segments):
+            self._changed(command, [segment])
+
+    async def _look_at_kept(self) -> None:
+        async for name in self._parts.slicer.each(self._transfers.kept_segments()):
+            self._add(name, ())
+
+    def _add(self, name: SegmentName, generations: Iterable[int], rank: int = USUAL) -> None:
+        notes = self._notes.setdefault(name, _Notes())
+        notes.backoff.reset()
+        for generation in generations:
+            notes.unneeded_since_s.setdefault(generation, None)
+        self._looks.add(name, rank)
+
+    async def _list_all(self, _: None) -> None:
+        await self._look_at_kept()
+        names = await self._store.shared.searches.run(self._store.partitions_on_disk)
+        for topic in list(self._image.topics.values()):
+            async for index in self._parts.slicer.each(range(len(topic.partitions))):
+                if topic.partitions[index].sealed or (topic.id, index) in names:
+                    await self._list(topic.id, index)
+        self._is_first_listing = False
+
+    async def _list(self, topic_id: bytes, index: int) -> None:
+        """Find the segments of a partition whose files aren't just those that the image names."""
+        topic = self._image.topics.get(topic_id)
+        if topic is None:
+            return
+        sealed, open_id = list(topic.partitions[index].sealed), topic.partitions[index].open.id
+        try:
+            found = await self._store.shared.searches.run(self._store.own_folder(topic.name, topic_id, index).log_sizes)
+        except OSError as error:
+            logger.error("the files of %s-%d can't be listed: %s", topic.name, index, error)
+            return
+        async for segment in self._parts.slicer.each(sealed):
+            if self._store.holds(segment):
+                sizes = found.pop(segment.id, {})
+                size = sizes.pop(segment.generation, 0)
+                if sizes or size != segment.size_bytes:
+                    self._mismatched.add(name := SegmentName(topic_id, index, segment.id))
+                    self._add(name, sizes, URGENT)
+        # with copies, the other members have kept the partition going, and their compaction explains what has left it
+        is_doubted = self._is_first_listing and self._store.is_restored and not topic.partitions[index].open.is_shared
+        async for segment_id, sizes in self._parts.slicer.each(found.items()):
+            if segment_id < open_id:
+                name = SegmentName(topic_id, index, segment_id)
+                self._add(name, sizes)
+                self._notes[name].may_be_unknown |= is_doubted and place_of(sealed, segment_id) is None
+
+    async def _look(self, name: SegmentName) -> None:
+        notes = self._notes.setdefault(name, _Notes())
+        if notes.timer is not None:
+            notes.timer.cancel()
+        try:
+            wait_s = await self._put_in_order(name, notes)
+            self._mismatched.discard(name)
+        except (KafkaError, OSError) as error:
+            if notes.backoff.is_at_longest:
+                self._mending.log(logging.WARNING, "a segment's files can't be put in order yet: %s", error)
+            if len(self._image.live_nodes) < len(self._image.nodes):  # it may wait for a dead node, and /readyz mustn't
+                self._mismatched.discard(name)
+            wait_s = 0.0
+        if wait_s is None and not notes.unneeded_since_s and not notes.damage:
+            del self._notes[name]
+            return
+        wait_s = min(wait_s or notes.backoff.take_s(), LAST_RETRY_S)
+        notes.timer = asyncio.get_running_loop().call_later(wait_s, self._looks.add, name, USUAL)
+
+    async def _put_in_order(self, name: SegmentName, notes: _Notes) -> float | None:
+        """Returns how long it is until a file is removed, if that is known. Raises KafkaError, OSError."""
+        transfers, since_s = self._transfers, notes.unneeded_since_s
+        since_s.update(dict.fromkeys(transfers.known_generations(name) - since_s.keys()))
+        topic, current = self._image.topics.get(name.topic_id), find_sealed(self._image, name)
+        transfers.kept_generations(name)
+        if topic is None or name.partition >= len(topic.partitions):
+            since_s.clear()
+            notes.damage.clear()
+            return None
+        folder = self._store.folder_of(topic.name, topic.id, name.partition)
+        asked = {*since_s, *([] if current is None else [current.segment.generation])}
+        if (thread := self._store.shared.file_thread(folder)).is_busy:
+            await thread.drained()  # this node may have followed the segment, and still be writing
+        await transfers.set_aside_surplus(name)
+        sizes = await transfers.run(name, partial(self._sizes, folder, name.segment_id, asked))
+        if find_sealed(self._image, name) != current or name.topic_id not in self._image.topics:
+            return 0.0
+        held = current if current is not None and self._store.holds(current.segment) else None
+        notes.damage = {key: why for key, why in notes.damage.items() if held and key == held.segment.generation}
+        if held is not None:
+            size = sizes.pop(held.segment.generation, 0)
+            since_s.pop(held.segment.generation, None)
+            if not await self._check_held(held, folder, notes, size, sizes):
+                return None
+        kept = transfers.kept_generations(name)
+        for generation in asked - sizes.keys() - kept:
+            since_s.pop(generation, None)
+        since_s.update(dict.fromkeys(sizes.keys() - since_s.keys()))
+        waits_s = [
+            wait_s
+            for generation in sizes.keys() - kept
+            if (wait_s := await self._let_go(topic, name, current, generation, sizes[generation], notes)) is not None
+        ]
+        if held is None and not since_s and not transfers.kept_generations(name):
+            await transfers.run(name, partial(_remove_companions, folder, name.segment_id))
+        return min(waits_s, default=None)
+
+    def _sizes(self, folder: PartitionFolder, segment_id: int, generations: Iterable[int]) -> dict[int, int]:
+        sizes = {each: self._store.files.size_of(folder.file(segment_id, LOG, each)) for each in generations}
+        return {generation: size for generation, size in sizes.items() if size is not None}
+
+    async def _check_held(
+        self, held: LocalSegment, folder: PartitionFolder, notes: _Notes, size: int, others: dict[int, int]
+    ) -> bool:
+        """Whether the log that the image names here is whole. If not, have it mended."""
+        segment, name = held.segment, SegmentName(held.topic_id, held.index, held.segment.id)
+        if size < segment.size_bytes and self._image.feature_level < COPIES_LEVEL:
+            notes.unneeded_since_s.clear()
+            return False
+        if size < segment.size_bytes and not notes.damage and not self._mending.is_lost(name, segment):
+            self._note_damage(folder, segment, notes, f"only {size} of its {segment.size_bytes} bytes are there")
+        if size < segment.size_bytes or notes.damage:
+            spare = min((generation for generation, other in others.items() if other), default=None)
+            await self._mending.mend(held, has_bytes=size > 0, spare_generation=spare)
+            notes.damage.clear()
+            return False
+        if size > segment.size_bytes > 0:
+            path = folder.log_of(segment)
+            logger.info("%s is cut from %d to the %d bytes at which it was sealed", path, size, segment.size_bytes)
+            await self._transfers.run(name, partial(cut, self._store.files, path, segment.size_bytes))
+        return True
+
+    async def _let_go(
+        self, topic: TopicImage, name: SegmentName, current: LocalSegment | None, generation: int, size: int,
+        notes: _Notes,
+    ) -> float | None:  # fmt: skip
+        """Remove a log that the image doesn't name here, once that is safe, and a running backup has had its time."""
+        folder, config = self._store.folder_of(topic.name, topic.id, name.partition), self._log_config(topic)
+        partition, log = topic.partitions[name.partition], (name.segment_id, generation)
+        work = partial(folder.remove_log, *log)
+        if size:
+            read = partial(first_offset_in, self._store.files, folder.file(name.segment_id, LOG, generation))
+            first_offset = await self._transfers.run(name, read)
+            if first_offset is None:
+                is_known = current is not None
+            elif current is not None:
+                is_known = current.segment.first_offset <= first_offset < current.segment.end_offset
+            else:
+                has_left = config.compaction is not None or _was_sealed_empty(partition, name.segment_id, first_offset)
+                is_known = (has_left and not notes.may_be_unknown) or first_offset < partition.log_start_offset
+            if not is_known:
+                work = partial(folder.set_aside_unknown, *log)
+            elif current is not None and await self._is_needed(current, generation, size):
+                notes.unneeded_since_s[generation] = None
+                return None
+            elif not self._is_leaving():  # it won't be there after the delay
+                now_s = asyncio.get_running_loop().time()
+                since_s = notes.unneeded_since_s[generation] = notes.unneeded_since_s[generation] or now_s
+                if (wait_s := since_s + config.file_delete_delay_ms / 1000 - now_s) > 0:
+                    return wait_s
+            if is_known and current is not None and await self._is_last_copy(current):
+                return None
+        if find_sealed(self._image, name) == current and generation not in self._transfers.kept_generations(name):
+            await self._transfers.run(name, work)
+            del notes.unneeded_since_s[generation]
+        return None
+
+    async def _is_needed(self, current: LocalSegment, generation: int, size: int) -> bool:
+        """Whether a repair may need a log that the image doesn't name here. Raises KafkaError, OSError."""
+        image, segment = self._image, current.segment
+        if self._store.holds(segment) or not segment.size_bytes:
+            return False
+        if segment.stored_key:  # `_is_last_copy` decides, just before the removal
+            return False
+        is_current = generation == segment.generation
+        if not await self._mending.is_held_elsewhere(current):
+            if is_current and size >= segment.size_bytes:
+                await self._mending.adopt(current)
+            return True
+        return is_current and shortage(image, image.partition(current.topic_id, current.index), segment) is not None
+
+    async def _is_last_copy(self, current: LocalSegment) -> bool:
+        """Whether neither a node nor the object store can stand in for a stored segment's file. Raises KafkaError."""
+        segment, stored = current.segment, self._transfers.stored
+        if not segment.stored_key or self._store.holds(segment) or await self._mending.is_held_elsewhere(current):
+            return False
+        return stored is None or not await stored.is_intact(segment)
+
+
+def _was_sealed_empty(partition: PartitionImage, segment_id: int, first_offset: int) -> bool:
+    """Whether the chain goes on where this segment began. A member that was down may still have batches of it."""
+    place = bisect_right(partition.sealed, segment_id, key=attrgetter("id"))
+    later = partition.sealed[place] if place < len(partition.sealed) else partition.open
+    return later.id > segment_id and later.first_offset == first_offset
+
+
+def _remove_companions(folder: PartitionFolder, segment_id: int) -> None:
+    for suffix in OF_A_SEGMENT:
+        folder.remove_file(segment_id, suffix)

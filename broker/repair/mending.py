@@ -1,0 +1,158 @@
+"""What a holder does when its copy of a sealed segment is missing, short or damaged.
+
+If another holder has the segment, this one drops itself, and the reconciler has its copy completed. The last holder
+asks all live nodes and the object store for the missing batches. What none of them has is lost, and it salvages the
+rest.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import TYPE_CHECKING
+
+from walrusmq.broker.metadata.commands import COPIES_LEVEL
+from walrusmq.broker.metadata.holders import live_holders
+from walrusmq.broker.repair.copy_reads import CopyReads, LogName
+from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
+from walrusmq.consensus.transport.errors import TransportError
+from walrusmq.protocol.errors import CorruptMessage, ReplicaNotAvailable
+from walrusmq.segments.log.partition_folder import LOG
+
+if TYPE_CHECKING:
+    from walrusmq.broker.node_parts import NodeParts
+    from walrusmq.broker.repair.holder_changes import HolderChanges
+    from walrusmq.segments.sealed.local_segments import LocalSegment
+    from walrusmq.segments.segment import SealedSegment
+    from walrusmq.segments.store import SegmentStore
+
+logger = logging.getLogger("walrusmq.repair")
+
+MAX_LINES_PER_MINUTE = 20
+"""A node that has lost its disk would otherwise log a line for each segment."""
+
+
+class Mending:
+    """Used on the event loop, by the inventory."""
+
+    def __init__(self, parts: NodeParts, store: SegmentStore, changes: HolderChanges, copy_reads: CopyReads) -> None:
+        self._parts = parts
+        self._image = parts.image
+        self._store = store
+        self._changes = changes
+        self._transfers = changes.transfers
+        self._copy_reads = copy_reads
+        self._lost: dict[SegmentName, SealedSegment] = {}
+        """The segments of which nothing is left anywhere. They stay in the chain, since a file may come back."""
+        self._not_adopted: set[LogName] = set()
+        self._minute = self._lines = 0
+
+    def log(self, level: int, text: str, *values: object) -> None:
+        """Log a line about one of possibly very many segments."""
+        if (minute := int(self._parts.clock.monotonic() // 60)) != self._minute:
+            self._minute, self._lines = minute, 0
+        self._lines += 1
+        if self._lines <= MAX_LINES_PER_MINUTE:
+            more = "; more such lines are left out for a minute" if self._lines == MAX_LINES_PER_MINUTE else ""
+            logger.log(level, f"{text}%s", *values, more)
+
+    def is_lost(self, name: SegmentName, segment: SealedSegment) -> bool:
+        """Whether consumers must skip the segment."""
+        return self._lost.get(name) == segment
+
+    async def is_held_elsewhere(self, current: LocalSegment) -> bool:
+        """Whether another live holder has a file of the full size. Raises KafkaError if that is uncertain."""
+        size, unreachable = current.segment.size_bytes, None
+        for holder in live_holders(self._image, current.segment):
+            if holder == self._parts.me.node_id:
+                continue
+            if self._image.feature_level < COPIES_LEVEL and not await self._changes.can_transfer(holder):
+                return not self._store.is_restored
+            try:
+                if await self._copy_reads.read(holder, LogName(*current.key), LOG, size - 1, size):
+                    return True
+            except TransportError as error:
+                unreachable = ReplicaNotAvailable(f"node {holder} can't be reached: {error}")
+        if unreachable is not None:
+            raise unreachable
+        return False
+
+    async def mend(self, held: LocalSegment, *, has_bytes: bool, spare_generation: int | None) -> None:
+        """Take the next step. A spare generation is what a backup may have instead. Raises KafkaError, OSError."""
+        me = self._parts.me.node_id
+        others = [each for each in held.segment.members if each != me]
+        if held.segment.stored_key and not has_bytes:
+            await self._changes.record(held, others)
+        elif not others:
+            await self._mend_last(held, spare_generation)
+        elif not (has_bytes or spare_generation is not None) or await self.is_held_elsewhere(held):
+            await self._changes.record(held, others)
+        elif all(map(self._image.is_live, others)):  # no copy is whole, so one node must gather what is left
+            await self._changes.record(held, [me])
+        else:
+            raise ReplicaNotAvailable(f"segment {held.segment.id} of {held.topic}-{held.index} waits for its holders")
+
+    async def adopt(self, current: LocalSegment) -> None:
+        """Become a holder of a segment that no live holder has, if the copy here is whole. Raises KafkaError."""
+        log = LogName(*current.key)
+        if self._image.feature_level < COPIES_LEVEL or log in self._not_adopted:
+            return
+        confirmed = self._changes.own_confirmation()
+        try:
+            await self._transfers.complete(current, [])
+        except CorruptMessage:
+            self._not_adopted.add(log)
+            return
+        await self._changes.record(current, [*current.segment.members, *confirmed], confirmed)
+
+    async def _mend_last(self, held: LocalSegment, spare_generation: int | None) -> None:
+        name, me, segment = name_of(held), self._parts.me.node_id, held.segment
+        is_leaving = self._image.nodes[me].is_leaving
+        if self.is_lost(name, segment) and not is_leaving:
+            return
+        try:  # a node that was a holder, or a member, may have what is missing
+            await self._transfers.complete(held, [node.id for node in self._image.live_nodes if node.id != me])
+        except CorruptMessage:
+            if await self._salvage(held, spare_generation):
+                return
+        else:
+            await self._changes.record(held, [me])  # the new version makes readers open the file again
+            return
+        what = f"{held.topic}-{held.index} has lost offsets {segment.first_offset} to {segment.end_offset - 1}"
+        path = self._transfers.folder_of(held).log_of(segment)
+        if is_leaving:
+            await self._changes.record(held, [])
+            self._lost.pop(name, None)
+            logger.error("%s for good: %s is missing, no live node has a copy, and this node is leaving", what, path)
+        else:
+            self._lost[name] = segment
+            advice = "Consumers skip them. If there is a copy of the file, put it back and start again"
+            self.log(logging.ERROR, "%s: %s is missing, and no live node has a copy. %s", what, path, advice)
+
+    async def _salvage(self, held: LocalSegment, spare_generation: int | None) -> bool:
+        """Record the intact batches as a new generation, which other nodes can copy. False if there are none."""
+        from walrusmq.segments.sealed.compacted_files import salvage
+
+        name, folder, files = name_of(held), self._transfers.folder_of(held), self._store.files
+        path = folder.log_of(held.segment)
+        size = await self._transfers.run(name, partial(files.size_of, path))
+        found = held.segment.generation if spare_generation is None else spare_generation
+        if not size and spare_generation is None:
+            return False
+        confirmed = self._changes.own_confirmation()
+        held, generation = await self._changes.begin_generation(held)
+        work = partial(salvage, files, folder, held.segment, found, generation)
+        new, unreadable_bytes = await self._transfers.run(name, work)
+        if not new.size_bytes:
+            if find_sealed(self._image, name) == held:
+                await self._transfers.run(name, partial(folder.set_aside_damaged, name.segment_id, found))
+            return False
+        await self._changes.record(held, confirmed, confirmed, new)
+        if unreadable_bytes:
+            await self._transfers.run(name, partial(folder.set_aside_damaged, name.segment_id, found))
+        logger.error(
+            "%s (%s) is damaged, and no live node has a better copy: %d bytes are left of %d, and consumers skip the "
+            "rest of offsets %d to %d",
+            path, held.topic, new.size_bytes, held.segment.size_bytes, new.first_offset, new.end_offset - 1,
+        )  # fmt: skip
+        return True

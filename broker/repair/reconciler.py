@@ -1,0 +1,268 @@
+"""Repairs and moves the sealed segments of the partitions that this node leads, until the wanted nodes hold them.
+
+It works from the image alone, so a partition needn't be open. The segments with the fewest live holders go first.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import TYPE_CHECKING, Any
+
+from walrusmq.broker.metadata.commands import (
+    COPIES_LEVEL,
+    AssignPartition,
+    Confirmation,
+    MoveSegment,
+    ResourceType,
+    RolloverSegment,
+    SetConfigs,
+    SetHolders,
+)
+from walrusmq.broker.metadata.holders import live_holders, wanted_holders
+from walrusmq.broker.metadata.image import PartitionImage, StaleMove, TopicImage
+from walrusmq.broker.metadata.members import min_insync
+from walrusmq.broker.repair.holder_changes import Answers, HolderChanges, refusals
+from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
+from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
+from walrusmq.runtime.backoff import Backoff
+from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.work_queue import WorkQueue
+from walrusmq.segments.sealed.copied_files import PART_BYTES
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Container
+
+    from walrusmq.broker.node_parts import NodeParts
+    from walrusmq.runtime.time_slicer import Steps
+    from walrusmq.segments.log_config import LogConfig
+    from walrusmq.segments.sealed.local_segments import LocalSegment
+    from walrusmq.segments.segment import SealedSegment
+
+logger = logging.getLogger("walrusmq.repair")
+
+SCANS_AT_ONCE = 2
+"""So that a partition which has just arrived doesn't wait for a scan of all others."""
+SMALL_AT_ONCE = 32
+LARGE_AT_ONCE = 4
+"""Small segments have their own queue, so that they share syncs and commands, and never wait for large ones."""
+FIRST_RETRY_S = 0.1
+LAST_RETRY_S = 30.0
+"""The pause before failed repairs are tried again. It doubles while they keep failing."""
+MAX_TIMER_S = 86_400.0
+
+Scope = tuple[bytes, int] | bytes | None
+"""A partition, a topic, or everything."""
+
+
+class Reconciler:
+    """Used on the event loop."""
+
+    def __init__(self, parts: NodeParts, changes: HolderChanges, log_config: Callable[[TopicImage], LogConfig]) -> None:
+        self._parts = parts
+        self._image = parts.image
+        self._changes = changes
+        self._log_config = log_config
+        self._tasks = Tasks(logger)
+        self._scans: WorkQueue[Scope] = WorkQueue(self._scan, SCANS_AT_ONCE, logger, "looking for segments to repair")
+        self._repairs = [
+            WorkQueue(self._repair, at_once, logger, "repairing a segment")
+            for at_once in (SMALL_AT_ONCE, LARGE_AT_ONCE)
+        ]
+        self._nodes: object = None
+        """What was last seen of the nodes."""
+        self._dead_since_s: dict[int, float] = {}
+        self._given_up: set[int] = set()
+        self._give_up_timer: asyncio.TimerHandle | None = None
+        self._failed: set[SegmentName] = set()
+        self._backoff = Backoff(FIRST_RETRY_S, LAST_RETRY_S)
+        self._failed_s = 0.0
+        self.problem: str | None = None
+        """Why the last repair failed, until one succeeds."""
+
+    @property
+    def is_stuck(self) -> bool:
+        """Whether repairs keep failing, and wait for their next try."""
+        return bool(self._failed) and self._backoff.next_s > 1
+
+    async def stop(self) -> None:
+        """Abandon the repairs. The partitions' next leaders continue them."""
+        if self._give_up_timer is not None:
+            self._give_up_timer.cancel()
+        await self._scans.stop()
+        for queue in self._repairs:
+            await queue.stop()
+        await self._tasks.end()
+
+    def catch_up(self) -> None:
+        """Look at everything: at the start, and after a snapshot has replaced the image."""
+        self._nodes = None
+        self._follow_nodes()
+
+    def follow(self, index: int, command: Any, result: Any) -> None:
+        """Look at what an applied command concerns."""
+        match command:
+            case RolloverSegment() if result.sealed.leader != result.open.leader:
+                if result.open.leader == self._parts.me.node_id:
+                    self._scans.add((command.topic_id, command.partition))
+            case RolloverSegment() if command.next_assigned:
+                self._scans.add((command.topic_id, command.partition))
+            case RolloverSegment() | SetHolders() | MoveSegment():
+                self._consider(SegmentName(command.topic_id, command.partition, command.segment_id))
+            case AssignPartition():
+                self._scans.add((command.topic_id, command.partition))
+            case SetConfigs(resource_type=ResourceType.TOPIC):
+                self._scans.add(self._image.topics_by_name[command.name].id)
+            case SetConfigs():
+                self.catch_up()
+            case _:
+                self._follow_nodes()
+
+    def _follow_nodes(self) -> None:
+        image = self._image
+        nodes = (
+            image.feature_level,
+            [(each.incarnation, each.is_live, each.is_leaving) for each in image.nodes.values()],
+        )
+        if nodes != self._nodes:
+            self._nodes = nodes
+            self._backoff.reset()
+            self._give_up()
+
+    def _give_up(self) -> None:
+        """Note which nodes have been dead for ``repair.delay.ms``, as far as this node has seen."""
+        loop = asyncio.get_running_loop()
+        now_s, delay_s = loop.time(), self._parts.settings.repair_delay_ms / 1000
+        dead = [node.id for node in self._image.nodes.values() if not node.is_live]
+        self._dead_since_s = {each: self._dead_since_s.get(each, now_s) for each in dead}
+        left_s = {each: since_s + delay_s - now_s for each, since_s in self._dead_since_s.items()}
+        self._given_up = {each for each in dead if left_s[each] <= 0}
+        if self._give_up_timer is not None:
+            self._give_up_timer.cancel()
+        if waits_s := [each for each in left_s.values() if each > 0]:
+            self._give_up_timer = loop.call_later(min(*waits_s, MAX_TIMER_S), self._give_up)
+        self._scans.add(None)
+
+    async def _scan(self, scope: Scope) -> None:
+        topics = self._image.topics
+        topic_id, only = scope if isinstance(scope, tuple) else (scope, None)
+        scanned = list(topics.values()) if topic_id is None else list(filter(None, [topics.get(topic_id)]))
+        await self._parts.slicer.run(step for topic in scanned for step in self._scan_topic(topic, only))
+
+    def _scan_topic(self, topic: TopicImage, only: int | None) -> Steps[None]:
+        """A change of anything that a verdict depends on causes another scan."""
+        config = self._log_config(topic)
+        verdicts: dict[object, bool] = {}  # few of a topic's segments differ in what matters
+        for index in range(len(topic.partitions)) if only is None else [only]:
+            yield
+            partition = topic.partitions[index]
+            for segment in list(partition.sealed):
+                if partition.open.leader != self._parts.me.node_id:
+                    break
+                kind = not segment.size_bytes, not segment.stored_key
+                alike = partition.assigned, partition.copies, segment.members, segment.leader, kind
+                if alike not in verdicts:
+                    verdicts[alike] = self._can_improve(partition, segment, config)
+                if verdicts[alike]:
+                    self._queue(SegmentName(topic.id, index, segment.id), segment)
+                yield
+
+    def _consider(self, name: SegmentName) -> None:
+        if (current := self._needy(name)) is not None:
+            self._queue(name, current.segment)
+
+    def _queue(self, name: SegmentName, segment: SealedSegment) -> None:
+        self._repairs[segment.size_bytes > PART_BYTES].add(name, len(live_holders(self._image, segment)))
+
+    def _needy(self, name: SegmentName) -> LocalSegment | None:
+        """The segment, if it is this node's job to change its holders, and that is possible."""
+        current = find_sealed(self._image, name)
+        if current is None:
+            return None
+        topic = self._image.topics[name.topic_id]
+        partition = topic.partitions[name.partition]
+        is_led = partition.open.leader == self._parts.me.node_id
+        return current if is_led and self._can_improve(partition, current.segment, self._log_config(topic)) else None
+
+    def _can_improve(self, partition: PartitionImage, segment: SealedSegment, config: LogConfig) -> bool:
+        if segment.size_bytes and not live_holders(self._image, segment) and not segment.stored_key:
+            return False
+        if segment.stored_key and config.is_stored is False:
+            return True
+        return set(wanted_holders(self._image, partition, segment, config, self._given_up)) != set(segment.members)
+
+    def _wanted(self, current: LocalSegment, passed_over: Container[int] = ()) -> list[int]:
+        topic = self._image.topics[current.topic_id]
+        partition, config = topic.partitions[current.index], self._log_config(topic)
+        return wanted_holders(self._image, partition, current.segment, config, self._given_up, passed_over)
+
+    async def _repair(self, name: SegmentName) -> None:
+        current = self._needy(name)
+        if current is None:
+            return
+        try:
+            await self._change(current)
+        except StaleMove:
+            self._consider(name)
+        except KafkaError as error:
+            if find_sealed(self._image, name) == current:
+                self._retry_later(current, error)
+        else:
+            self.problem = None
+
+    async def _change(self, current: LocalSegment) -> None:
+        """Ask the wanted nodes, and others in place of those that refuse. Then record them. Raises KafkaError."""
+        image, present = self._image, current.segment.members
+        for node_id in (*present, *self._wanted(current)) if image.feature_level < COPIES_LEVEL else ():
+            if image.is_live(node_id) and not await self._changes.can_transfer(node_id):
+                return  # until it has been upgraded
+        answers: Answers = {}
+        refusing: list[int] = []
+        topic = image.topics[current.topic_id]
+        config = self._log_config(topic)
+        leaves_store = bool(current.segment.stored_key) and config.is_stored is False
+        while find_sealed(image, name_of(current)) == current:
+            wanted = self._wanted(current, refusing)
+            unasked = [each for each in wanted if each not in answers and image.is_live(each)]
+            if not unasked:
+                break
+            is_last = sum(map(image.is_live, wanted)) == 1  # then the other copies go, and can't mend this one
+            answers |= await self._changes.ask(current, unasked, must_verify=is_last or leaves_store)
+            refusing = [each for each, answer in answers.items() if isinstance(answer, KafkaError)]
+            errors = [answers[each] for each in refusing if each not in present]
+            if any(isinstance(error, CorruptMessage) for error in errors):  # so that the holders notice it
+                await self._changes.ask(current, live_holders(image, current.segment), must_verify=True)
+            if any(isinstance(error, CorruptMessage | ReplicaNotAvailable) for error in errors):
+                raise ReplicaNotAvailable(refusals(answers))  # another node would do no better
+        else:
+            raise StaleMove("the segment has changed")
+        if any(each in refusing for each in wanted):  # a holder may lack its file, so no other is dropped
+            wanted += [each for each in present if each not in wanted and each in image.nodes]
+        confirmed = sum(isinstance(answers.get(each), Confirmation) for each in wanted)
+        if leaves_store and confirmed >= min_insync(image, topic.partitions[current.index], config):
+            await self._changes.record(current, wanted, answers, stored_key="")
+            return
+        if set(wanted) == set(present) or (
+            image.feature_level < COPIES_LEVEL and not isinstance(answers.get(wanted[0]), Confirmation)
+        ):
+            raise ReplicaNotAvailable(refusals(answers) or "too few nodes are live")
+        await self._changes.record(current, wanted, answers)
+
+    def _retry_later(self, current: LocalSegment, error: KafkaError) -> None:
+        self.problem = f"segment {current.segment.id} of {current.topic}-{current.index} can't be copied: {error}"
+        if not self._failed:
+            now_s = asyncio.get_running_loop().time()
+            if now_s > self._failed_s + 2 * self._backoff.next_s:
+                self._backoff.reset()
+            self._failed_s, pause_s = now_s, self._backoff.take_s()
+            # nodes that have just started or stopped refuse, and that passes
+            level = logging.WARNING if pause_s >= 1 else logging.DEBUG
+            logger.log(level, "%s; retrying in %.0f s", self.problem, pause_s)
+            self._tasks.run(self._retry(pause_s), "retrying repairs")
+        self._failed.add(name_of(current))
+
+    async def _retry(self, pause_s: float) -> None:
+        await asyncio.sleep(pause_s)
+        failed, self._failed = self._failed, set()
+        async for name in self._parts.slicer.each(failed):
+            self._consider(name)

@@ -1,0 +1,59 @@
+"""Keeps repair from filling the disks that are left when a node dies."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable
+from functools import partial
+
+from walrusmq.broker.metadata.holders import is_gathered, live_holders
+from walrusmq.broker.metadata.image import TopicImage
+from walrusmq.broker.metadata.members import min_insync
+from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.partitions.partition_sizes import holdings
+from walrusmq.broker.repair.transfers import find_sealed, name_of
+from walrusmq.protocol.errors import NotLeaderOrFollower
+from walrusmq.runtime.disk_space import DiskSpace
+from walrusmq.runtime.tasks import SharedWork
+from walrusmq.segments.log_config import LogConfig
+from walrusmq.segments.sealed.local_segments import LocalSegment
+from walrusmq.segments.store import SegmentStore
+
+RECOUNT_S = 1.0
+"""Counting what the node holds takes a pass over all segments."""
+
+
+class RepairRoom:
+    """Only a copy that can't wait may take the last part of the disk: new records need it too."""
+
+    def __init__(self, parts: NodeParts, store: SegmentStore, log_config: Callable[[TopicImage], LogConfig]) -> None:
+        self._parts = parts
+        self._store = store
+        self._log_config = log_config
+        self._counting = SharedWork()
+        self._held_bytes = 0
+        self._counted_s = -math.inf
+
+    async def check(self, copy: LocalSegment, space: DiskSpace) -> None:
+        """Raise NotLeaderOrFollower unless this node may take the copy, which would leave it ``space``."""
+        if space.is_full:
+            raise NotLeaderOrFollower(str(space))
+        if space.has_room_for_repair(space.total_bytes) or not self._can_wait(copy):
+            return
+        parts = self._parts
+        if parts.clock.monotonic() > self._counted_s + RECOUNT_S:
+            held = await self._counting.outcome(None, partial(holdings, parts.image, self._store, parts.slicer))
+            self._held_bytes, self._counted_s = held.size_bytes, parts.clock.monotonic()
+        if not space.has_room_for_repair(self._held_bytes):
+            raise NotLeaderOrFollower(f"{space}, which it keeps for new records: add a node, or make room")
+
+    def _can_wait(self, copy: LocalSegment) -> bool:
+        """Compaction can't, since it makes room, and neither can a leader that needs all of its segments."""
+        image = self._parts.image
+        if find_sealed(image, name_of(copy)) != copy:
+            return False
+        topic = image.topics[copy.topic_id]
+        partition, config = topic.partitions[copy.index], self._log_config(topic)
+        if is_gathered(config) and partition.open.leader == self._parts.me.node_id:
+            return False
+        return len(live_holders(image, copy.segment)) >= min_insync(image, partition, config)

@@ -1,0 +1,87 @@
+"""Slowly verifies every batch of the sealed segments that this node holds, to find rot while it can be mended."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, TypeVar
+
+from walrusmq.broker.repair.transfers import SegmentName, Transfers, find_sealed
+from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.throttle import Throttle
+from walrusmq.segments.sealed.copied_files import LogCopy
+
+if TYPE_CHECKING:
+    from walrusmq.broker.node_parts import NodeParts
+    from walrusmq.segments.store import SegmentStore
+
+logger = logging.getLogger("walrusmq.repair")
+
+T = TypeVar("T")
+
+SPREAD = 2_654_435_761
+"""A large prime, so that near incarnations begin far apart."""
+PAUSE_BYTES = 1 << 30
+"""Before each pass, it pauses as long as it would take to read this much. So a small store isn't read all the time."""
+MIN_READ_BYTES = 1 << 16
+"""What a read counts as, at least."""
+MIN_PAUSE_S = 0.1
+
+
+class Scrubber:
+    """Reads ``scrub.bytes.per.second``. Used on the event loop."""
+
+    def __init__(self, parts: NodeParts, store: SegmentStore, transfers: Transfers) -> None:
+        self._parts = parts
+        self._store = store
+        self._transfers = transfers
+        self._throttle = Throttle(lambda: parts.settings.scrub_bytes_per_second)
+        self._tasks = Tasks(logger)
+
+    def start(self) -> None:
+        """Begin with a pause."""
+        self._tasks.every(lambda: MIN_PAUSE_S, self._scrub_all, "scrubbing")
+
+    async def stop(self) -> None:
+        """Abandon the pass."""
+        await self._tasks.end()
+
+    async def _scrub_all(self) -> None:
+        await self._throttle.spend(PAUSE_BYTES)
+        async for name in self._parts.slicer.each(self._held()):
+            try:
+                if name is not None:
+                    await self._scrub(name)
+            except OSError as error:
+                logger.warning("a segment can't be scrubbed: %s", error)
+
+    def _held(self) -> Iterator[SegmentName | None]:
+        """With None for each step that finds none. Each start begins elsewhere, since a pass may take days."""
+        image, turn = self._parts.image, self._parts.me.incarnation
+        for topic in _turned(list(image.topics.values()), turn):
+            for index in _turned(list(range(len(topic.partitions))), turn):
+                yield None
+                for segment in _turned(topic.partitions[index].sealed, turn):
+                    yield SegmentName(topic.id, index, segment.id) if self._store.holds(segment) else None
+
+    async def _scrub(self, name: SegmentName) -> None:
+        image = self._parts.image
+        held = find_sealed(image, name)
+        if held is None or not self._store.holds(held.segment):
+            return
+        folder = self._transfers.folder_of(held)
+        copy = LogCopy(self._store.files, folder, held.segment)
+        while not copy.is_whole and find_sealed(image, name) == held:
+            begin = copy.position
+            damage = await self._transfers.run(name, copy.check)
+            self._parts.metrics.scrubbed_bytes += copy.position - begin
+            if damage is not None and find_sealed(image, name) == held:
+                self._store.shared.report_damage(folder, held.segment, damage)
+            await self._throttle.spend(max(copy.position - begin, MIN_READ_BYTES))
+            if damage is not None:
+                return
+
+
+def _turned(items: list[T], turn: int) -> list[T]:
+    place = turn * SPREAD % len(items) if items else 0
+    return items[place:] + items[:place]

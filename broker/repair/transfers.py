@@ -1,0 +1,430 @@
+"""Gets this node whole copies of sealed segments: it verifies what it has, and pulls the rest from other holders.
+
+A copy only counts once the metadata names this node. Until then it is *kept* for that command, which is refused once
+the segment has changed or this node has restarted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
+
+from walrusmq.broker.metadata.holders import live_holders
+from walrusmq.broker.metadata.image import ClusterImage, StaleMove
+from walrusmq.broker.repair.copy_reads import CopyReads, LogName
+from walrusmq.consensus.transport.errors import TransportError
+from walrusmq.protocol.errors import (
+    CorruptMessage,
+    InvalidRequest,
+    KafkaError,
+    KafkaStorageError,
+    NotLeaderOrFollower,
+    ReplicaNotAvailable,
+)
+from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest, CopySegmentResponse
+from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest, HoldSegmentResponse
+from walrusmq.runtime.background import BackgroundPool
+from walrusmq.runtime.disk_space import DiskSpace
+from walrusmq.runtime.throttle import Throttle
+from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
+from walrusmq.segments.sealed.copied_files import PART_BYTES, LogCopy, set_aside_surplus
+from walrusmq.segments.sealed.local_segments import LocalSegment
+from walrusmq.segments.segment import STORE, SealedSegment, place_of
+
+if TYPE_CHECKING:
+    from walrusmq.broker.node_parts import NodeParts
+    from walrusmq.consensus.transport.hello import Peer
+    from walrusmq.segments.store import SegmentStore
+
+logger = logging.getLogger("walrusmq.repair")
+
+T = TypeVar("T")
+CheckRoom = Callable[[LocalSegment, DiskSpace], Awaitable[None]]
+"""Raises a KafkaError unless the node may take a copy that leaves it this much space."""
+
+THREADS = 8
+"""So that small segments share the disk's syncs, and don't wait for large ones."""
+MAX_SMALL_PULLS = 32
+MAX_LARGE_PULLS = 4
+"""How many segments are pulled at once. A large one has more than one part."""
+ANSWER_S = 2.0
+"""How long a request waits for the metadata, and then for its transfer."""
+
+
+class StoredLogs(Protocol):
+    """The logs in the object store. All calls may raise KafkaError."""
+
+    async def read_log(self, segment: SealedSegment, position: int) -> bytes:
+        """The next part of the log. Empty if the object ends too soon."""
+
+    async def is_intact(self, segment: SealedSegment) -> bool:
+        """Read the whole object now. If it is missing or damaged, it is repaired, from a file here if need be."""
+
+    async def written_ms(self, segment: SealedSegment) -> int:
+        """When the log's file was written."""
+
+
+class SegmentName(NamedTuple):
+    """A segment of a partition."""
+
+    topic_id: bytes
+    partition: int
+    segment_id: int
+
+
+@dataclass(slots=True)
+class Transfer:
+    """A copy that is being completed."""
+
+    held: LocalSegment
+    done_bytes: int = 0
+    source: int = -1
+    """The node that is being read; -1 until one is, or `STORE`."""
+
+
+@dataclass(slots=True)
+class _Kept:
+    """A log that stays as long as the metadata has the segment as ``current``, or its ``work`` goes on."""
+
+    current: SealedSegment
+    work: asyncio.Task[None] | None = None
+
+
+def name_of(held: LocalSegment) -> SegmentName:
+    return SegmentName(held.topic_id, held.index, held.segment.id)
+
+
+def find_sealed(image: ClusterImage, name: SegmentName) -> LocalSegment | None:
+    """The segment as the image has it now, if it is in the chain."""
+    topic = image.topics.get(name.topic_id)
+    if topic is None or not 0 <= name.partition < len(topic.partitions):
+        return None
+    sealed = topic.partitions[name.partition].sealed
+    place = place_of(sealed, name.segment_id)
+    return None if place is None else LocalSegment(topic.name, topic.id, name.partition, sealed[place])
+
+
+class Transfers:
+    """Used on the event loop."""
+
+    def __init__(self, parts: NodeParts, store: SegmentStore, copy_reads: CopyReads, check_room: CheckRoom) -> None:
+        self._check_room = check_room
+        self._parts = parts
+        self._image = parts.image
+        self._store = store
+        self._copy_reads = copy_reads
+        self._threads = BackgroundPool("walrus-copies", THREADS)
+        self._slots = asyncio.Semaphore(MAX_SMALL_PULLS), asyncio.Semaphore(MAX_LARGE_PULLS)
+        self._kept: dict[SegmentName, dict[int, _Kept]] = {}
+        """By segment and generation."""
+        self._running: set[asyncio.Task[None]] = set()
+        self._throttle = Throttle(lambda: parts.settings.segment_copy_bytes_per_second)
+        self.in_progress: dict[LogName, Transfer] = {}
+        self.stored: StoredLogs | None = None
+        self.is_serving = False
+        """Whether other nodes' requests are taken: not until the start has put the files in order."""
+
+    async def stop(self) -> None:
+        """Abandon the transfers. What they have written is used the next time."""
+        self.is_serving = False
+        for task in self._running:
+            task.cancel()
+        await asyncio.gather(*self._running, return_exceptions=True)
+        await self._threads.stop()
+
+    def run(self, name: SegmentName, work: Callable[[], T]) -> asyncio.Future[T]:
+        """Work on a segment's files on a thread, after all earlier work on them."""
+        return self._threads.of(name.partition + name.segment_id).run(work)
+
+    def folder_of(self, held: LocalSegment) -> PartitionFolder:
+        return self._store.folder_of(held.topic, held.topic_id, held.index)
+
+    def keep(self, current: LocalSegment, generation: int) -> None:
+        """Keep this generation of a segment's log until the segment changes."""
+        self._keep(current, generation)
+
+    def abandon(self, name: SegmentName, generation: int) -> None:
+        """Stop keeping a log that was never written, or that no other node has heard of."""
+        self._kept.get(name, {}).pop(generation, None)
+
+    def kept_generations(self, name: SegmentName) -> set[int]:
+        """The logs of a segment that must stay, although the metadata may not name them."""
+        current = find_sealed(self._image, name)
+        kept = {
+            generation: each
+            for generation, each in self._kept.pop(name, {}).items()
+            if (current is not None and each.current == current.segment) or each.work in self._running
+        }
+        if kept:
+            self._kept[name] = kept
+        return set(kept)
+
+    def known_generations(self, name: SegmentName) -> set[int]:
+        """The logs of a segment that were kept when `kept_generations` was last asked, or since."""
+        return set(self._kept.get(name, ()))
+
+    def kept_segments(self) -> list[SegmentName]:
+        """The segments that have `known_generations`."""
+        return list(self._kept)
+
+    async def answer(self, request: HoldSegmentRequest, peer: Peer) -> HoldSegmentResponse:
+        """See `hold`."""
+        return await self.hold(request, peer.node_id)
+
+    async def hold(self, request: HoldSegmentRequest, asker: int) -> HoldSegmentResponse:
+        """Begin or continue the work that a partition's leader asks for. Raises KafkaError."""
+        name = SegmentName(request.topic_id, request.partition, request.segment_id)
+        current = await self._caught_up(name, request.applied_index)
+        segment = current.segment
+        if segment.version != request.version or request.generation < segment.generation:
+            raise StaleMove(f"segment {segment.id} has changed since version {request.version}")
+        if request.generation > segment.generation:
+            if request.size_bytes <= 0:
+                raise InvalidRequest(f"a log can't have {request.size_bytes} bytes")
+            new = replace(
+                segment, generation=request.generation, size_bytes=request.size_bytes,
+                max_timestamp=request.max_timestamp, stored_key="",
+            )  # fmt: skip
+            work = partial(self._complete, replace(current, segment=new), [asker])
+        elif not self._store.holds(segment):
+            work = partial(self._complete, current, self._sources(segment))
+        elif request.must_verify or await self._size_of(current) < segment.size_bytes:
+            work = partial(self._verify, current)
+        else:
+            return HoldSegmentResponse(is_held=True)
+        kept = self._keep(current, request.generation)
+        if kept.work is None:
+            kept.work = self._begin(work())
+        return HoldSegmentResponse(is_held=await self._outcome(kept, ANSWER_S))
+
+    async def complete(self, current: LocalSegment, sources: Sequence[int]) -> None:
+        """Make this node's copy whole, and keep it.
+
+        Raises CorruptMessage if no source has some part intact, ReplicaNotAvailable if one that may is out of reach,
+        and other KafkaErrors.
+        """
+        kept = self._keep(current, current.segment.generation)
+        if kept.work is not None:  # it may have had other sources
+            await asyncio.wait([kept.work])
+        kept.work = self._begin(self._complete(current, sources))
+        await self._outcome(kept, None)
+
+    async def is_mended(self, held: LocalSegment) -> bool:
+        """Verify this node's copy. Returns whether it is damaged, and will be mended. Raises OSError."""
+        try:
+            if self.is_serving:
+                await self._verified(held)
+        except CorruptMessage as damage:
+            return self._store.shared.report_damage(self.folder_of(held), held.segment, str(damage))
+        return False
+
+    async def take_pushed(self, request: CopySegmentRequest, peer: Peer) -> CopySegmentResponse:
+        """Store a part that a node of an earlier release sends. Its indexes aren't needed. Raises KafkaError."""
+        if not any(request.topic_id):
+            return CopySegmentResponse()
+        name = SegmentName(request.topic_id, request.partition, request.segment_id)
+        current = await self._caught_up(name, request.applied_index)
+        segment, end = current.segment, request.position + len(request.data)
+        if segment.generation != request.generation or self._store.holds(segment):
+            raise InvalidRequest(f"segment {segment.id} was compacted, or is already here")
+        self.keep(current, segment.generation)
+        try:
+            if request.is_complete:
+                copy = await self._verified(current)
+                await self.run(name, partial(copy.finish, request.written_ms))
+            elif request.file == LOG and 0 <= request.position <= end <= segment.size_bytes:
+                copy = await self._begun(current)
+                await self.run(name, partial(copy.write_unverified, request.position, request.data))
+                self._note_folder(current)
+        except OSError as error:
+            raise KafkaStorageError(str(error)) from error
+        return CopySegmentResponse()
+
+    async def _caught_up(self, name: SegmentName, applied_index: int) -> LocalSegment:
+        """The segment, once this node knows as much as the one that asks. Raises NotLeaderOrFollower, StaleMove."""
+        image = self._image
+        if self.is_serving:
+            await self._parts.proposer.log.wait_until(lambda: image.applied_index >= applied_index, ANSWER_S)
+        if not self.is_serving or image.applied_index < applied_index:
+            raise NotLeaderOrFollower("it is starting, stopping, or behind with the metadata")
+        current = find_sealed(image, name)
+        if current is None:
+            raise StaleMove(f"segment {name.segment_id} is gone")
+        return current
+
+    def _sources(self, segment: SealedSegment) -> list[int]:
+        """The live holders. They take turns, segment by segment."""
+        live = live_holders(self._image, segment)
+        turn = (segment.id + self._parts.me.node_id) % len(live) if live else 0
+        return live[turn:] + live[:turn]
+
+    def _keep(self, current: LocalSegment, generation: int) -> _Kept:
+        kept = self._kept.setdefault(name_of(current), {}).setdefault(generation, _Kept(current.segment))
+        if kept.current != current.segment and kept.work not in self._running:
+            kept.work = None
+        kept.current = current.segment
+        return kept
+
+    def _begin(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        if not self.is_serving:
+            work.close()
+            raise NotLeaderOrFollower("it is stopping")
+        task = asyncio.get_running_loop().create_task(work, name="completing a copy")
+        self._running.add(task)
+        task.add_done_callback(self._ended)
+        return task
+
+    def _ended(self, task: asyncio.Task[None]) -> None:
+        self._running.discard(task)
+        if not task.cancelled() and (error := task.exception()) and not isinstance(error, KafkaError | OSError):
+            logger.error("completing a copy failed", exc_info=error)
+
+    async def _outcome(self, kept: _Kept, timeout_s: float | None) -> bool:
+        """Whether the work has ended in time. Raises its error as a KafkaError."""
+        work = kept.work
+        assert work is not None
+        await asyncio.wait([work], timeout=timeout_s)
+        if not work.done():
+            return False
+        if kept.work is work:
+            kept.work = None
+        error = NotLeaderOrFollower("it is stopping") if work.cancelled() else work.exception()
+        if error is not None:
+            raise error if isinstance(error, KafkaError) else KafkaStorageError(str(error))
+        return True
+
+    async def _size_of(self, held: LocalSegment) -> int:
+        """Raises KafkaStorageError."""
+        path = self.folder_of(held).log_of(held.segment)
+        try:
+            return await self.run(name_of(held), partial(self._store.files.size_of, path)) or 0
+        except OSError as error:
+            raise KafkaStorageError(str(error)) from error
+
+    async def _verify(self, held: LocalSegment) -> None:
+        try:
+            await self._verified(held)
+        except CorruptMessage as damage:
+            self._store.shared.report_damage(self.folder_of(held), held.segment, str(damage))
+            raise
+
+    async def _verified(self, held: LocalSegment) -> LogCopy:
+        """Raises CorruptMessage, OSError."""
+        copy = LogCopy(self._store.files, self.folder_of(held), held.segment)
+        while not copy.is_whole:
+            if (damage := await self.run(name_of(held), copy.check)) is not None:
+                raise CorruptMessage(damage)
+        return copy
+
+    async def _complete(self, held: LocalSegment, sources: Sequence[int]) -> None:
+        log, segment = LogName(*held.key), held.segment
+        async with self._slots[segment.size_bytes > PART_BYTES]:
+            transfer = self.in_progress[log] = Transfer(held)
+            try:
+                copy = await self._begun(held)
+                while not copy.is_whole:
+                    self._check_wanted(held)
+                    if await self.run(name_of(held), copy.check) is not None:
+                        await self._pull(transfer, copy, sources)
+                    transfer.done_bytes = copy.position
+                is_undated = segment.max_timestamp < 0 and transfer.source != -1
+                written_ms = await self._written_ms(transfer.source, held) if is_undated else -1
+                await self.run(name_of(held), partial(copy.finish, written_ms))
+            finally:
+                del self.in_progress[log]
+                if transfer.source != -1:
+                    self._note_folder(held)
+        self._parts.metrics.repaired_segments += 1
+
+    async def set_aside_surplus(self, name: SegmentName) -> None:
+        """Before a log is cut or removed: keep what it has beyond a seal that no witness confirmed. Raises OSError."""
+        topic = self._image.topics.get(name.topic_id)
+        if topic is None or name.segment_id > topic.partitions[name.partition].unwitnessed_id:
+            return
+        partition, current = topic.partitions[name.partition], find_sealed(self._image, name)
+        later = next((each for each in partition.sealed if each.id > name.segment_id), partition.open)
+        end_offset = later.first_offset if current is None else current.segment.end_offset
+        folder, files = self._store.folder_of(topic.name, topic.id, name.partition), self._store.files
+        size = await self.run(name, partial(files.size_of, folder.file(name.segment_id, LOG)))
+        if size and (current is None or current.segment.generation or size > current.segment.size_bytes):
+            await self.run(name, partial(set_aside_surplus, files, folder, name.segment_id, end_offset))
+
+    async def _begun(self, held: LocalSegment) -> LogCopy:
+        """Raises StaleMove, NotLeaderOrFollower, OSError."""
+        store = self._store
+        # this node may have followed the segment, and still be writing
+        await store.shared.file_thread(self.folder_of(held)).drained()
+        await self.set_aside_surplus(name_of(held))
+        self._check_wanted(held)
+        copy = LogCopy(store.files, self.folder_of(held), held.segment)
+
+        is_mended = held == find_sealed(self._image, name_of(held)) and store.holds(held.segment)
+        if not is_mended and (missing := held.segment.size_bytes - await self._size_of(held)) > 0:
+            space = await self.run(name_of(held), partial(DiskSpace.of, store.files, store.folder))
+            await self._check_room(held, space.after(missing))
+            self._check_wanted(held)
+        await self.run(name_of(held), copy.begin)
+        return copy
+
+    def _note_folder(self, held: LocalSegment) -> None:
+        """A write may have made the partition's folder, even after its topic was deleted."""
+        self._store.note_folder(held.topic_id, held.index)
+        if held.topic_id in self._image.deleted_topics:
+            self._store.remove(held.topic_id, held.index)
+
+    def _check_wanted(self, held: LocalSegment) -> None:
+        current = find_sealed(self._image, name_of(held))
+        if current is None or current.segment.generation > held.segment.generation:
+            raise StaleMove(f"segment {held.segment.id} is gone, or was compacted")
+
+    async def _pull(self, transfer: Transfer, copy: LogCopy, sources: Sequence[int]) -> None:
+        """Get at least the next batch, from the first source that has it intact. Raises as `complete`."""
+        begin, problems = copy.position, []
+        kind: type[KafkaError] = CorruptMessage
+        sources = [*sources, STORE] if transfer.held.segment.stored_key else sources
+        for source in sorted(sources, key=lambda each: each != transfer.source):
+            try:
+                problem = await self._pull_from(source, transfer.held, copy)
+            except TransportError as error:
+                kind, problem = ReplicaNotAvailable, str(error)
+            except KafkaError as error:
+                kind, problem = ReplicaNotAvailable if source == STORE else kind, str(error)
+            if copy.position > begin:
+                transfer.source = source
+                self._parts.metrics.repaired_bytes += copy.position - begin
+                return
+            problems.append(f"{'the object store' if source == STORE else f'node {source}'}: {problem}")
+            copy.forget_added()
+        raise kind(f"no node can send the batch at byte {begin} ({'; '.join(problems) or 'no other is live'})")
+
+    async def _pull_from(self, source: int, held: LocalSegment, copy: LogCopy) -> str | None:
+        """Returns what is wrong with the source's copy, if anything. Raises KafkaError, TransportError, OSError."""
+        begin, log, end = copy.position, LogName(*held.key), held.segment.size_bytes
+        while copy.position == begin:
+            if source == STORE:
+                data = await self._stored().read_log(held.segment, copy.wanted_position)
+            else:
+                data = await self._copy_reads.read(source, log, LOG, copy.wanted_position, end)
+            if not data:
+                return "its copy is missing or short"
+            await self._throttle.spend(len(data))
+            if (damage := await self.run(name_of(held), partial(copy.add, data))) is not None:
+                return damage
+        return None
+
+    def _stored(self) -> StoredLogs:
+        if self.stored is None:
+            raise KafkaStorageError("this node has no remote.storage.url")
+        return self.stored
+
+    async def _written_ms(self, source: int, held: LocalSegment) -> int:
+        if source == STORE:
+            return await self._stored().written_ms(held.segment)
+        try:
+            return await self._copy_reads.written_ms(source, LogName(*held.key))
+        except TransportError as error:
+            raise ReplicaNotAvailable(f"node {source}: {error}") from error

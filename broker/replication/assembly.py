@@ -1,0 +1,155 @@
+"""Builds the parts for open segments with several members, and tells them what the image applies.
+
+A single node never imports this.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import Any
+
+from walrusmq.broker.cluster.cluster import Cluster
+from walrusmq.broker.cluster.peer_handlers import PeerHandler
+from walrusmq.broker.metadata.commands import (
+    AssignPartition,
+    CreatePartitions,
+    CreateTopic,
+    EndSession,
+    Loss,
+    MarkLeaving,
+    RegisterNode,
+    RolloverReason,
+    RolloverSegment,
+    SetConfigs,
+    SetFeatureLevel,
+    UnregisterNode,
+)
+from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.partitions.led_partitions import LedPartitions
+from walrusmq.broker.partitions.rollovers import Rollovers
+from walrusmq.broker.repair.copy_reads import CopyReads
+from walrusmq.broker.replication.answers import Answers
+from walrusmq.broker.replication.failover import Failover
+from walrusmq.broker.replication.followers import Followers
+from walrusmq.broker.replication.member_changes import MemberChanges
+from walrusmq.broker.replication.questions import Questions
+from walrusmq.broker.replication.rejoins import Rejoins
+from walrusmq.broker.replication.seals import Seals
+from walrusmq.broker.replication.stream import Stream
+from walrusmq.protocol.messages.internal.close_segments import CloseSegmentsRequest
+from walrusmq.runtime.tasks import Tasks
+from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.store import SegmentStore
+
+logger = logging.getLogger("walrusmq.replication")
+
+
+class SharedSegments:
+    """Used on the event loop. It answers other nodes from `start` on."""
+
+    def __init__(
+        self, parts: NodeParts, store: SegmentStore, cluster: Cluster, led: LedPartitions, rollovers: Rollovers
+    ) -> None:
+        self._parts = parts
+        self._store = store
+        self._cluster = cluster
+        self._rollovers = rollovers
+        self._tasks = Tasks(logger)
+        self._has_opened = has_opened = asyncio.Event()
+        self._rejoins = Rejoins(lambda: parts.settings.replica_rejoin_ms / 1000)
+        self.stream = Stream(
+            parts, store.appends, cluster.stream, cluster.has_stream, on_lost=self._lost,
+            on_failed_sync=self._report_loss,
+        )  # fmt: skip
+        self._followers = Followers(parts, store, led.log_config, has_opened)
+        self._answers = Answers(parts, store, CopyReads(store, cluster.request), led.log_config, has_opened)
+        questions = Questions(parts, cluster.request, self._answers, lambda: self.stream.max_lag_ms)
+        self.seals = Seals(parts, questions, self._rejoins)
+        self.failover = Failover(parts, store, led, questions, self._answers, self.seals, rollovers.slots)
+        self._member_changes = MemberChanges(parts, led, rollovers, self._rejoins)
+        cluster.streamed = self._followers.streamed
+        store.followed.report_loss = cluster.report_loss
+        store.followed.borrow_producers = self._answers.borrow_producers
+        store.followed.on_failed_sync = self._report_loss
+
+    def peer_handlers(self) -> dict[type, PeerHandler]:
+        """The handlers, by request type."""
+        return {CloseSegmentsRequest: self._answers.answer_all}
+
+    def start(self) -> None:
+        """Follow the image, once the node has registered and has opened its partitions."""
+        if not self._has_opened.is_set():
+            self._has_opened.set()
+            self._parts.image.subscribe(self._follow)
+            self._member_changes.start()
+            self.failover.look()
+
+    async def stop(self) -> None:
+        """Cancel all work, and take no more batches."""
+        if self._has_opened.is_set():
+            self._has_opened.clear()
+            self._parts.image.unsubscribe(self._follow)
+        self.stream.stop()
+        for part in (self.failover, self._member_changes, self._followers, self._answers, self._store.followed):
+            await part.stop()
+        await self._tasks.end()
+
+    def catch_up(self) -> None:
+        """The image was replaced."""
+        self._followers.catch_up()
+        self.failover.look()
+        self._member_changes.look()
+
+    def _follow(self, index: int, command: Any, result: Any) -> None:
+        match command:
+            case RolloverSegment():
+                self._rolled_over(command)
+            case RegisterNode() | EndSession() | UnregisterNode():
+                self._node_changed(command)
+            case SetConfigs():
+                self.catch_up()
+            case CreateTopic() | CreatePartitions():
+                self.failover.look()
+                self._member_changes.look_later()
+            case AssignPartition() | MarkLeaving() | SetFeatureLevel():
+                self._member_changes.look()
+
+    def _rolled_over(self, command: RolloverSegment) -> None:
+        key, me = (command.topic_id, command.partition), self._parts.me.node_id
+        if command.confirmed_by and (command.leader != me or command.reason == RolloverReason.LEADER_LOST):
+            self._store.end_copy(self._parts.image.topics[command.topic_id].name, key, command.segment_id)
+        else:
+            self._store.followed.end(key)
+        if command.reason == RolloverReason.LEADER_LOST:
+            self.failover.note_progress()
+        if command.next_leader == me:
+            self._member_changes.opened(*key)
+
+    def _node_changed(self, command: RegisterNode | EndSession | UnregisterNode) -> None:
+        self._followers.node_changed(command.node_id)
+        self.stream.node_ended(command.node_id)
+        if isinstance(command, RegisterNode):
+            self._rejoins.started(command.node_id, self._parts.clock.monotonic())
+            if command.node_id == self._parts.me.node_id:
+                self._rejoins.forgive()
+            elif command.loss == Loss.ANY and any(self._parts.image.nodes[command.node_id].losses):
+                self._rest(command.node_id)  # a disk whose syncs fail registers again and again; a new one lost nothing
+        self.failover.look()
+        self._member_changes.look()
+
+    def _lost(self, partition: Partition, node_id: int) -> None:
+        parts = self._parts
+        topic = parts.image.topics.get(partition.topic_id)
+        if topic is None or partition.is_gone:
+            return
+        if node_id in parts.image.current_members(topic.partitions[partition.index]):
+            self._rest(node_id)
+        self._rollovers.begin(partition, "replica_lost")
+
+    def _rest(self, node_id: int) -> None:
+        self._rejoins.failed(node_id, self._parts.clock.monotonic())
+
+    def _report_loss(self) -> None:
+        if not self._tasks:
+            self._tasks.run(self._cluster.report_loss(), "reporting a failed sync")

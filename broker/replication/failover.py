@@ -1,0 +1,255 @@
+"""Closes the shared segments that have lost their leader, so that their partitions go on with a new one.
+
+The fence is in the metadata log: it is the end of the leader's incarnation. The first live member asks all members
+where their copies end, completes its own, and seals it. If nothing happens, the next one tries too, which is safe.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from dataclasses import replace
+from functools import partial
+
+from walrusmq.broker.metadata.commands import RolloverReason
+from walrusmq.broker.metadata.floors import offset_beyond
+from walrusmq.broker.metadata.image import PartitionImage, StaleIncarnation
+from walrusmq.broker.metadata.members import confirmations, min_insync
+from walrusmq.broker.metadata.placement import next_in_ring
+from walrusmq.broker.metadata.topics import is_internal
+from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.partitions.led_partitions import LedPartitions
+from walrusmq.broker.partitions.rollovers import RETRY_S, WARNINGS_PER_S, Urgency
+from walrusmq.broker.replication.answers import Answers
+from walrusmq.broker.replication.closing import End, Members, closers, has_witness, members_of, safe_end, why_waiting
+from walrusmq.broker.replication.questions import Questions
+from walrusmq.broker.replication.seals import Seal, Seals
+from walrusmq.consensus.transport.errors import TransportError
+from walrusmq.protocol.errors import ErrorCode, KafkaError, ReplicaNotAvailable
+from walrusmq.protocol.messages.internal.close_segments import Question, Step
+from walrusmq.runtime.backoff import Backoff
+from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.log_budget import LogBudget
+from walrusmq.runtime.ranked_slots import RankedSlots
+from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.work_queue import WorkQueue
+from walrusmq.segments.leader.sealing import metadata_of
+from walrusmq.segments.log.producer_snapshots import encode_snapshot
+from walrusmq.segments.segment import PartitionKey
+from walrusmq.segments.store import SegmentStore
+
+logger = logging.getLogger("walrusmq.rollovers")
+
+NEXT_CLOSER_S = 1.0
+"""How long a member waits for each one before it, counted from the last failover of any partition."""
+OTHER_MEMBERS_S = 0.2
+"""How long the other live members have to answer once a witness has. They may have more records."""
+LONGEST_RETRY_S = 2.0
+BUSY_S = 10.0
+"""A partition that was written this recently probably has a producer that waits."""
+
+
+class Failover:
+    """Used on the event loop."""
+
+    def __init__(
+        self, parts: NodeParts, store: SegmentStore, led: LedPartitions, questions: Questions, answers: Answers,
+        seals: Seals, slots: RankedSlots,
+    ) -> None:  # fmt: skip
+        self._parts = parts
+        self._image = parts.image
+        self._store = store
+        self._led = led
+        self._questions = questions
+        self._answers = answers
+        self._seals = seals
+        self._tasks = Tasks(logger)
+        self._closing: set[tuple[PartitionKey, int]] = set()
+        self.unclean: set[tuple[PartitionKey, int]] = set()
+        """The segments for which an operator is waiting for an unclean election."""
+        self._slots = slots
+        self._warnings = LogBudget(WARNINGS_PER_S)
+        self._began_s = 0.0
+        self._closed = 0
+        """When the present failovers began, and how many of them this node has finished."""
+        self._changed = asyncio.Event()
+        self._looks: WorkQueue[None] = WorkQueue(self._look, 1, logger, "looking for partitions without a leader")
+        self._progress_s = 0.0
+
+    async def stop(self) -> None:
+        """Cancel the work in progress. Other members finish it."""
+        await self._looks.stop()
+        await self._tasks.end()
+
+    def look(self) -> None:
+        """Nodes or settings have changed: look for fenced segments, and retry those that wait."""
+        self._changed.set()
+        self._changed = asyncio.Event()
+        self._looks.add(None)
+
+    def note_progress(self) -> None:
+        """Some node has closed a fenced segment, and so is at work."""
+        self._progress_s = self._parts.clock.monotonic()
+
+    async def _look(self, _: None) -> None:
+        image, me = self._image, self._parts.me.node_id
+        fenced = [
+            ((topic.id, index), partition.open.id)
+            async for topic, index, partition in self._parts.slicer.each(list(image.partitions()))
+            if me in partition.open.members and image.is_fenced(partition)
+        ]
+        async for each in self._parts.slicer.each(sorted(fenced, key=lambda each: self._urgency(each[0]))):
+            if not self._closing:
+                self._began_s, self._closed = self._parts.clock.monotonic(), 0
+            if each not in self._closing:
+                self._closing.add(each)
+                self._tasks.run(self._keep_closing(*each), "a failover")
+
+    def _urgency(self, key: PartitionKey) -> Urgency:
+        topic, follower = self._image.topics.get(key[0]), self._store.followed.get(key)
+        if topic is not None and is_internal(topic.name):
+            return Urgency.COORDINATOR
+        return Urgency.BUSY if follower is not None and perf_counter() - follower.written_s < BUSY_S else Urgency.IDLE
+
+    def _fenced(self, key: PartitionKey, segment_id: int) -> PartitionImage | None:
+        topic = self._image.topics.get(key[0])
+        partition = None if topic is None else topic.partitions[key[1]]
+        return partition if partition is not None and partition.open.id == segment_id else None
+
+    async def _keep_closing(self, key: PartitionKey, segment_id: int) -> None:
+        since_s, backoff, reported = self._parts.clock.monotonic(), Backoff(RETRY_S, LONGEST_RETRY_S), ""
+        urgency = self._urgency(key)
+        try:
+            while (partition := self._fenced(key, segment_id)) is not None:
+                changed, pause_s = self._changed, self._until_my_turn_s(key, partition, since_s)
+                if pause_s <= 0:
+                    is_spare = self._place_in_line(key, partition) and urgency is not Urgency.COORDINATOR
+                    async with self._slots.taken(Urgency.SPARE if is_spare else urgency):
+                        problem = await self._try_closing(key, segment_id, since_s)
+                    if problem and problem != reported and self._fenced(key, segment_id) is not None:
+                        self._warn(key, problem)
+                        reported = problem
+                    pause_s = backoff.take_s()
+                if self._fenced(key, segment_id) is not None:
+                    await _wait(changed, pause_s)
+        finally:
+            self._closing.remove((key, segment_id))
+        if self._closed and not self._closing:
+            took_s = self._parts.clock.monotonic() - self._began_s
+            logger.info("the failover is over after %.2f s (partitions closed here: %d)", took_s, self._closed)
+
+    def _warn(self, key: PartitionKey, problem: str) -> None:
+        if self._warnings.take(self._parts.clock.monotonic()) is not None:
+            others = f" (partitions without a leader: {len(self._closing)})" if len(self._closing) > 1 else ""
+            name = self._image.topics[key[0]].name
+            logger.warning(
+                "%s-%d has lost its leader, and can't get a new one yet: %s%s", name, key[1], problem, others
+            )
+
+    def _place_in_line(self, key: PartitionKey, partition: PartitionImage) -> int | None:
+        """How many members try to close the segment before this one. None if this one shouldn't try."""
+        order = closers(self._image, members_of(self._image, partition), int.from_bytes(key[0][:4]) + key[1])
+        me = self._parts.me.node_id
+        return order.index(me) if me in order and not self._parts.lifecycle.is_stopping else None
+
+    def _until_my_turn_s(self, key: PartitionKey, partition: PartitionImage, since_s: float) -> float:
+        if (place := self._place_in_line(key, partition)) is None:
+            return LONGEST_RETRY_S
+        return max(since_s, self._progress_s) + place * NEXT_CLOSER_S - self._parts.clock.monotonic()
+
+    async def _try_closing(self, key: PartitionKey, segment_id: int, since_s: float) -> str:
+        """Returns what went wrong, if that is worth saying."""
+        partition = self._fenced(key, segment_id)
+        if partition is None or not self._image.is_live(self._parts.me.node_id):
+            return ""
+        if self._until_my_turn_s(key, partition, since_s) > 0:  # the member before it has got going meanwhile
+            return ""
+        try:
+            await self._close(key, partition)
+        except StaleIncarnation:  # a member has restarted, so all must be asked again
+            return ""
+        except (KafkaError, TransportError, OSError) as error:
+            return str(error)
+        self._parts.metrics.count_rollover("leader_lost")
+        self._closed += 1
+        return ""
+
+    async def _close(self, key: PartitionKey, partition: PartitionImage) -> None:
+        image, me, now_ms = self._image, self._parts.me.node_id, self._parts.clock.now_ms
+        topic = image.topics[key[0]]
+        config, confirmed, members = self._led.log_config(topic), confirmations(image), members_of(image, partition)
+        question = Question(step=Step.DESCRIBE, topic_id=key[0], partition=key[1], segment_id=partition.open.id)
+        sizes, unable = await self._describe(question, members, [each for each in members.all if each in confirmed])
+        allows_unclean = config.allows_unclean_election or (key, question.segment_id) in self.unclean
+        end = safe_end(
+            members, sizes, min_insync(image, partition, config), unable=unable, allows_unclean=allows_unclean
+        )
+        if end is None:
+            raise ReplicaNotAvailable(why_waiting(members, sizes))
+        follower = await self._answers.stopped_copy(question, me)
+        question.size_bytes = end.size_bytes
+        await self._answers.complete(follower, question, end.node_id)
+        log = follower.log
+        size_bytes, snapshot = log.position, follower.producers.snapshot(now_ms())
+        still_open = log.transactions.still_open()
+        sealed = await self._store.shared.file_thread(log.folder).run(partial(metadata_of, self._store.files, log))
+        if log.position != size_bytes:
+            raise ReplicaNotAvailable("another node is closing its segment")
+        sealed = replace(sealed, end_offset=max(sealed.end_offset, partition.log_start_offset))
+        next_first_offset = sealed.end_offset
+        if end.may_lack_records:
+            next_first_offset = offset_beyond(sealed.end_offset, now_ms())
+        leaders = sorted(
+            dict.fromkeys([me, *sizes, *next_in_ring(image, me)]), key=lambda each: each not in partition.assigned
+        )
+        leaders = [each for each in leaders if each in image.nodes and not image.nodes[each].is_leaving]
+        await self._seals.record(
+            Seal(
+                *key, config, sealed, next_first_offset, encode_snapshot(snapshot), still_open,
+                RolloverReason.LEADER_LOST, confirmed, list(sizes), leaders, relies_on=list(sizes),
+            )
+        )  # fmt: skip
+        _report(f"{topic.name}-{key[1]}", end, sealed.end_offset, next_first_offset)
+
+    async def _describe(self, question: Question, members: Members, live: list[int]) -> tuple[dict[int, int], set[int]]:
+        """The size of each member's copy, and the members that can't read theirs."""
+        loop = asyncio.get_running_loop()
+        asking = {loop.create_task(self._questions.ask(node_id, question)): node_id for node_id in live}
+        sizes: dict[int, int] = {}
+        unable: set[int] = set()
+        until_s: float | None = None
+        try:
+            while asking and (until_s is None or loop.time() < until_s):
+                timeout_s = None if until_s is None else until_s - loop.time()
+                await asyncio.wait(asking, timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED)
+                for task in [task for task in asking if task.done()]:
+                    node_id, answer = asking.pop(task), task.result()
+                    if not answer.error_code:
+                        sizes[node_id] = answer.size_bytes
+                    elif answer.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
+                        unable.add(node_id)
+                if until_s is None and self._parts.me.node_id in sizes and has_witness(members, sizes):
+                    until_s = loop.time() + OTHER_MEMBERS_S
+        finally:
+            for task in asking:
+                task.cancel()
+        return sizes, unable
+
+
+def _report(name: str, end: End, end_offset: int, next_first_offset: int) -> None:
+    if end.may_lack_records:
+        logger.error(
+            "%s may have lost records from offset %d on, since no node that surely has them is left: it continues at "
+            "offset %d",
+            name, end_offset, next_first_offset,
+        )  # fmt: skip
+    else:
+        logger.debug("%s had lost its leader, and continues at offset %d", name, end_offset)
+
+
+async def _wait(event: asyncio.Event, timeout_s: float) -> None:
+    try:
+        async with asyncio.timeout(timeout_s):
+            await event.wait()
+    except TimeoutError:
+        return

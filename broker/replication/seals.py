@@ -1,0 +1,225 @@
+"""Records the seal of a segment that has, or should have, several members: for its leader and for a failover alike.
+
+1. Gather holders: enough nodes confirm that they have the whole segment on their disks.
+2. Offer the next segment. Those that accept are its members.
+3. Propose the rollover. It is refused if one of these nodes has restarted or died since.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from walrusmq.broker.metadata.commands import Confirmation, RolloverReason
+from walrusmq.broker.metadata.image import PartitionImage
+from walrusmq.broker.metadata.members import (
+    confirmations,
+    is_draining,
+    min_insync,
+    possible_copies,
+    ring_after,
+    wanted_members,
+)
+from walrusmq.broker.metadata.placement import assigned_with
+from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.partitions.rollovers import ROTATING, propose_rollover, rollover_command
+from walrusmq.broker.replication.questions import Questions
+from walrusmq.broker.replication.rejoins import Rejoins
+from walrusmq.broker.replication.stream import SharedSegment
+from walrusmq.protocol.errors import NotEnoughReplicas, NotLeaderOrFollower
+from walrusmq.protocol.messages.internal.close_segments import Answer, Question, Step
+from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.log.producer_snapshots import encode_snapshot
+from walrusmq.segments.log_config import Durability, LogConfig
+from walrusmq.segments.segment import OpenTransaction, SealedSegment
+
+logger = logging.getLogger("walrusmq.rollovers")
+
+REASSIGNING = frozenset({RolloverReason.MANUAL, RolloverReason.REBALANCE})
+"""For these reasons, the next leader becomes the first of the assigned nodes."""
+
+
+@dataclass(slots=True)
+class Seal:
+    """One try at sealing a segment, of which this node has all bytes."""
+
+    topic_id: bytes
+    index: int
+    config: LogConfig
+    sealed: SealedSegment
+    next_first_offset: int
+    producers: bytes
+    """Their state at the end."""
+    still_open: Sequence[OpenTransaction]
+    reason: RolloverReason
+    confirmed: Mapping[int, Confirmation]
+    """The live nodes, before any was asked anything."""
+    members: Sequence[int]
+    """Those that have all of it, or nearly."""
+    leaders: Sequence[int]
+    """Who may lead the next segment, best first. This node is the last resort."""
+    rotates: bool = False
+    """Whether the next members are those after the next leader in the ring, wherever the partition is assigned."""
+    relies_on: Sequence[int] = ()
+    """The nodes whose answers gave the end."""
+    failed: dict[int, str] = field(default_factory=dict)
+    """The nodes that were of no use in this try, and why."""
+
+    def question(self, step: Step) -> Question:
+        """What another node is asked for that step."""
+        return Question(
+            step=step, topic_id=self.topic_id, partition=self.index, segment_id=self.sealed.id,
+            size_bytes=self.sealed.size_bytes, next_first_offset=self.next_first_offset,
+            producers=self.producers if step is Step.OFFER else b"",
+        )  # fmt: skip
+
+
+class Seals:
+    """Used on the event loop."""
+
+    def __init__(self, parts: NodeParts, questions: Questions, rejoins: Rejoins) -> None:
+        self._parts = parts
+        self._me = parts.me
+        self._image = parts.image
+        self._questions = questions
+        self._rejoins = rejoins
+
+    async def roll_over(
+        self, partition: Partition, sealed: SealedSegment, reason: RolloverReason, leaders: Sequence[int],
+        is_requested: bool,
+    ) -> None:  # fmt: skip
+        """As the leader, try to record a segment's seal. Raises KafkaError."""
+        followers, lost = partition.followers, set[int]()
+        if isinstance(followers, SharedSegment):
+            await followers.caught_up()
+            lost = followers.lost
+        known = self._image.partition(partition.topic_id, partition.index)
+        confirmed = confirmations(self._image)
+        if partition.is_gone or self._me.node_id not in confirmed:
+            raise NotLeaderOrFollower("this node was declared dead, and must register again")
+        rotates = reason.name.lower() in ROTATING and partition.travels and not is_requested
+        producers = encode_snapshot(partition.producers.snapshot(self._parts.clock.now_ms()))
+        members = [node_id for node_id in self._image.current_members(known) if node_id not in lost]
+        seal = Seal(
+            partition.topic_id, partition.index, partition.config, sealed, sealed.end_offset, producers,
+            partition.log.transactions.still_open(), reason, confirmed, members, leaders, rotates,
+        )  # fmt: skip
+        await self.record(seal, partition)
+
+    async def record(self, seal: Seal, led: Partition | None = None) -> None:
+        """Gather holders, offer the next segment, and propose. Raises NotEnoughReplicas and other KafkaErrors.
+
+        ``led`` is the partition, if this node leads it.
+        """
+        image = self._image
+        partition = image.partition(seal.topic_id, seal.index)
+        old, needed = partition.open, min_insync(image, partition, seal.config)
+        if len(seal.confirmed) < needed:
+            raise NotEnoughReplicas(
+                f"too few nodes are live: {len(seal.confirmed)}, and min.insync.replicas is {needed}"
+            )
+        holders = await self._gather_holders(seal, min(needed, len(old.members)))
+        members, is_synced = await self._offer(seal, partition, needed)
+        command = rollover_command(
+            self._me, seal.topic_id, seal.index, seal.sealed, seal.still_open, seal.reason, members[0]
+        )
+        command.leader = old.leader
+        command.members, command.next_members = holders, members
+        command.confirmed_by = [seal.confirmed[each] for each in dict.fromkeys((*holders, *members, *seal.relies_on))]
+        command.next_assigned = self._next_assigned(seal, partition, members)
+        command.next_is_synced = is_synced and len(members) > 1
+        command.next_first_offset = seal.next_first_offset
+        await propose_rollover(self._parts.proposer, command, led)
+
+    async def _gather_holders(self, seal: Seal, needed: int) -> list[int]:
+        """Ask the members. If too few can confirm, other nodes copy the segment, one after the other."""
+        me = self._me.node_id
+        holders = [me] if seal.reason is not RolloverReason.LEADER_LOST or not seal.sealed.size_bytes else []
+        if not seal.sealed.size_bytes:
+            return holders
+        holders += await self._ask(seal, Step.HOLD, [node_id for node_id in seal.members if node_id not in holders])
+        resting = self._rejoins.resting(self._parts.clock.monotonic())
+        others = ring_after(seal.confirmed.keys() - {*holders, *seal.failed}, me)
+        for node_id in sorted(others, key=lambda each: (each in resting, each not in seal.sealed.members)):
+            if len(holders) < needed:
+                holders += await self._ask(seal, Step.HOLD, [node_id])
+        if len(holders) < needed:
+            raise NotEnoughReplicas(f"{len(holders)} of {needed} nodes have its last segment{_because(seal.failed)}")
+        return holders
+
+    async def _offer(self, seal: Seal, partition: PartitionImage, needed: int) -> tuple[list[int], bool]:
+        """The next members, leader first, and whether they sync. Whoever refuses is replaced."""
+        me, answers = self._me.node_id, dict[int, Answer]()
+        stays = seal.reason is not RolloverReason.LEADER_LOST
+        while True:
+            leader = self._next_leader(seal, answers)
+            members = self._members(seal, partition, leader, needed)
+            if len(members) < needed or (leader in seal.failed and not (stays and leader == me)):
+                raise NotEnoughReplicas(f"fewer than {needed} nodes can take its next segment{_because(seal.failed)}")
+            unasked = [each for each in members if each not in answers and not (stays and each == leader == me)]
+            if not unasked:
+                is_synced = seal.config.effective_durability is Durability.BATCH
+                return members, answers[leader].is_synced if leader in answers else is_synced
+            answers |= await self._ask(seal, Step.OFFER, unasked)
+            if leader != me and leader in answers and not answers[leader].may_lead:
+                if leader not in self._rejoins.resting(self._parts.clock.monotonic()):
+                    logger.info("node %d won't lead a next segment: it is draining, or its disk is nearly full", leader)
+                self._rest(leader)
+
+    def _next_leader(self, seal: Seal, answers: Mapping[int, Answer]) -> int:
+        me, resting = self._me.node_id, self._resting(seal)
+        able = [each for each in seal.leaders if each in seal.confirmed and each not in seal.failed]
+        for node_id in able:
+            is_willing = answers[node_id].may_lead if node_id in answers else not is_draining(self._image, node_id)
+            if is_willing and (node_id not in resting or len(seal.leaders) == 1):
+                return node_id
+        return me if seal.reason is not RolloverReason.LEADER_LOST or not able else able[0]
+
+    def _members(self, seal: Seal, partition: PartitionImage, leader: int, needed: int) -> list[int]:
+        image = self._image
+        if leader not in image.nodes:
+            return []
+        preferred = () if seal.rotates else (*assigned_with(image, partition, leader), *seal.members)
+        unable = {*seal.failed, *(image.nodes.keys() - seal.confirmed.keys())}
+        count = possible_copies(image, partition.copies)
+        members = wanted_members(image, leader, count, preferred, unable | self._resting(seal))
+        return members if len(members) >= needed else wanted_members(image, leader, needed, members, unable)
+
+    def _resting(self, seal: Seal) -> set[int]:
+        """A node that has kept up with this segment stays, whatever it did elsewhere."""
+        return self._rejoins.resting(self._parts.clock.monotonic()) - set(seal.members)
+
+    def _next_assigned(self, seal: Seal, partition: PartitionImage, members: list[int]) -> list[int]:
+        """Absent nodes stay assigned until the partition has enough others."""
+        count, leader = possible_copies(self._image, partition.copies), members[0]
+        if seal.rotates:
+            nodes = [*members, *partition.assigned]
+        elif seal.reason in REASSIGNING and leader != partition.open.leader:
+            nodes = [*assigned_with(self._image, partition, leader), *members]
+        else:
+            return []
+        return list(dict.fromkeys(nodes))[:count]
+
+    async def _ask(self, seal: Seal, step: Step, node_ids: Iterable[int]) -> dict[int, Answer]:
+        """The answers of those that have done it."""
+        asked, question = list(node_ids), seal.question(step)
+        answers = await asyncio.gather(*(self._questions.ask(node_id, question) for node_id in asked))
+        for node_id, answer in zip(asked, answers, strict=True):
+            if answer.error_code:
+                seal.failed[node_id] = answer.error_message or "it refuses"
+                if self._is_still_open(seal) and self._image.is_current(node_id, seal.confirmed[node_id].incarnation):
+                    self._rest(node_id)
+        return {node_id: answer for node_id, answer in zip(asked, answers, strict=True) if not answer.error_code}
+
+    def _is_still_open(self, seal: Seal) -> bool:
+        topic = self._image.topics.get(seal.topic_id)
+        return topic is not None and topic.partitions[seal.index].open.id == seal.sealed.id
+
+    def _rest(self, node_id: int) -> None:
+        self._rejoins.failed(node_id, self._parts.clock.monotonic())
+
+
+def _because(failed: Mapping[int, str]) -> str:
+    return "".join(f"; node {node_id}: {why}" for node_id, why in failed.items())

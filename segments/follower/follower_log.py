@@ -1,0 +1,261 @@
+"""This node's copy of an open segment that it doesn't lead: the leader's bytes, at the leader's positions.
+
+It keeps indexes, transactions and producer state as it goes, so that it can seal the segment if the leader is lost.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+
+from walrusmq.protocol.errors import KafkaError, KafkaStorageError
+from walrusmq.protocol.records.crc import crc32c
+from walrusmq.protocol.records.header import HEADER_BYTES, TRANSACTIONAL, BatchHeader, parse_header
+from walrusmq.protocol.records.legacy import CRC_COVERS_FROM, MIN_BATCH_LENGTH
+from walrusmq.protocol.records.markers import Marker
+from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.whole_files import write_exactly
+from walrusmq.segments.leader.partition import SLOW_WRITE_S
+from walrusmq.segments.leader.slow_writes import MAX_INLINE_BYTES
+from walrusmq.segments.log.checkpoint import CHECKPOINT_INTERVAL_BYTES, RecoveryPoint
+from walrusmq.segments.log.open_log import OpenLog
+from walrusmq.segments.log.producers import Producers
+from walrusmq.segments.log.transactions import marker_at
+from walrusmq.segments.log_config import LogConfig
+from walrusmq.segments.resources import StoreResources
+from walrusmq.segments.sync.commit import Acknowledged, Acknowledgements, LogSync, settles
+from walrusmq.segments.sync_policy import begin_checkpoint, ever_syncs, sync_later, syncs_each
+
+logger = logging.getLogger("walrusmq.segments")
+
+
+class GotBadBytes(KafkaStorageError):
+    """The bytes for a copy weren't the intact batches that continue it."""
+
+
+class FollowerLog:
+    """Made by `FollowerLogs`. Used on the event loop. What waits for a thread is limited by the sender."""
+
+    __slots__ = (
+        "_is_closed", "_queued", "_shared", "_stored", "_synced", "_written", "config", "failure",
+        "is_stopped", "log", "on_failed_sync", "producers", "taken_position", "written_s",
+    )  # fmt: skip
+
+    def __init__(self, shared: StoreResources, log: OpenLog, producers: Producers, config: LogConfig) -> None:
+        self._shared = shared
+        self.log = log
+        self.producers = producers
+        self.config = config
+        self.taken_position = log.position
+        """Where the next bytes go, once those that wait for a thread are written."""
+        self.is_stopped = False
+        """Whether it acknowledges nothing more to the leader."""
+        self.failure: KafkaError | None = None
+        """Why it takes no bytes. After a failed write, `retry` clears it."""
+        self.on_failed_sync: Callable[[], object] | None = None
+        self.written_s = 0.0
+        """When it last took bytes, by `perf_counter`."""
+        self._is_closed = False
+        self._queued: deque[bytes] = deque()
+        self._stored, self._written, self._synced = Acknowledgements(), Acknowledgements(), Acknowledgements()
+
+    def __str__(self) -> str:
+        return f"{self.log.file.path} ({self.log.folder.topic})"
+
+    def take(self, position: int, batches: bytes | memoryview) -> None:
+        """Append whole batches, now or soon. If that fails, `failure` says why."""
+        if self.failure is not None:
+            return
+        if position != self.taken_position:
+            self._fail(f"got bytes for position {position}, and ends at {self.taken_position}")
+            return
+        self.taken_position += len(batches)
+        shared, self.written_s = self._shared, perf_counter()
+        if self._queued or self.log.lacks_file or len(batches) > MAX_INLINE_BYTES or shared.slow_writes.is_slow():
+            self._queued.append(bytes(batches))
+            if len(self._queued) == 1:
+                self._write_queued()
+            return
+        try:
+            self.log.write(memoryview(batches))
+        except OSError as error:
+            self._write_failed(error)
+            return
+        if (seconds := perf_counter() - self.written_s) > SLOW_WRITE_S:
+            shared.slow_writes.note(self, seconds)
+        self._advance(memoryview(batches))
+
+    @property
+    def is_stored(self) -> bool:
+        """Whether everything that was taken may be acknowledged to the leader."""
+        log = self.log
+        return (log.synced_position if log.segment.is_synced else log.position) == self.taken_position
+
+    def when_stored(self, callback: Acknowledged) -> None:
+        """Call back once `is_stored` holds for what was taken so far, or with the reason why it never will."""
+        assert not self.is_stopped, "a fenced follower acknowledges nothing"
+        self._stored.add(self.taken_position, callback)
+
+    def stop(self) -> None:
+        """Acknowledge nothing more to the leader, for good."""
+        self.is_stopped = True
+        self._stored.fail(KafkaStorageError(f"segment {self.log.segment.id} is being closed"))
+
+    async def written(self) -> None:
+        """Wait until nothing is being written, whether or not the writes succeed."""
+        while self._queued:
+            done: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
+            self._written.add(0, settles(done))
+            await done
+
+    def retry(self) -> None:
+        """Take bytes again after a failed write. A failed sync is final."""
+        if self.log.sync_error is None and not self._queued and not self._is_closed:
+            self.failure, self.taken_position = None, self.log.position
+
+    async def finish(self, size_bytes: int) -> None:
+        """Make the log ready to be sealed at this size, which it has reached. Raises KafkaStorageError."""
+        log = self.log
+        assert log.position >= size_bytes, "a holder has the whole segment"
+        log.has_final_end = True
+        if log.synced_position < size_bytes:
+            self.sync_soon()
+            if ever_syncs(self.config, log.segment):
+                synced: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
+                self._synced.add(size_bytes, settles(synced))
+                if (failure := await synced) is not None:
+                    raise KafkaStorageError(str(failure))
+        error = log.sync_error if log.synced_position < size_bytes else await self._shared.commit.sync_file(log)
+        if error is not None:
+            self.sync_soon()  # it reports a failure that happened after the journal's acknowledgement
+            raise KafkaStorageError(f"a sync of {self} has failed: {error}")
+        if log.position == size_bytes and log.index_files.are_behind(size_bytes):
+            blocks = log.index_files.take(log.indexes, size_bytes, log.end_offset)
+            self._shared.file_thread(log.folder).start(
+                f"writing the indexes of {self}", partial(log.index_files.write, blocks)
+            )
+        if log.transactions.abort_count:
+            work = partial(log.write_aborts, log.position, log.end_offset)
+            self._shared.file_thread(log.folder).start(f"writing the aborted transactions of {self}", work)
+
+    def sync_soon(self) -> None:
+        """Sync the log to its present end, whatever `fsync` says."""
+        self._shared.commit.request(self.log, self._sync_ended)
+
+    def close(self) -> None:
+        """The segment was sealed or deleted, or the node stops."""
+        self.stop()
+        self.on_failed_sync = None
+        self._shared.commit.forget(self.log)
+        self._is_closed = True
+        self.failure = closed = KafkaStorageError(f"segment {self.log.segment.id} isn't open any more")
+        self._synced.fail(closed)
+        self.producers.clear()
+        self.log.file.close()
+
+    def _write_queued(self) -> None:
+        log = self.log
+        log.folder.is_made = True
+        work = partial(self._write_on_thread, self._queued[0], log.position, has_leftover=log.has_leftover)
+        self._shared.file_thread(log.folder).run(work).add_done_callback(self._thread_wrote)
+
+    def _write_on_thread(self, batches: bytes, position: int, *, has_leftover: bool) -> tuple[str, ...]:
+        """Returns the folders that the next sync must include. Raises OSError."""
+        files, log = self._shared.files, self.log
+        folders = () if position else log.folder.create(log.file.path)
+        fd = files.open(log.file.path, create=not position)
+        try:
+            if has_leftover:
+                files.ftruncate(fd, position)
+            write_exactly(files, fd, batches, position)
+        finally:
+            files.close(fd)
+        return folders
+
+    def _thread_wrote(self, writing: asyncio.Future[tuple[str, ...]]) -> None:
+        batches, error = self._queued.popleft(), writing.exception()
+        if self.failure is None and error is not None:
+            self.log.has_leftover = True
+            self._write_failed(error)
+        elif self.failure is None:
+            self.log.has_leftover = False
+            self.log.folders_to_sync += writing.result()
+            self._advance(memoryview(batches))
+        if self.failure is not None:
+            self._queued.clear()
+        if self._queued:
+            self._write_queued()
+        else:
+            self._written.release(0)
+
+    def _advance(self, batches: memoryview) -> None:
+        """Verify written batches, and make them part of the log."""
+        log, producers, now_ms = self.log, self.producers, self._shared.clock.now_ms()
+        at, size = 0, len(batches)
+        try:
+            while at < size:
+                if size - at < HEADER_BYTES:
+                    raise DamagedLog(log.position, "half a header")
+                header = parse_header(batches, at)
+                end = at + header.size_bytes
+                if header.batch_length < MIN_BATCH_LENGTH or end > size or header.base_offset != log.end_offset:
+                    raise DamagedLog(log.position, f"a batch that doesn't continue offset {log.end_offset}")
+                if crc32c(batches[at + CRC_COVERS_FROM : end]) != header.crc:
+                    raise DamagedLog(log.position, "a batch that doesn't match its checksum")
+                if header.producer_id >= 0:
+                    is_plain = not header.attributes & TRANSACTIONAL
+                    marker = None if is_plain else self._note_transactional(batches[at:end], header)
+                    producers.observe(header, now_ms, marker)
+                log.advance(end - at, header.last_offset_delta + 1, header.max_timestamp)
+                at = end
+        except DamagedLog as damage:
+            log.undo_write()
+            self._fail(f"got {damage}", GotBadBytes)
+            return
+        self._sync_as_configured()
+        if log.position - log.checkpoint_position >= CHECKPOINT_INTERVAL_BYTES:
+            begin_checkpoint(self._shared, log, producers, self.config, now_ms, self._when_synced_to)
+
+    def _note_transactional(self, batch: memoryview, header: BatchHeader) -> Marker | None:
+        marker = marker_at(lambda size, position: bytes(batch), self.log.position, header)
+        self.log.transactions.observe(header, marker)
+        return marker
+
+    def _sync_as_configured(self) -> None:
+        log, commit = self.log, self._shared.commit
+        if syncs_each(self.config, log.segment):
+            commit.request(log, self._sync_ended)
+        else:
+            sync_later(commit, log, self.config, self._sync_ended)
+        if not log.segment.is_synced:
+            self._stored.release(log.position)
+
+    def _when_synced_to(self, point: RecoveryPoint, then: Callable[[], None]) -> None:
+        self._synced.add(point.position, lambda error: then() if error is None and not self.is_stopped else None)
+
+    def _sync_ended(self, sync: LogSync) -> None:
+        log = self.log
+        if sync.error is not None:
+            report, self.on_failed_sync = self.on_failed_sync, None
+            self._fail(f"couldn't be synced: {sync.error}")
+            self._synced.fail(KafkaStorageError(f"a sync of {self} has failed: {sync.error}"))
+            if report is not None:
+                report()
+        elif sync.position >= log.synced_position:
+            log.synced_to(sync.end_offset, sync.position, sync.max_timestamp)
+            self._synced.release(sync.position)
+            self._stored.release(sync.position)
+
+    def _write_failed(self, error: BaseException) -> None:
+        self._shared.counters.failed_writes += 1
+        self._fail(f"couldn't be written: {error}")
+
+    def _fail(self, why: str, error: type[KafkaError] = KafkaStorageError) -> None:
+        if self.failure is None:
+            logger.warning("this node's copy %s %s: other nodes continue the segment without it", self, why)
+            self.failure = error(f"its copy {why}")
+            self._stored.fail(self.failure)

@@ -1,0 +1,193 @@
+"""All copies of open segments that this node doesn't lead: begun, found after a restart, and ended by the seal."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from functools import partial
+from typing import NamedTuple
+
+from walrusmq.protocol.errors import KafkaStorageError
+from walrusmq.runtime.recovery_table import judge
+from walrusmq.runtime.tasks import SharedWork
+from walrusmq.segments.follower.follower_log import FollowerLog
+from walrusmq.segments.log.checkpoint import RecoveryPoint
+from walrusmq.segments.log.open_log import OpenLog
+from walrusmq.segments.log.partition_folder import CHECKPOINT, PartitionFolder
+from walrusmq.segments.log.producer_files import read_producers
+from walrusmq.segments.log.producer_snapshots import decode_snapshot
+from walrusmq.segments.log.producers import Producers, ProducerTotals, Snapshot
+from walrusmq.segments.log.recovery import LogRecovery
+from walrusmq.segments.log_config import LogConfig
+from walrusmq.segments.resources import StoreResources
+from walrusmq.segments.sealed.copied_files import intact_bytes
+from walrusmq.segments.segment import OpenSegment, PartitionKey, SealedSegment
+
+logger = logging.getLogger("walrusmq.segments")
+
+
+class StoredCopy(NamedTuple):
+    """What the store knows about a copy that isn't open."""
+
+    folder: PartitionFolder
+    point: RecoveryPoint | None
+    """Its exact end, from an offer or from a clean stop."""
+    held: Sequence[SealedSegment]
+    """The sealed segments that are here, from which the producer state can be rebuilt."""
+    has_lost_power: bool
+    synced_bytes: int
+    """How much of the log was synced, by the journal and the clean marker."""
+    had_folder: bool
+    is_offered: bool = False
+
+
+class FollowerLogs:
+    """One per store, used on the event loop. A copy that was never written needs no object and no file."""
+
+    def __init__(self, shared: StoreResources, note_folder: Callable[[PartitionKey], None]) -> None:
+        """``note_folder`` tells the store that a partition has a folder now."""
+        self._shared = shared
+        self._note_folder = note_folder
+        self._logs: dict[PartitionKey, FollowerLog] = {}
+        self._totals = ProducerTotals()
+        self._recoveries = SharedWork()
+        self._recovering: dict[PartitionKey, int] = {}
+        self._has_reported = False
+        self.get = self._logs.get
+        self.expiration_ms = 0
+        """How long producers are remembered."""
+        self.report_loss: Callable[[], Awaitable[None]]
+        """Returns once the cluster knows that this node may have lost what it acknowledged. Set by the node."""
+        self.borrow_producers: Callable[[PartitionKey, OpenSegment], Awaitable[Snapshot | None]] | None = None
+        """Gets a segment's first producer state from another member. Set by the node."""
+        self.on_failed_sync: Callable[[], object] | None = None
+
+    def __iter__(self) -> Iterator[tuple[PartitionKey, FollowerLog]]:
+        return iter(list(self._logs.items()))
+
+    async def stop(self) -> None:
+        """Cancel the recoveries in progress."""
+        await self._recoveries.end()
+
+    def add(self, key: PartitionKey, log: OpenLog, snapshot: Snapshot, config: LogConfig) -> FollowerLog:
+        """Continue a log whose end and producer state are known."""
+        assert key not in self._logs, "a partition has one open segment"
+        producers = Producers(self.expiration_ms, self._totals)
+        producers.restore(snapshot)
+        follower = self._logs[key] = FollowerLog(self._shared, log, producers, config)
+        follower.on_failed_sync = self.on_failed_sync
+        return follower
+
+    def begin(self, key: PartitionKey, segment: OpenSegment, stored: StoredCopy, config: LogConfig) -> FollowerLog:
+        """Begin a copy that this node has never written to."""
+        snapshot = [] if stored.point is None else decode_snapshot(stored.point.producers)
+        log = self._shared.make_log(stored.folder, segment)
+        log.has_file = bool(snapshot) and stored.is_offered  # such an offer has made the file, and synced its name
+        return self.add(key, log, snapshot, config)
+
+    async def recover(
+        self, key: PartitionKey, segment: OpenSegment, find: Callable[[], StoredCopy], config: LogConfig, node_id: int
+    ) -> FollowerLog:
+        """Open a copy from whatever is on the disk, unless that has been done. Raises KafkaStorageError."""
+        known = self._logs.get(key)
+        if known is not None:
+            return known
+        work = partial(self._recover, key, segment, find, config, is_member=node_id in segment.members)
+        self._recovering[key] = segment.id
+        return await self._recoveries.outcome((key, segment.id), work)
+
+    async def _recover(
+        self, key: PartitionKey, segment: OpenSegment, find: Callable[[], StoredCopy], config: LogConfig, *,
+        is_member: bool,
+    ) -> FollowerLog:  # fmt: skip
+        shared, producers = self._shared, Producers(self.expiration_ms)
+        try:
+            stored = find()
+            thread = shared.file_thread(stored.folder)
+            log, now_ms = shared.make_log(stored.folder, segment), shared.clock.now_ms()
+            scan = LogRecovery(
+                shared.files,
+                log,
+                producers,
+                stored.held,
+                now_ms,
+                has_lost_power=stored.has_lost_power,
+                synced_bytes=stored.synced_bytes,
+            )
+            if is_member and stored.point is None and self.borrow_producers is not None:
+                own = partial(read_producers, shared.files, stored.folder, segment.id, segment.first_offset)
+                if segment.first_offset and await thread.run(own) is None:
+                    scan.borrowed_producers = await self.borrow_producers(key, segment)
+                    producers.restore(scan.borrowed_producers or [])
+            if stored.point is not None and await thread.run(partial(log.ends_at, stored.point)):
+                await thread.run(partial(scan.trust, stored.point))
+            elif stored.folder.is_made:
+                await thread.run(stored.folder.make_again)
+                is_doubted = await thread.run(scan.scan_prefix)
+                is_doubted |= stored.point is not None and stored.point.is_about(segment)
+                if is_doubted and is_member:  # first, because the cut removes the evidence
+                    await self._report(log)
+                self._check_open(key, segment)
+                await thread.run(partial(scan.cut_to_prefix, is_kept=is_doubted))
+            elif is_member and judge(None, 0, synced_bytes=stored.synced_bytes, has_existed=stored.had_folder).is_loss:
+                await self._report(log)
+        except OSError as error:
+            raise KafkaStorageError(f"its copy can't be read: {error}") from error
+        self._check_open(key, segment)
+        del self._recovering[key]
+        follower = self.add(key, log, producers.snapshot(now_ms), config)
+        follower.stop()
+        return follower
+
+    async def _report(self, log: OpenLog) -> None:
+        logger.error("%s (%s) is damaged or missing: other copies replace it", log.file.path, log.folder.topic)
+        if not self._has_reported:  # one report covers all that the last run has left, and each disturbs the cluster
+            await self.report_loss()
+            self._has_reported = True
+
+    def verify(self, key: PartitionKey, log: OpenLog) -> None:
+        """Compare a log with what this node remembers of it. If it is damaged, only its intact prefix counts."""
+        self._recoveries.task((key, log.segment.id, "verify"), partial(self._verify, key, log))
+
+    async def _verify(self, key: PartitionKey, log: OpenLog) -> None:
+        shared, segment, size = self._shared, log.segment, log.position
+        check = partial(intact_bytes, shared.files, log.file.path, segment.first_offset, size)
+        try:
+            if await shared.searches.run(check) == size:
+                return
+            logger.error("%s (%s) is damaged or missing: other copies replace it", log.file.path, log.folder.topic)
+            await self.report_loss()
+            if (follower := self._logs.get(key)) is not None and follower.log is log:
+                await follower.written()
+                await shared.commit.sync_file(log)  # no replay may write to it once it is cut
+                await shared.file_thread(log.folder).run(partial(log.folder.remove_file, segment.id, CHECKPOINT))
+            if follower is not None and follower.log is log and self._logs.get(key) is follower:
+                self.end(key)
+        except OSError as error:
+            logger.warning("%s (%s) can't be verified: %s", log.file.path, log.folder.topic, error)
+
+    def _check_open(self, key: PartitionKey, segment: OpenSegment) -> None:
+        if self._recovering.get(key) != segment.id or key in self._logs:
+            raise KafkaStorageError(f"segment {segment.id} isn't open any more")
+
+    def end(self, key: PartitionKey) -> None:
+        """The open segment was sealed or deleted, or the node stops."""
+        self._recovering.pop(key, None)
+        follower = self._logs.pop(key, None)
+        if follower is None:
+            return
+        follower.close()
+        folder = follower.log.folder
+        if folder.is_made:
+            self._note_folder(key)
+        if folder.is_made and not folder.is_durable:  # the store relies on it from now on
+            self._shared.file_thread(folder).start(f"syncing the name of {folder.path}", folder.sync_name)
+
+    def tidy_up(self, folder: PartitionFolder, segment_id: int) -> None:
+        """Remove what only the open segment needed, and all of its files if it stayed empty."""
+
+        def remove() -> None:
+            folder.remove_file(segment_id, CHECKPOINT)
+            folder.remove_empty([segment_id])
+
+        self._shared.file_thread(folder).start(f"tidying up {folder.path}", remove)

@@ -1,0 +1,74 @@
+"""The segments that this node has agreed to lead or follow next, with the producer state at which they begin."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from walrusmq.segments.log.checkpoint import RecoveryPoint
+from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
+from walrusmq.segments.log.producer_files import write_producers
+from walrusmq.segments.log.producer_snapshots import decode_snapshot
+from walrusmq.segments.log.producers import Snapshot
+from walrusmq.segments.resources import StoreResources
+from walrusmq.segments.segment import NO_TIMESTAMP, OpenSegment, PartitionKey
+
+MAX_OFFERS = 16
+"""The limit on offers for one segment. Each node that tries to close the previous one may find another end."""
+
+
+class Offers:
+    """Used on the event loop. An offer is an empty log's exact end, so opening the log needs no recovery."""
+
+    def __init__(self, shared: StoreResources) -> None:
+        self._shared = shared
+        self._offers: dict[PartitionKey, list[RecoveryPoint]] = {}
+        """The last one of each list is on the disk."""
+
+    async def take(
+        self, key: PartitionKey, folder: PartitionFolder, segment_id: int, first_offset: int, producers: bytes
+    ) -> None:
+        """Store an offer. One without producers makes no folder. Raises OSError, struct.error."""
+        snapshot = decode_snapshot(producers)
+        offer = RecoveryPoint(segment_id, first_offset, first_offset, 0, NO_TIMESTAMP, -1, producers)
+        if snapshot and self._offers.get(key, [])[-1:] == [offer]:
+            return  # its closer has given up waiting, and tries again
+        if snapshot or folder.is_made:
+            await self._shared.file_thread(folder).run(partial(self._write, folder, segment_id, first_offset, snapshot))
+        known = self._offers.get(key, [])
+        if known and known[0].segment_id > segment_id:
+            raise FileExistsError(f"segment {segment_id} has been followed by another")
+        others = [each for each in known if each.segment_id == segment_id and each.first_offset != first_offset]
+        if len(others) >= MAX_OFFERS:
+            raise FileExistsError(f"segment {segment_id} was offered with {MAX_OFFERS} first offsets")
+        self._offers[key] = [*others, offer]
+
+    def has(self, key: PartitionKey, segment_id: int) -> bool:
+        """Whether this segment was offered, and hasn't been opened here."""
+        return any(each.segment_id == segment_id for each in self._offers.get(key, ()))
+
+    def open(self, key: PartitionKey, folder: PartitionFolder, segment: OpenSegment) -> RecoveryPoint | None:
+        """Take the offer for a segment that has been recorded, if there was one."""
+        offers = self._offers.get(key, [])
+        chosen = next((each for each in offers if each.is_about(segment)), None)
+        if offers and offers[0].segment_id <= segment.id:
+            del self._offers[key]
+        if chosen is not None and chosen is not offers[-1] and folder.is_made:
+            state = segment.id, segment.first_offset, decode_snapshot(chosen.producers)
+            work = partial(write_producers, self._shared.files, folder, *state)
+            self._shared.file_thread(folder).start(f"writing the producer state of {folder.path}", work)
+        return chosen
+
+    def forget(self, key: PartitionKey) -> None:
+        """The partition was deleted."""
+        self._offers.pop(key, None)
+
+    def _write(self, folder: PartitionFolder, segment_id: int, first_offset: int, snapshot: Snapshot) -> None:
+        files, path = self._shared.files, folder.file(segment_id, LOG)
+        if files.size_of(path):
+            raise FileExistsError(f"{path} already has records")
+        if folder.is_durable:
+            folder.make_again()
+        parents = folder.create(path)
+        write_producers(files, folder, segment_id, first_offset, snapshot)
+        for parent in parents if snapshot else parents[1:]:
+            files.sync_folder(parent)

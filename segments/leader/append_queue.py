@@ -1,0 +1,482 @@
+"""The entry point for appends. A batch is appended at once, or waits in its partition's queue.
+
+A batch waits while a thread checks or unpacks it, while the partition's segment is being sealed or gets its file, and
+while the disk or a follower is slow. Later batches for the partition queue up behind it, with three exceptions.
+Unpacking delays only the same sender's batches, so that other clients don't pay for it. After a leader change, a batch
+that has overtaken its producer's earlier ones steps aside until the previous leader has handed them over. And a batch
+that opens a transaction is *parked*, with its producer's later ones, until the coordinator has given it a ticket.
+
+Repeated Produce requests skip this module while `Partition.takes_directly` says that nothing has to wait.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import os
+from collections import Counter, deque
+from collections.abc import Callable
+from functools import partial
+from itertools import chain
+
+from walrusmq.protocol.errors import (
+    ConcurrentTransactions,
+    InvalidProducerEpoch,
+    InvalidTimestamp,
+    KafkaError,
+    KafkaStorageError,
+    NotEnoughReplicas,
+    NotLeaderOrFollower,
+    OutOfOrderSequenceNumber,
+    RequestTimedOut,
+    TransactionAbortable,
+    UnsupportedCompressionType,
+)
+from walrusmq.protocol.records.compression import CodecMissing
+from walrusmq.protocol.records.header import parse_header
+from walrusmq.runtime.background import FairThreads
+from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.segments.leader.partition import Appended, Partition
+from walrusmq.segments.leader.preparation import checked, is_out_of_time, needs_preparation, prepared, time_to_check
+from walrusmq.segments.leader.queued_batches import Done, HandedOver, PartitionQueue, QueuedBatch, TicketSource, size_of
+from walrusmq.segments.leader.slow_writes import MAX_INLINE_BYTES, SlowWrites, append_error
+from walrusmq.segments.leader.tickets import MARKER, FencedTransaction, NeedsTicket, Origin, Ticket
+from walrusmq.segments.log.open_log import OpenLog
+from walrusmq.segments.log.producers import UNKNOWN_SENDER, EarlierBatchesPending, address_of
+from walrusmq.segments.log_config import LogConfig
+from walrusmq.segments.missing_codecs import warn_of
+
+logger = logging.getLogger("walrusmq.segments")
+
+MAX_WAITING_BYTES_PER_PARTITION = 1 << 25
+MAX_WAITING_BYTES = 1 << 27
+"""The queue limits, per partition and in total. Beyond them, nothing is written and producers must retry."""
+MAX_WAITING_BATCHES_PER_PARTITION = 10_000
+MAX_WAITING_BATCHES = 50_000
+"""The same limits in batches, since each has 1.5 KB of overhead."""
+ROOM_FOR_NEWCOMERS = 2
+"""The limits are multiplied by this for a sender with nothing queued, so that heavy senders can't starve it."""
+MAX_EARLY_S = 0.1
+"""How long a batch waits for its producer's earlier ones. After that, the producer has to retry."""
+MAX_TICKETS = 3
+"""How many tickets a batch may try. One that was issued for an earlier batch may be too old for it."""
+MAX_THREADS = 4
+"""Threads that unpack batches. Each may hold a batch and what it unpacks to."""
+
+_new_tuple = tuple.__new__
+
+
+class AppendQueue:
+    """One per store, used on the event loop."""
+
+    def __init__(self, now_ms: Callable[[], int], slow_writes: SlowWrites, slicer: TimeSlicer) -> None:
+        self._slicer = slicer
+        self._now_ms = now_ms
+        self._slow_writes = slow_writes
+        self._threads = FairThreads("walrus-codecs", min(MAX_THREADS, os.cpu_count() or 1))
+        self._lines: dict[Partition, PartitionQueue] = {}
+        self._waiting_of: Counter[int] = Counter()
+        """The number of queued batches per sender."""
+        self._settled: asyncio.Future[None] | None = None
+        self.waiting_bytes = 0
+        self.waiting_batches = 0
+        self._max_waiting_bytes = MAX_WAITING_BYTES
+        self.look_for_earlier: Callable[[Partition, memoryview, Callable[[], None]], None] | None = None
+        """Asks all nodes for an unknown producer's earlier batches. If there are none, it admits this one."""
+        self.tickets: Callable[[], TicketSource] | None = None
+        """Without it, a batch that needs a ticket is refused."""
+
+    def limit_memory(self, max_bytes: int) -> None:
+        """Lower the limit for all partitions, so that waiting batches fit into about this much memory."""
+        self._max_waiting_bytes = max(MAX_INLINE_BYTES, max_bytes // ROOM_FOR_NEWCOMERS)
+
+    def append(
+        self,
+        partition: Partition,
+        batch: memoryview,
+        done: Done,
+        sender: int = UNKNOWN_SENDER,
+        origin: Origin | None = None,
+    ) -> Appended | QueuedBatch:
+        """Append a batch now and return the result, or queue a copy and call `done` later.
+
+        A batch of more than `MAX_INLINE_BYTES` isn't copied: its bytes must stay as they are until it is done. Batches
+        of one `sender` (see `sender_id`) keep their order. Raises the KafkaError that says why nothing was written.
+        """
+        if len(batch) > MAX_INLINE_BYTES or not (partition.takes_directly or self._takes_now(partition, batch, origin)):
+            return self._wait(partition, batch, done, sender, origin)
+        try:
+            return _new_tuple(Appended, partition.append_fields(batch, self._now_ms(), sender, origin))
+        except InvalidTimestamp as error:
+            return self._wait(partition, batch, done, sender, origin, refusal=error)
+        except EarlierBatchesPending:
+            return self._wait(partition, batch, done, sender, origin)
+        except NeedsTicket:
+            if origin is None or self.tickets is None or partition.config.is_reserved:
+                raise
+        if (with_ticket := self.with_known_ticket(partition, batch, origin)) is not None:
+            return self.append(partition, batch, done, sender, with_ticket)
+        return self._wait(partition, batch, done, sender, origin)
+
+    def with_known_ticket(self, partition: Partition, batch: memoryview, origin: Origin) -> Origin | None:
+        """After NeedsTicket: the origin with its first ticket, if that takes no waiting and overtakes no batch."""
+        if origin.ticket is not None or self.tickets is None or partition.config.is_reserved:
+            return None
+        header, line = parse_header(batch), self._lines.get(partition)
+        if line is not None and header.producer_id in line.parked:
+            return None
+        ticket = self.tickets().known(partition, origin, header.producer_id, header.producer_epoch)
+        return None if ticket is None else origin._replace(ticket=ticket)
+
+    def resume(self, partition: Partition) -> None:
+        """Process the partition's queue, now that its next segment is open or the partition is gone."""
+        line = self._lines.get(partition)
+        if line is not None:
+            line.refusal = None
+            self._soon(line)
+
+    def hand_over(self, partition: Partition) -> list[HandedOver]:
+        """Remove and return the partition's queued batches, in order, because another node now leads it.
+
+        The caller must call each batch's `done`.
+        """
+        line = self._lines.pop(partition, None)
+        if line is None:
+            return []
+        waiting = list(chain(*line.early.values(), *line.parked.values(), line.ready, *line.unpacking.values()))
+        line.ready.clear()
+        line.parked.clear()
+        line.is_handed_over = True
+        handed_over = []
+        for each in waiting:
+            if each.is_withdrawn:
+                self._report(line, each, RequestTimedOut(f"the batch waited too long for {partition}"))
+            elif each.is_from_peer:
+                self._report(line, each, NotLeaderOrFollower(f"{partition} has moved on: nothing was written"))
+            else:
+                self._release(line, each)
+                handed_over.append(HandedOver(each.batch, each.sender, partial(_report, partition, each), each.origin))
+        return handed_over
+
+    def refuse(self, partition: Partition, why: str, kind: type[KafkaError] = KafkaStorageError) -> None:
+        """Refuse queued and new batches until `resume`, because no segment can be opened."""
+        line = self._lines.setdefault(partition, PartitionQueue(partition))
+        # a client that is told anything else would keep trying here
+        line.refusal = lambda: (NotLeaderOrFollower if partition.may_be_deposed else kind)(why)
+        self._soon(line)
+
+    async def stop(self) -> None:
+        """Append the queued batches, refuse those that wait for a segment or a ticket, and stop the threads."""
+        self.tickets = None
+        for line in list(self._lines.values()):
+            for producer_id in list(line.parked):
+                self._unpark(line, producer_id, _shutting_down())
+            line.partition.release()
+            if not line.partition.is_open and line.refusal is None:
+                line.refusal = _shutting_down
+            self._soon(line)
+        if self.waiting_batches:
+            self._settled = asyncio.get_running_loop().create_future()
+            await self._settled
+        self._threads.stop()
+        await self._slow_writes.stop()
+
+    def _takes_now(self, partition: Partition, batch: memoryview, origin: Origin | None) -> bool:
+        """Whether the batch can be appended now. Also records whether later ones can skip this check."""
+        if partition.is_gone:
+            raise partition.gone()
+        if partition.is_held or (partition in self._lines and self._lines[partition].is_blocking):
+            return False
+        if not partition.is_open or partition.log.lacks_file or self._slow_writes.is_slow():
+            return False
+        config = partition.config
+        partition.takes_directly = not config.inspects_records
+        return partition.takes_directly or origin is MARKER or not needs_preparation(batch, config)
+
+    def _wait(
+        self,
+        partition: Partition,
+        batch: memoryview,
+        done: Done,
+        sender: int,
+        origin: Origin | None,
+        refusal: InvalidTimestamp | None = None,
+    ) -> QueuedBatch:
+        line = self._lines.get(partition) or PartitionQueue(partition)
+        if line.refusal is not None or self._is_full(line, size_of(batch, origin), sender):
+            if refusal is not None:
+                raise refusal
+            too_much = partial(NotLeaderOrFollower, f"the append queue of {partition} is full: nothing was written")
+            new_error = line.refusal or too_much
+            partition.refuse(batch, new_error(), self._now_ms())
+            raise new_error()  # an error in a variable would form a cycle with its traceback, and keep the request
+        self._lines[partition] = line
+        partition.queue_appends()
+        if len(batch) <= MAX_INLINE_BYTES or batch.readonly:
+            batch = memoryview(bytearray(batch))
+        waiting = QueuedBatch(batch, done, sender, origin)
+        line.waiting_bytes += waiting.size
+        line.waiting_batches += 1
+        self.waiting_bytes += waiting.size
+        self.waiting_batches += 1
+        self._waiting_of[sender] += 1
+        self._add(line, waiting)
+        return waiting
+
+    def _is_full(self, line: PartitionQueue, size: int, sender: int) -> bool:
+        """Whether the queue is full. One batch always fits, however large the topic allows it to be."""
+        room = 1 if sender in self._waiting_of else ROOM_FOR_NEWCOMERS
+        return bool(self.waiting_batches) and (
+            line.waiting_bytes + size > MAX_WAITING_BYTES_PER_PARTITION * room
+            or self.waiting_bytes + size > min(MAX_WAITING_BYTES, self._max_waiting_bytes) * room
+            or line.waiting_batches >= MAX_WAITING_BATCHES_PER_PARTITION * room
+            or self.waiting_batches >= MAX_WAITING_BATCHES * room
+        )
+
+    def _add(self, line: PartitionQueue, waiting: QueuedBatch) -> None:
+        batches = line.unpacking.get(waiting.sender)
+        if batches is None:
+            line.unpacking[waiting.sender] = deque((waiting,))
+            self._unpack(line, waiting.sender)
+        else:
+            batches.append(waiting)
+
+    def _unpack(self, line: PartitionQueue, sender: int) -> None:
+        """Start unpacking the sender's next batch that needs it. Those before it are ready."""
+        batches = line.unpacking[sender]
+        while batches:
+            waiting = batches[0]
+            config = line.partition.config
+            now_ms = time_to_check(waiting.batch, config, self._now_ms(), line.partition.shared.clients_now_ms)
+            needs_thread = needs_preparation(waiting.batch, config) or is_out_of_time(waiting.batch, config, now_ms)
+            if needs_thread and waiting.origin is not MARKER:
+                work = partial(_unpacked, waiting.batch, config, now_ms)
+                self._threads.run((address_of(sender), sender), work, partial(self._unpacked, line, sender))
+                break
+            line.ready.append(batches.popleft())
+        if not batches:
+            del line.unpacking[sender]
+        if line.ready or not batches:
+            self._soon(line)
+
+    def _unpacked(self, line: PartitionQueue, sender: int, outcome: memoryview | BaseException) -> None:
+        if line.is_handed_over:
+            return
+        waiting = line.unpacking[sender].popleft()
+        if isinstance(outcome, memoryview):
+            waiting.batch, waiting.is_checked = outcome, True
+            line.ready.append(waiting)
+        else:
+            self._report(line, waiting, self._not_unpacked(line.partition, waiting.batch, outcome))
+        self._unpack(line, sender)
+
+    def _not_unpacked(self, partition: Partition, batch: memoryview, error: BaseException) -> KafkaError:
+        if isinstance(error, CodecMissing):
+            warn_of(error, "refused a batch that this broker has to unpack or compress")
+            return UnsupportedCompressionType(f"on the broker, {error}")
+        if isinstance(error, KafkaError):
+            return error
+        logger.error("unpacking a batch for %s failed unexpectedly", partition, exc_info=error)
+        refusal = KafkaStorageError(f"the batch couldn't be unpacked: {type(error).__name__}: {error}")
+        partition.refuse(batch, refusal, self._now_ms())
+        return refusal
+
+    def _soon(self, line: PartitionQueue) -> None:
+        if not line.is_due:
+            line.is_due = True
+            self._slicer.schedule(partial(self._append_ready, line))
+
+    def _append_ready(self, line: PartitionQueue) -> None:
+        """Append the partition's ready batches, until it is time to yield."""
+        line.is_due = False
+        ends_s = self._slicer.deadline()
+        partition = line.partition
+        while line.ready and not line.is_writing:
+            if not (partition.is_open or partition.is_gone or line.refusal):
+                return
+            if partition.is_open and partition.is_held:
+                return
+            if partition.is_open and partition.log.lacks_file:
+                self._make_file(line)
+                return
+            if partition.is_open and line.ready[0].size > MAX_INLINE_BYTES and not line.ready[0].is_checked:
+                self._check(line)
+                return
+            waiting = line.ready.popleft()
+            outcome = self._outcome(line, waiting)
+            if outcome is None:
+                line.is_writing = True
+            elif type(outcome) is EarlierBatchesPending and not waiting.is_overdue:
+                self._step_aside(line, waiting)
+            elif type(outcome) is NeedsTicket and waiting.tickets < MAX_TICKETS and not partition.config.is_reserved:
+                self._park(line, waiting)
+            else:
+                self._report(line, waiting, outcome)
+            if line.ready and self._slicer.clock() >= ends_s:
+                self._soon(line)
+                return
+        if not (line.waiting_batches or line.refusal) and self._lines.get(partition) is line:
+            del self._lines[partition]
+
+    def _outcome(self, line: PartitionQueue, waiting: QueuedBatch) -> Appended | KafkaError | None:
+        """The outcome of an append, or None while a thread writes it."""
+        partition, now_ms = line.partition, self._now_ms()
+        try:
+            refusal = line.refusal() if line.refusal is not None else None
+            if waiting.is_withdrawn:
+                refusal = RequestTimedOut(f"the batch waited too long for {partition}: nothing was written")
+            if refusal is not None:
+                partition.refuse(waiting.batch, refusal, now_ms)
+                return refusal
+            if partition.is_open and (len(waiting.batch) > MAX_INLINE_BYTES or self._slow_writes.is_slow()):
+                written = partial(self._written, line, waiting)
+                return self._slow_writes.append(
+                    partition,
+                    waiting.batch,
+                    now_ms,
+                    waiting.sender,
+                    waiting.origin,
+                    written,
+                    is_checked=waiting.is_checked,
+                )
+            return partition.append(waiting.batch, now_ms, waiting.sender, waiting.origin)
+        except Exception as error:
+            return append_error(partition, error)
+
+    def _park(self, line: PartitionQueue, waiting: QueuedBatch) -> None:
+        header = parse_header(waiting.batch)
+        if not line.park(header.producer_id, waiting):
+            return
+        answered = partial(self._unpark, line, header.producer_id)
+        if self.tickets is None or waiting.origin is None:
+            answered(NotEnoughReplicas("no transaction coordinator can be asked now: nothing was written"))
+        else:
+            self.tickets().request(line.partition, waiting.origin, header.producer_id, header.producer_epoch, answered)
+
+    def _unpark(self, line: PartitionQueue, producer_id: int, answer: Ticket | KafkaError) -> None:
+        """Put a producer's parked batches at the front of the queue, or refuse them."""
+        parked = line.unpark(producer_id)
+        if not parked:
+            return
+        if isinstance(answer, Ticket):
+            for waiting in parked:
+                assert waiting.origin is not None, "only a batch with an origin asks for a ticket"
+                waiting.origin = waiting.origin._replace(ticket=answer)
+                waiting.tickets += 1
+        elif isinstance(answer, NotEnoughReplicas | ConcurrentTransactions | NotLeaderOrFollower):
+            while parked:
+                line.partition.refuse(parked[0].batch, answer, self._now_ms())
+                self._report(line, parked.pop(0), answer)
+        else:  # the later ones may belong to the producer's next transaction, so they ask for themselves
+            if isinstance(answer, TransactionAbortable):  # but none may take the place of this one
+                gap = OutOfOrderSequenceNumber("its partition wasn't in the transaction")
+                line.partition.refuse(parked[0].batch, gap, self._now_ms())
+            is_fenced = isinstance(answer, InvalidProducerEpoch)
+            self._report(line, parked.pop(0), FencedTransaction(str(answer)) if is_fenced else answer)
+        if parked:
+            line.ready.extendleft(reversed(parked))
+            line.partition.queue_appends()
+        self._soon(line)
+
+    def _step_aside(self, line: PartitionQueue, waiting: QueuedBatch) -> None:
+        """Hold a batch back until another one of its producer is appended, or its time is up."""
+        partition, producer_id = line.partition, parse_header(waiting.batch).producer_id
+        line.early.setdefault(producer_id, []).append(waiting)
+        if waiting.timer is None:
+            waiting.timer = asyncio.get_running_loop().call_later(MAX_EARLY_S, self._overdue, line, waiting)
+            if self.look_for_earlier is not None and not partition.producers.knows(producer_id, self._now_ms()):
+                self.look_for_earlier(partition, waiting.batch, partial(self._admitted, partition, waiting))
+
+    def _admitted(self, partition: Partition, waiting: QueuedBatch) -> None:
+        if (line := self._lines.get(partition)) is not None:
+            self._retry_early(line, waiting)
+
+    def _overdue(self, line: PartitionQueue, waiting: QueuedBatch) -> None:
+        waiting.is_overdue = True
+        self._retry_early(line, waiting)
+
+    def _retry_early(self, line: PartitionQueue, waiting: QueuedBatch) -> None:
+        """Requeue the batches of this one's producer that have stepped aside."""
+        line.ready += line.early.pop(parse_header(waiting.batch).producer_id, ())
+        self._soon(line)
+
+    def _check(self, line: PartitionQueue) -> None:
+        """Check the first batch in a thread, because its checksum would hold up the event loop."""
+        line.is_writing = True
+        work = partial(checked, line.ready[0].batch, line.partition.config)
+        line.partition.shared.file_thread(line.partition.log.folder).run(work).add_done_callback(
+            partial(self._checked, line, line.ready[0])
+        )
+
+    def _checked(self, line: PartitionQueue, waiting: QueuedBatch, check: asyncio.Future[memoryview]) -> None:
+        line.is_writing = False
+        error = check.exception()
+        if line.is_handed_over:
+            return
+        if error is None:
+            waiting.is_checked = True
+        else:
+            line.ready.remove(waiting)
+            self._report(line, waiting, self._not_unpacked(line.partition, waiting.batch, error))
+        self._soon(line)
+
+    def _make_file(self, line: PartitionQueue) -> None:
+        """Create a new segment's file in a thread, because the event loop can't wait for a busy disk."""
+        line.is_writing = True
+        log = line.partition.log
+        log.folder.is_made = True
+        line.partition.shared.file_thread(log.folder).run(log.make_file).add_done_callback(
+            partial(self._file_made, line, log)
+        )
+
+    def _file_made(self, line: PartitionQueue, log: OpenLog, made: asyncio.Future[tuple[tuple[str, ...], int]]) -> None:
+        line.is_writing = False
+        log.file_error = made.exception()
+        if log.file_error is None:
+            log.take_file(*made.result())
+            if line.partition.is_gone:
+                log.file.close()
+        self._soon(line)
+
+    def _written(self, line: PartitionQueue, waiting: QueuedBatch, outcome: Appended | KafkaError) -> None:
+        """Called when a thread has written the first batch, or has failed to."""
+        line.is_writing = False
+        self._report(line, waiting, outcome)
+        self._soon(line)
+
+    def _report(self, line: PartitionQueue, waiting: QueuedBatch, outcome: Appended | KafkaError) -> None:
+        """Dequeue a batch, and report its outcome."""
+        self._release(line, waiting)
+        if line.early and isinstance(outcome, Appended):
+            self._retry_early(line, waiting)
+        _report(line.partition, waiting, outcome)
+
+    def _release(self, line: PartitionQueue, waiting: QueuedBatch) -> None:
+        if waiting.timer is not None:
+            waiting.timer.cancel()
+        line.waiting_bytes -= waiting.size
+        line.waiting_batches -= 1
+        self.waiting_bytes -= waiting.size
+        self.waiting_batches -= 1
+        self._waiting_of[waiting.sender] -= 1
+        if not self._waiting_of[waiting.sender]:
+            del self._waiting_of[waiting.sender]
+        if self._settled is not None and not self.waiting_batches and not self._settled.done():
+            self._settled.set_result(None)
+
+
+def _report(partition: Partition, waiting: QueuedBatch, outcome: Appended | KafkaError) -> None:
+    """Report a batch's outcome. A failing callback doesn't affect other batches."""
+    try:
+        waiting.done(outcome)
+    except Exception:
+        logger.exception("couldn't report the outcome of an append to %s", partition)
+
+
+def _shutting_down() -> KafkaError:
+    return NotLeaderOrFollower("the node is shutting down: nothing was written")
+
+
+def _unpacked(batch: memoryview, config: LogConfig, now_ms: int) -> memoryview:
+    """On a thread, prepare the batch for appending. Works on a copy, since `batch` may be handed over meanwhile."""
+    return prepared(memoryview(bytearray(batch)), config, now_ms)

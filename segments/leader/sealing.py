@@ -1,0 +1,185 @@
+"""Seals an open segment: determines its exact metadata, and writes its companion files on the file thread.
+
+None of these files is essential, because they can be rebuilt from the logs. So a full disk doesn't stop a segment from
+being sealed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from functools import partial
+from typing import TypeVar
+
+from walrusmq.protocol.errors import KafkaError, KafkaStorageError
+from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.runtime.files import Files
+from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.log.index_files import IndexBlocks
+from walrusmq.segments.log.open_log import OpenLog
+from walrusmq.segments.log.producer_files import write_producers
+from walrusmq.segments.log.producer_snapshots import decode_snapshot, up_to
+from walrusmq.segments.log.producers import Producers, Snapshot
+from walrusmq.segments.log.recovery import LogRecovery
+from walrusmq.segments.reads.lookups import batch_with_max_timestamp
+from walrusmq.segments.segment import NO_TIMESTAMP, SealedSegment
+from walrusmq.segments.sync_policy import ever_syncs
+
+T = TypeVar("T")
+
+logger = logging.getLogger("walrusmq.segments")
+
+
+class SegmentGone(Exception):
+    """The partition was removed, or its store stopped, before its segment was sealed."""
+
+
+async def seal(partition: Partition) -> SealedSegment:
+    """After `Partition.stop`: the open segment's exact metadata, once all of it is synced (unless `fsync` is `never`).
+
+    If a sync has failed, the segment ends where it was last synced. Raises SegmentGone.
+    """
+    assert not partition.is_open, "a segment is stopped before it is sealed"
+    if partition.sealed is None:
+        await partition.shared.slow_writes.settle(partition)
+        partition.sealed = await _seal(partition)
+    return partition.sealed
+
+
+async def _seal(partition: Partition) -> SealedSegment:
+    if partition.is_gone:
+        raise SegmentGone(f"{partition} is gone")
+    log, shared = partition.log, partition.shared
+    try:
+        partition.load()
+    except KafkaStorageError as error:
+        logger.error("%s is sealed without its indexes: %s", partition, error)
+        assert partition.unloaded is not None
+        partition.producers.restore(decode_snapshot(partition.unloaded.producers))
+    if ever_syncs(partition.config, log.segment) or partition.acknowledgements:
+        await _wait_for_sync(partition)
+    elif log.synced_offset < log.end_offset:  # nobody waits, but a clean stop must find no unsynced log in the chain
+        log.has_final_end = True
+        shared.commit.request(log, lambda sync: None)
+    if not log.has_final_end:
+        await shared.commit.sync_file(log)  # if it fails, the journal keeps what was acknowledged
+    if log.segment.is_shared and log.sync_error is not None:
+        partition.sync_soon()  # it reports the failure, which may have happened after the journal's acknowledgement
+        raise SegmentGone(f"a sync of {partition} has failed, so another member seals it")
+    now_ms = shared.clock.now_ms()
+    if log.is_rewound:
+        await _run(partition, partial(_rebuild, shared.files, log, partition.producers, partition.chain.sealed, now_ms))
+    blocks = None
+    if log.index_files.are_behind(log.position):
+        blocks = log.index_files.take(log.indexes, log.position, log.end_offset)
+    snapshot = partition.producers.snapshot(now_ms)
+    sealed, are_producers_written = await _run(partition, partial(finish, shared.files, log, blocks, snapshot))
+    partition.next_producers = None if are_producers_written else snapshot
+    return sealed
+
+
+async def _wait_for_sync(partition: Partition) -> None:
+    """Return once the open segment is synced to its end, or has lost the data after its last sync."""
+    log = partition.log
+    if log.is_rewound or log.synced_offset == log.end_offset:
+        return
+    ended: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+
+    def synced(_: KafkaError | None) -> None:
+        if not ended.done():
+            ended.set_result(None)
+
+    partition.sync_soon()
+    partition.when_synced(log.end_offset, synced)
+    await ended
+
+
+async def _run(partition: Partition, work: Callable[[], T]) -> T:
+    """Run `work` on the file thread. Raises SegmentGone, before or after it."""
+    if partition.is_gone:
+        raise SegmentGone(f"{partition} is gone")
+    result = await partition.shared.file_thread(partition.log.folder).run(work)
+    if partition.is_gone:
+        raise SegmentGone(f"{partition} is gone")
+    return result
+
+
+def _rebuild(files: Files, log: OpenLog, producers: Producers, sealed: list[SealedSegment], now_ms: int) -> None:
+    """Rebuild indexes, transactions and producer state after a failed sync, because they refer to lost batches.
+
+    If the log can't be read, the lost batches are removed from the state that is in memory.
+    """
+    fresh, before = OpenLog(log.segment, log.folder, log.file, files), producers.snapshot(now_ms)
+    try:
+        LogRecovery(files, fresh, producers, sealed, now_ms).scan(limit=log.position)
+        log.indexes, log.index_files, log.transactions = fresh.indexes, fresh.index_files, fresh.transactions
+    except OSError as error:
+        logger.error("%s can't be read, so its producer state may be incomplete: %s", log.file.path, error)
+        producers.restore(up_to(before, log.end_offset))
+        log.indexes.offsets.truncate(log.position)
+        log.indexes.times.truncate(log.end_offset)
+    try:
+        _cut(files, log.file.path, log.position)
+    except OSError as error:
+        logger.warning("%s couldn't be truncated to its end: %s", log.file.path, error)
+
+
+def _cut(files: Files, path: str, size: int) -> None:
+    fd = files.open(path)
+    try:
+        files.ftruncate(fd, size)
+    finally:
+        files.close(fd)
+
+
+def finish(files: Files, log: OpenLog, blocks: IndexBlocks | None, producers: Snapshot) -> tuple[SealedSegment, bool]:
+    """The metadata of a log that has stopped at its end. Its indexes and the next segment's first files are written.
+
+    If that fails, False is returned along with the metadata.
+    """
+    segment, sealed = log.segment, metadata_of(files, log)
+    try:
+        if blocks is not None:
+            log.index_files.write(blocks)
+        log.write_aborts(log.position, log.end_offset)
+        if files.exists(log.folder.path):
+            write_producers(files, log.folder, segment.id + 1, log.end_offset, producers)
+            files.sync_folder(log.folder.path)
+    except OSError as error:
+        logger.warning("%s is sealed, but its indexes or producers couldn't be written: %s", log.file.path, error)
+        return sealed, False
+    return sealed, True
+
+
+def metadata_of(files: Files, log: OpenLog) -> SealedSegment:
+    """On a thread: the metadata of a log that has stopped at its end."""
+    segment = log.segment
+    return SealedSegment(
+        id=segment.id,
+        leader=segment.leader,
+        leader_epoch=segment.leader_epoch,
+        first_offset=segment.first_offset,
+        end_offset=log.end_offset,
+        size_bytes=log.position,
+        max_timestamp=log.indexes.max_timestamp,
+        max_timestamp_offset=max_timestamp_offset(files, log),
+        members=segment.members,
+        abort_count=log.transactions.abort_count,
+        crossing_aborts=tuple(log.transactions.crossing),
+    )
+
+
+def max_timestamp_offset(files: Files, log: OpenLog) -> int:
+    """The exact offset, or an earlier one if the log can't be read."""
+    if not log.position:
+        return NO_TIMESTAMP  # nothing was written, so there is no file
+    try:
+        fd = files.open(log.file.path)
+        try:
+            return batch_with_max_timestamp(files, fd, log.indexes, log.position)
+        finally:
+            files.close(fd)
+    except (KafkaStorageError, DamagedLog, OSError) as error:
+        logger.error("%s can't be read: %s", log.file.path, error)
+        return log.segment.first_offset

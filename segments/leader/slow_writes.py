@@ -1,0 +1,160 @@
+"""Moves writes to a thread while the disk is slow, so that a stall doesn't block heartbeats and other clients.
+
+After a write that took longer than `SLOW_WRITE_S`, a thread writes the batches of all partitions for a while. The event
+loop still does the steps before and after the write (see `Partition.validate`). A partition has one write under way at
+a time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from functools import partial
+
+from walrusmq.protocol.errors import KafkaError, NotEnoughReplicasAfterAppend
+from walrusmq.runtime.background import Background
+from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import write_exactly
+from walrusmq.segments.counters import StoreCounters
+from walrusmq.segments.leader.partition import SLOW_WRITE_S, Appended, Partition, ValidatedBatch
+from walrusmq.segments.leader.tickets import Origin
+from walrusmq.segments.log.handles import OpenFile
+
+logger = logging.getLogger("walrusmq.segments")
+
+MAX_INLINE_BYTES = 1 << 22
+"""Threads always check and write larger batches. How long that takes says nothing about the disk."""
+CALM_S = 10.0
+"""The loop takes over the writes again after this long without a slow one."""
+
+
+@dataclass(slots=True)
+class _Write:
+    """One batch on its way to the disk."""
+
+    partition: Partition
+    batch: memoryview
+    placed: ValidatedBatch
+    handle: OpenFile
+    position: int
+    now_ms: int
+    sender: int
+    seconds: float = 0.0
+
+    def run(self, files: Files) -> None:
+        """On the thread: write the batch. Raises OSError."""
+        started = perf_counter()
+        try:
+            write_exactly(files, self.handle.fd, self.batch, self.position)
+        finally:
+            self.seconds = perf_counter() - started
+
+
+class SlowWrites:
+    """One per store. All but `_Write.run` happens on the event loop's thread."""
+
+    def __init__(self, files: Files, counters: StoreCounters, partitions: Iterable[Partition]) -> None:
+        self._files = files
+        self._counters = counters
+        self._partitions = partitions
+        self._in_flight: dict[Partition, asyncio.Future[None]] = {}
+        self._background = Background("walrus-writes")
+        self._is_slow = False
+        self._last_slow_s = 0.0
+
+    def note(self, partition: object, seconds: float) -> None:
+        """A write took longer than `SLOW_WRITE_S`, on the loop or on the thread."""
+        self._counters.slow_writes += 1
+        if not self._is_slow:
+            self._is_slow = True
+            logger.warning(
+                "a write to %s took %d ms: a thread does all writes until none has been slow for %d s",
+                partition,
+                seconds * 1000,
+                CALM_S,
+            )
+            for each in self._partitions:
+                each.queue_appends()
+        self._last_slow_s = perf_counter()
+
+    def is_slow(self) -> bool:
+        """Whether batches are written on the thread now."""
+        if self._is_slow and perf_counter() - self._last_slow_s > CALM_S:
+            self._is_slow = False
+            logger.info("no write was slow for %d s: the event loop does the writes again", CALM_S)
+        return self._is_slow
+
+    def append(
+        self,
+        partition: Partition,
+        batch: memoryview,
+        now_ms: int,
+        sender: int,
+        origin: Origin | None,
+        done: Callable[[Appended | KafkaError], None],
+        *,
+        is_checked: bool,
+    ) -> Appended | None:
+        """Like `Partition.append` if the batch is refused or needs no write. Otherwise `done` gets the outcome."""
+        validated = partition.validate(batch, now_ms, origin, is_checked)
+        if type(validated) is Appended:
+            return validated
+        try:
+            handle = partition.log.open_for_write()
+        except OSError as error:
+            raise partition.write_failed(validated, error, now_ms) from error
+        handle.pin()
+        write = _Write(partition, batch, validated, handle, partition.log.position, now_ms, sender)
+        writing = self._background.run(partial(write.run, self._files))
+        writing.add_done_callback(partial(self._written, write, done))
+        self._in_flight[partition] = writing
+        return None
+
+    async def settle(self, partition: Partition) -> None:
+        """Return once no write of the partition is under way."""
+        if partition in self._in_flight:
+            await asyncio.wait([self._in_flight[partition]])
+
+    async def stop(self) -> None:
+        """End the thread."""
+        await self._background.stop()
+
+    def _written(
+        self, write: _Write, done: Callable[[Appended | KafkaError], None], writing: asyncio.Future[None]
+    ) -> None:
+        partition = write.partition
+        del self._in_flight[partition]
+        write.handle.unpin()
+        if write.seconds > SLOW_WRITE_S and len(write.batch) <= MAX_INLINE_BYTES:
+            self.note(partition, write.seconds)
+        try:
+            outcome = _outcome(write, writing.exception())
+        except Exception as error:
+            outcome = append_error(partition, error)
+        done(outcome)
+
+
+def _outcome(write: _Write, error: BaseException | None) -> Appended | KafkaError:
+    """Finish the append. The segment may have been stopped meanwhile, but its seal waits for this batch."""
+    partition = write.partition
+    if partition.is_gone or partition.log.is_rewound:
+        refusal = partition.unacknowledged()
+        partition.refuse(write.batch, refusal, write.now_ms)
+        return refusal
+    if error is None:
+        return Appended._make(partition.finish_append(write.batch, write.placed, write.now_ms, write.sender))
+    partition.log.undo_write()
+    if not isinstance(error, OSError):
+        raise error
+    return partition.write_failed(write.placed, error, write.now_ms)
+
+
+def append_error(partition: Partition, error: Exception) -> KafkaError:
+    """The error for a failed append. After a bug, it is unknown whether the batch was written."""
+    if isinstance(error, KafkaError):
+        return error
+    logger.error("an append to %s failed unexpectedly", partition, exc_info=error)
+    return NotEnoughReplicasAfterAppend(f"the append to {partition} failed: {type(error).__name__}: {error}")

@@ -1,0 +1,130 @@
+"""Batches that no client can read: consumers skip them.
+
+Appends check only a batch's header and checksum, so malformed records may get stored. librdkafka consumers stop there,
+sometimes without an error, and fetch the same offset again and again. That triggers a check of the batch. If its
+records are unreadable, all consumers skip it, and the node logs that. If the disk has damaged the batch, the
+log is repaired instead.
+"""
+
+from __future__ import annotations
+
+import logging
+from asyncio import Future
+from functools import partial
+from typing import NamedTuple
+
+from walrusmq.protocol.errors import CorruptMessage, InvalidRecord, KafkaError
+from walrusmq.protocol.frames import FileRegion
+from walrusmq.protocol.records.compression import decompress
+from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader
+from walrusmq.protocol.records.record_bytes import Pause, WronglyNumbered, walk
+from walrusmq.protocol.records.scan import DamagedLog, Read, scan_verified
+from walrusmq.runtime.background import Pace
+from walrusmq.runtime.clock import perf_counter
+from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.reads.reading import UnreadableRanges
+
+logger = logging.getLogger("walrusmq.segments")
+
+MAX_LOOK_BYTES = 1 << 20
+"""How much log is checked for one consumer. It covers several batches, since many in a row may be bad."""
+MAX_LOOK_S = 0.1
+"""The time limit for unpacking records; the first batch is always unpacked. After it, only checksums are verified."""
+
+
+class Unreadable(NamedTuple):
+    """Offsets that can't be read, from `start` up to `end`, and what is wrong with the first of them."""
+
+    start: int
+    end: int
+    reason: str
+
+
+def look_for_unreadable(partition: Partition, offset: int) -> None:
+    """Check whether the records at `offset` are readable, because a consumer is stuck there. Raises KafkaError.
+
+    Only one check runs at a time, so that clients can't flood the search thread. A stuck consumer fetches again.
+    """
+    shared = partition.shared
+    if shared.looks_for_unreadable:
+        return
+    if partition.unreadable is not None:
+        offset = partition.unreadable.past(offset)
+    region = partition.read(offset, MAX_LOOK_BYTES, minimum_one=True)
+    if region is None:
+        return
+    shared.looks_for_unreadable = True
+    if isinstance(region, bytes):  # another node holds the segment
+        read, start, end = partial(_from, region), 0, len(region)
+    else:
+        read, start, end = partial(shared.files.pread, region.handle.fd), region.position, region.position + region.size
+    looking = shared.searches.run(partial(_find, read, start, end, offset))
+    looking.add_done_callback(partial(_note, partition, offset, region))
+
+
+def _from(records: bytes, size: int, position: int) -> bytes:
+    return records[position : position + size]
+
+
+def _note(partition: Partition, offset: int, region: FileRegion | bytes, looking: Future[Unreadable | None]) -> None:
+    if not isinstance(region, bytes):
+        region.handle.unpin()
+    partition.shared.looks_for_unreadable = False
+    if not looking.cancelled() and isinstance(damage := looking.exception(), DamagedLog):
+        logger.error("%s is damaged at or after offset %d, where a consumer reads: %s", partition, offset, damage)
+        if not partition.is_gone:
+            partition.mark_suspect(offset)
+        return
+    if looking.cancelled() or looking.exception() is not None:
+        logger.warning("%s: couldn't check the records at which a consumer is stuck: %s", partition, looking)
+        return
+    found = looking.result()
+    known = partition.unreadable = partition.unreadable or UnreadableRanges()
+    if found is not None and found.end <= partition.high_watermark and known.past(found.start) == found.start:
+        known.add(found.start, found.end)
+        logger.error(
+            "%s: consumers skip offsets %d to %d, because their producer wrote records that no client can read (%s)",
+            partition,
+            found.start,
+            found.end - 1,
+            found.reason,
+        )
+
+
+def _find(read: Read, start: int, limit: int, offset: int) -> Unreadable | None:
+    """On a thread: the unreadable stretch that begins at `offset`, if there is one. Raises DamagedLog, OSError."""
+    pause = Pace().step
+    stops_s = perf_counter() + MAX_LOOK_S
+    end, reason = offset, ""
+    batches = scan_verified(read, start, limit)
+    try:
+        for position, header in batches:
+            records = memoryview(read(header.size_bytes, position))[HEADER_BYTES:]
+            why = _why_unreadable(header, records, end, pause)
+            if why is None:
+                break
+            reason = reason or why
+            end = header.last_offset + 1
+            if perf_counter() > stops_s:
+                break
+        for _ in batches:  # a damaged length further on sends a consumer to a random offset
+            pause()
+    except DamagedLog:
+        if not reason:
+            raise
+    return Unreadable(offset, end, reason) if reason else None
+
+
+def _why_unreadable(header: BatchHeader, packed: memoryview, offset: int, pause: Pause) -> str | None:
+    """Why clients can't read the next record at or after `offset`, or None if it seems readable."""
+    try:
+        for _, _, _, offset_delta, *_ in walk(decompress(header.codec, packed), header, pause):
+            if header.base_offset + offset_delta >= offset:
+                break
+    except WronglyNumbered:
+        return None  # clients tolerate this
+    except (CorruptMessage, InvalidRecord) as error:
+        return str(error)
+    except KafkaError:  # too large to unpack here, or the codec isn't installed
+        return None
+    return None

@@ -1,0 +1,131 @@
+"""What the partitions of a store share: open files, threads and counters. They never share data.
+
+So one partition's bad file doesn't affect another.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, Protocol
+
+from walrusmq.protocol.frames import FileRegion
+from walrusmq.runtime.background import Background, BackgroundPool
+from walrusmq.runtime.clock import Clock
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.segments.counters import StoreCounters
+from walrusmq.segments.full_disk import RefusedWrites
+from walrusmq.segments.lease import Lease
+from walrusmq.segments.log.handles import HandlePool, LogFile
+from walrusmq.segments.log.open_log import OpenLog
+from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
+from walrusmq.segments.log.sealed_log import IndexCache, ReportDamage, SealedLog
+from walrusmq.segments.removals import Removals
+from walrusmq.segments.segment import OpenSegment, SealedSegment
+from walrusmq.segments.sync.commit import CommitThread
+
+DEFAULT_OPEN_FILES = 512
+"""The default: half of the usual limit of 1,024."""
+FILE_THREADS = 8
+"""A failover makes files for all partitions at once. More threads would crowd out the syncs that producers wait for."""
+
+
+class SlowWriting(Protocol):
+    """What a partition needs of `SlowWrites`, which is in a higher layer."""
+
+    def note(self, partition: Any, seconds: float) -> None: ...
+
+    def is_slow(self) -> bool: ...
+
+    async def settle(self, partition: Any) -> None: ...
+
+
+class RemoteReader(Protocol):
+    """Reads sealed segments that other nodes hold, or the object store."""
+
+    def read(
+        self, partition: Any, segment: SealedSegment, offset: int, max_bytes: int, minimum_one: bool
+    ) -> FileRegion | bytes | None:
+        """Whole batches from the one that holds `offset`, or `reading.NOTHING_HERE`.
+
+        They are only a region, which is pinned, if all of the segment is stable and it has no abort markers.
+
+        None: the holder is being asked, and the partition's watchers are told when it has answered. Raises
+        KafkaStorageError if the holder can't be reached.
+        """
+
+    async def first_since(
+        self, partition: Any, segment: SealedSegment, timestamp: int, start_offset: int
+    ) -> tuple[int, int] | None:
+        """(timestamp, offset) of the first record of that time (ms) or later, from `start_offset` on.
+
+        Raises KafkaStorageError.
+        """
+
+    async def written_ms(self, partition: Any, segment: SealedSegment) -> int:
+        """When the segment's file was written. Raises KafkaStorageError."""
+
+
+class StoreResources:
+    """The shared resources of a store. Used on the event loop's thread."""
+
+    def __init__(
+        self, files: Files, clock: Clock, max_open_files: int | None, fsync_interval_ms: int, slicer: TimeSlicer
+    ) -> None:
+        self.files = files
+        self.clock = clock
+        self.clients_now_ms: Callable[[], int] | None = None
+        """A second clock that timestamps may fit. The test kit sets it, because tests freeze their clients' time."""
+        self.lease = Lease(clock.monotonic)
+        """The right to append to any partition."""
+        self.counters = StoreCounters()
+        self.handles = HandlePool(files, max_open_files or DEFAULT_OPEN_FILES)
+        self.commit = CommitThread(files, fsync_interval_ms, self.counters, slicer)
+        self.background = BackgroundPool("walrus-files", FILE_THREADS)
+        """For the work that appends depend on, such as making files. It never waits for searches or removals."""
+        self.searches = Background("walrus-searches")
+        self.removals = Removals(self.background)
+        self.index_cache = IndexCache()
+        self.slow_writes: SlowWriting
+        """Set by the store."""
+        self.elsewhere: RemoteReader
+        """Set when the node has peers."""
+        self.mender: ReportDamage | None = None
+        """Set once the node has peers and serves."""
+        self.looks_for_unreadable = False
+        """Whether a stuck consumer's batch is being checked."""
+        self.refused_writes = RefusedWrites(files, self.counters)
+
+    def file_thread(self, folder: PartitionFolder) -> Background:
+        """The thread that does a partition's work on files, in order."""
+        return self.background.of(folder.topic_id[-1] + folder.index)
+
+    @property
+    def disk_progress(self) -> int:
+        """A number that grows as long as the disk gets work done."""
+        return self.counters.syncs + self.background.finished
+
+    def make_log(self, folder: PartitionFolder, segment: OpenSegment) -> OpenLog:
+        """The log of an open segment, empty; no file is touched."""
+        return OpenLog(segment, folder, LogFile(self.handles, folder.file(segment.id, LOG)), self.files)
+
+    def make_sealed_log(
+        self, folder: PartitionFolder, segment: SealedSegment, *, is_suspect: bool = False
+    ) -> SealedLog:
+        """The log of a sealed segment; no file is touched."""
+        file = LogFile(self.handles, folder.file(segment.id, LOG, segment.generation))
+        return SealedLog(
+            segment, file, folder, self.files, self.index_cache, self.file_thread(folder), self.report_damage,
+            is_suspect=is_suspect,
+        )  # fmt: skip
+
+    def report_damage(self, folder: PartitionFolder, segment: SealedSegment, why: str) -> bool:
+        """A sealed log is missing, short or damaged. Returns whether readers must wait, because it will be mended."""
+        return len(segment.members) > 1 if self.mender is None else self.mender(folder, segment, why)
+
+    async def stop(self) -> None:
+        """Stop the threads once their work is done, and close all files. The commit thread has ended."""
+        await self.searches.stop()
+        await self.background.stop()
+        await self.removals.stop()
+        self.handles.close()

@@ -1,0 +1,154 @@
+"""Segments in a partition's folder that the metadata lacks, or describes differently.
+
+They appear when an older copy of the metadata is restored, or when a running node's data folder is copied. Either way,
+segments were sealed or compacted after the metadata was saved. The files have the records, so the metadata is updated.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import replace
+
+from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
+from walrusmq.protocol.records.legacy import CURRENT_MAGIC, MIN_BATCH_LENGTH
+from walrusmq.runtime.files import Files
+from walrusmq.segments.leader.sealing import finish, max_timestamp_offset
+from walrusmq.segments.log.handles import HandlePool, LogFile
+from walrusmq.segments.log.open_log import OpenLog
+from walrusmq.segments.log.partition_folder import CHECKPOINT, LOG, PartitionFolder
+from walrusmq.segments.log.producers import Producers
+from walrusmq.segments.log.recovery import LogRecovery
+from walrusmq.segments.segment import NO_TIMESTAMP, OpenSegment, OpenTransaction, SealedSegment, place_of
+
+logger = logging.getLogger("walrusmq.segments")
+
+MAX_UNRECORDED = 10_000
+"""The limit on segments after the recorded open one, since each costs a command. Later ones are set aside."""
+
+
+def set_aside_later_logs(firsts: Iterable[tuple[PartitionFolder, tuple[int, int]]]) -> None:
+    """In each folder, set aside the logs with records, from this id and generation on. Called on a thread."""
+    for folder, first in firsts:
+        try:
+            for segment_id, generation in folder.logs(first) if folder.is_made else ():
+                folder.set_aside_unknown(segment_id, generation)
+        except OSError as error:  # one partition's bad folder must not stop the node
+            logger.error("%s (%s) can't be checked for unknown segments: %s", folder.path, folder.topic, error)
+
+
+class FoundSegments:
+    """The logs in one partition's folder. Calls that raise OSError take long: they are made on the file thread."""
+
+    def __init__(
+        self, files: Files, handles: HandlePool, folder: PartitionFolder, now_ms: int,
+        holds: Callable[[SealedSegment], bool],
+    ) -> None:  # fmt: skip
+        self._files = files
+        self._handles = handles
+        self._folder = folder
+        self._now_ms = now_ms
+        self._holds = holds
+        self._generations: dict[int, list[int]] = {}
+        """The generations of each segment that has a log."""
+        self._later: deque[tuple[int, BatchHeader]] = deque()
+        """The id and the first batch of each segment after the open one."""
+
+    def look(self, sealed: Sequence[SealedSegment], opened: OpenSegment) -> list[SealedSegment]:
+        """List the folder, once. Returns the sealed segments that are here in another generation. Raises OSError."""
+        recorded = {(opened.id, 0), *((segment.id, segment.generation) for segment in sealed)}
+        for log in sorted(self._folder.logs() if self._folder.is_made else ()):
+            header = None if log in recorded else self._first_batch(*log)
+            if log in recorded or header is not None:
+                generations = self._generations.setdefault(log[0], [])
+                if header is not None and not generations and opened.id < log[0] <= opened.id + MAX_UNRECORDED:
+                    self._later.append((log[0], header))
+                generations.append(log[1])
+        return [
+            segment
+            for segment in sealed
+            if segment.size_bytes
+            and self._holds(segment)
+            and segment.generation not in self._generations.get(segment.id, [segment.generation])
+        ]
+
+    def has_log(self, segment_id: int) -> bool:
+        """Whether the segment has records here."""
+        return segment_id in self._generations
+
+    def was_sealed(self, opened: OpenSegment) -> bool:
+        """Whether the files show that the metadata's open segment was sealed."""
+        return self.first_batch_after(opened.id) is not None or min(self._generations.get(opened.id, [0])) > 0
+
+    def first_batch_after(self, segment_id: int) -> BatchHeader | None:
+        """The first batch of the later segments. Ask in the order of the ids."""
+        while self._later and self._later[0][0] <= segment_id:
+            self._later.popleft()
+        return self._later[0][1] if self._later else None
+
+    def seal(
+        self, sealed: Sequence[SealedSegment], opened: OpenSegment, min_end_offset: int
+    ) -> tuple[SealedSegment, Sequence[OpenTransaction]]:
+        """Seal the open segment where its log ends, or else at `min_end_offset`. Raises OSError.
+
+        Returns its metadata, and the transactions that are open at its end.
+        """
+        if not self._folder.is_made:
+            return SealedSegment(
+                opened.id, opened.leader, opened.leader_epoch, opened.first_offset,
+                max(opened.first_offset, min_end_offset), 0, NO_TIMESTAMP, NO_TIMESTAMP, opened.members,
+            ), opened.transactions  # fmt: skip
+        # the oldest generation has every record of later ones, and was completely written
+        if generation := min(self._generations.get(opened.id, [0])):
+            self._folder.rename_log(opened.id, generation, 0)
+            self._generations[opened.id] = [0]
+        log, producers = self._scan(opened, 0, sealed)
+        log.skip_to(min_end_offset)
+        return finish(self._files, log, None, producers.snapshot(self._now_ms))[0], log.transactions.still_open()
+
+    def other_generation(self, sealed: Sequence[SealedSegment], segment: SealedSegment) -> SealedSegment:
+        """The metadata of the generation that is here, for a segment that `look` has returned. Raises OSError."""
+        generation = found = min(self._generations[segment.id])
+        if generation < segment.generation:  # the next one to be recorded must have a greater number
+            generation = segment.generation + 1
+            self._folder.rename_log(segment.id, found, generation)
+        self._folder.remove_file(segment.id, CHECKPOINT)
+        opened = OpenSegment(segment.id, segment.leader, segment.leader_epoch, segment.first_offset, segment.members)
+        log, _ = self._scan(opened, generation, sealed[: place_of(sealed, segment.id)])
+        return replace(
+            segment,
+            generation=generation,
+            size_bytes=log.position,
+            max_timestamp=log.indexes.max_timestamp,
+            max_timestamp_offset=max_timestamp_offset(self._files, log),
+            abort_count=max(segment.abort_count, log.transactions.abort_count),
+        )
+
+    def set_aside_given_up(self, sealed: Sequence[SealedSegment], opened: OpenSegment, log_start_offset: int) -> None:
+        """Keep the logs that an earlier start gave up as lost. Not for compacted topics. Raises OSError."""
+        for segment_id, generations in self._generations.items():
+            if segment_id >= opened.id or place_of(sealed, segment_id) is not None:
+                continue
+            header = self._first_batch(segment_id, generations[0])
+            if header is not None and header.base_offset >= log_start_offset:
+                self._folder.set_aside_unknown(segment_id, generations[0])
+
+    def _first_batch(self, segment_id: int, generation: int) -> BatchHeader | None:
+        fd = self._files.open(self._folder.file(segment_id, LOG, generation))
+        try:
+            data = self._files.pread(fd, HEADER_BYTES, 0)
+        finally:
+            self._files.close(fd)
+        if len(data) < HEADER_BYTES:
+            return None
+        header = parse_header(data)
+        return header if header.magic == CURRENT_MAGIC and header.batch_length >= MIN_BATCH_LENGTH else None
+
+    def _scan(
+        self, segment: OpenSegment, generation: int, sealed: Sequence[SealedSegment]
+    ) -> tuple[OpenLog, Producers]:
+        file = LogFile(self._handles, self._folder.file(segment.id, LOG, generation))
+        log, producers = OpenLog(segment, self._folder, file, self._files), Producers()
+        LogRecovery(self._files, log, producers, sealed, self._now_ms).scan()
+        return log, producers

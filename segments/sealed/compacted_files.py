@@ -1,0 +1,320 @@
+"""The files of a compaction: it reads a partition's sealed segments and writes new generations of their logs.
+
+It runs on a thread of its own. Existing files never change. A new generation gets new files, which take effect once the
+metadata log records them. If it never does, they are removed as leftovers.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+from functools import partial
+from itertools import chain
+from struct import Struct
+
+from walrusmq.protocol.records.header import BatchHeader, pack_place, parse_header
+from walrusmq.protocol.records.markers import NO_NUMBER, Marker, encode_marker
+from walrusmq.protocol.records.record_bytes import batch_keys
+from walrusmq.protocol.records.scan import DamagedLog, Read, scan_headers, scan_verified
+from walrusmq.runtime.background import Pace
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import read_exactly, read_whole, write_exactly, write_whole
+from walrusmq.segments.log.abort_files import find_aborts, read_aborts, write_aborts
+from walrusmq.segments.log.damage import LogPlace, next_whole_batch, scan_in_order
+from walrusmq.segments.log.index_files import IndexFiles
+from walrusmq.segments.log.indexes import SegmentIndexes
+from walrusmq.segments.log.partition_folder import ABORTS, CLEANED_FILE, LOG, PartitionFolder
+from walrusmq.segments.log.small_files import unwrap, wrap
+from walrusmq.segments.log.transactions import NO_ABORTS, UNKNOWN_EPOCH, AbortFinder, Aborts, marker_at
+from walrusmq.segments.reads.lookups import batch_with_max_timestamp
+from walrusmq.segments.sealed.compaction import CompactionRules, Kept, NewestOffsets, Outcomes, compacted
+from walrusmq.segments.segment import NO_TIMESTAMP, Abort, SealedSegment
+
+WRITE_BYTES = 1 << 20
+"""How much compacted data is buffered before it is written."""
+
+_KIND = b"WQcc"
+_VERSION = 2
+_CLEANED = Struct("<qi")  # offset, leader epoch
+SECTOR_BYTES = 4096
+
+
+def read_cleaned_offset(files: Files, folder: PartitionFolder, leader_epoch: int) -> int:
+    """The offset up to which the log was compacted in this epoch, or else 0. Raises OSError.
+
+    In another epoch, another leader may have replaced the logs, or a restore.
+    """
+    data = read_whole(files, f"{folder.path}/{CLEANED_FILE}")
+    payload = unwrap(_KIND, _VERSION, data) if data else None
+    offset, epoch = (0, leader_epoch) if payload is None else _CLEANED.unpack(payload)
+    return int(offset) if epoch == leader_epoch else 0
+
+
+def write_cleaned_offset(files: Files, folder: PartitionFolder, offset: int, leader_epoch: int) -> None:
+    """Record the offset up to which the log is compacted. Raises OSError."""
+    write_whole(files, f"{folder.path}/{CLEANED_FILE}", wrap(_KIND, _VERSION, _CLEANED.pack(offset, leader_epoch)))
+
+
+def salvage(
+    files: Files, folder: PartitionFolder, segment: SealedSegment, found: int, generation: int
+) -> tuple[SealedSegment, int]:
+    """Write the intact batches of the log of generation ``found`` as a new generation. Raises OSError.
+
+    Returns its metadata, and how many bytes of the old log it lacks. With a size of 0, there is no new file.
+    Lost abort markers are written again, or their transactions' records would count as committed.
+    """
+    fd = files.open(folder.file(segment.id, LOG, found))
+    try:
+        size = min(files.size(fd), segment.size_bytes) if found == segment.generation else files.size(fd)
+        stored = read_aborts(files, folder.file(segment.id, ABORTS, found), size, segment.end_offset)
+        crossing = [each for each in segment.crossing_aborts if each.marker_offset < segment.end_offset]
+        waiting, intact_bytes = deque(crossing if stored is None else stored), 0
+        writer = _Writer(files, folder, replace(segment, generation=found), generation, waiting)
+        try:
+            for kept in _intact(partial(_read_readable, files, fd), size, segment):
+                while waiting and waiting[0].marker_offset <= kept.header.last_offset:
+                    if (abort := waiting.popleft()).marker_offset < kept.header.base_offset:
+                        writer.add(_new_marker(abort, segment))
+                writer.add(kept)
+                intact_bytes += len(kept.data)
+            if not intact_bytes:
+                files.pread(fd, SECTOR_BYTES, 0)  # raises if the disk reads nothing, which may pass, unlike damage
+            for abort in waiting if intact_bytes else ():
+                writer.add(_new_marker(abort, segment))
+            new = writer.finish()
+        except BaseException:
+            writer.discard()
+            raise
+    finally:
+        files.close(fd)
+    if not new.size_bytes:
+        writer.discard()
+    return new, size - intact_bytes
+
+
+def _new_marker(abort: Abort, segment: SealedSegment) -> Kept:
+    batch = bytearray(encode_marker(Marker(abort.producer_id, UNKNOWN_EPOCH, NO_NUMBER, False), NO_TIMESTAMP))
+    pack_place(batch, 0, abort.marker_offset, parse_header(batch).batch_length, segment.leader_epoch)
+    return Kept(bytes(batch), parse_header(batch), is_as_it_was=False)
+
+
+def _intact(read: Read, size: int, segment: SealedSegment) -> Iterator[Kept]:
+    place, pace = LogPlace(segment.first_offset, segment.leader_epoch), Pace()
+    position: int | None = 0
+    next_offset = segment.first_offset
+    while position is not None and position < size:
+        try:
+            for at, header in scan_in_order(read, position, size, next_offset):
+                if header.last_offset >= segment.end_offset:
+                    raise DamagedLog(at, "an offset after the segment's end")
+                pace.step()
+                yield Kept(bytes(read(header.size_bytes, at)), header, is_as_it_was=True)
+                next_offset = header.last_offset + 1
+                place = place._replace(leader_epoch=header.partition_leader_epoch)
+            return
+        except DamagedLog as damage:
+            position = next_whole_batch(read, damage.position, size, next_offset, place)
+
+
+def _read_readable(files: Files, fd: int, size: int, position: int) -> bytes:
+    """A sector that the disk can't read comes as zeros."""
+    try:
+        return read_exactly(files, fd, size, position)
+    except OSError as error:
+        if error.errno != errno.EIO:
+            raise
+    if size <= SECTOR_BYTES:
+        return bytes(size)
+    end = position + size
+    return b"".join(
+        _read_readable(files, fd, min(SECTOR_BYTES, end - at), at) for at in range(position, end, SECTOR_BYTES)
+    )
+
+
+def first_timestamp(files: Files, folder: PartitionFolder, segment: SealedSegment) -> int:
+    """The largest timestamp (ms) of a segment's first batch. Raises OSError, DamagedLog."""
+    if not segment.size_bytes:
+        return NO_TIMESTAMP
+    fd = files.open(folder.file(segment.id, LOG, segment.generation))
+    try:
+        _, header = next(scan_headers(partial(files.pread, fd), 0, segment.size_bytes))
+    finally:
+        files.close(fd)
+    return header.max_timestamp
+
+
+class CompactedFiles:
+    """One partition's files in one round. `note` reads the new records, then `compact` rewrites each segment.
+
+    Every call may raise OSError, DamagedLog, and WorkStopped once its pace was stopped.
+    """
+
+    def __init__(
+        self, files: Files, folder: PartitionFolder, rules: CompactionRules, pace: Pace, crossing: Aborts = NO_ABORTS
+    ) -> None:
+        """`crossing` has the partition's aborted transactions that span segments, including the open one."""
+        self._crossing = crossing
+        self._outcomes = Outcomes()
+        self._files = files
+        self._folder = folder
+        self._rules = rules
+        self._pace = pace
+
+    def note(self, segments: Sequence[SealedSegment], from_offset: int, newest: NewestOffsets) -> None:
+        """Collect keys from an offset on, until the key map is full."""
+        for segment in segments:
+            self._enter(segment)
+            for header, data in self._batches(segment):
+                if header.last_offset < from_offset:
+                    continue
+                if not newest.has_room_for(header):
+                    newest.settle()
+                    return
+                keys = batch_keys(data, self._rules.max_unpacked_bytes, self._pace.step)
+                newest.note(header, () if self._outcomes.is_aborted(header) else keys)
+        newest.settle()
+
+    def compact(
+        self, segment: SealedSegment, newest: NewestOffsets, generation: int, *, may_leave: bool
+    ) -> SealedSegment | None:
+        """Write a segment's next generation and return its metadata. Size 0 means empty, and None means unchanged.
+
+        If the segment must stay in the chain, its last batch is kept, even without records. Call this for each
+        segment in turn, from the first of the chain.
+        """
+        writer = _Writer(self._files, self._folder, segment, generation, self._enter(segment))
+        unchanged_bytes = 0
+        is_over = True
+        try:
+            batches = (data for _, data in self._batches(segment))
+            for kept in compacted(
+                batches, newest, self._rules, segment.end_offset - 1, self._pace.step, self._outcomes
+            ):
+                header = kept.header
+                if kept.is_as_it_was:
+                    unchanged_bytes += len(kept.data)
+                if header.record_count or header.is_control or self._rules.is_producers_end(header):
+                    is_over = False
+                writer.add(kept)
+            if is_over and may_leave:
+                writer.discard()
+                return replace(segment, generation=generation, size_bytes=0)
+            if unchanged_bytes == segment.size_bytes:
+                writer.discard()
+                return None
+            return writer.finish()
+        except BaseException:
+            writer.discard()
+            raise
+
+    def _enter(self, segment: SealedSegment) -> Aborts:
+        """Prepare for a segment's batches. Returns the aborts whose markers are in it."""
+        own = self._aborts_of(segment) if segment.abort_count and segment.size_bytes else NO_ABORTS
+        self._outcomes.enter(chain(own, self._crossing.overlapping(segment.end_offset, segment.end_offset)))
+        return own
+
+    def _aborts_of(self, segment: SealedSegment) -> Aborts:
+        files, path = self._files, self._folder.file(segment.id, ABORTS, segment.generation)
+        aborts = read_aborts(files, path, segment.size_bytes, segment.end_offset)
+        if aborts is not None:
+            return aborts
+        fd = files.open(self._folder.log_of(segment))
+        try:
+            return find_aborts(partial(files.pread, fd), segment.size_bytes, segment.crossing_aborts)
+        finally:
+            files.close(fd)
+
+    def _batches(self, segment: SealedSegment) -> Iterator[tuple[BatchHeader, bytes]]:
+        if not segment.size_bytes:
+            return
+        fd = self._files.open(self._folder.file(segment.id, LOG, segment.generation))
+        try:
+            size = self._files.size(fd)
+            if size < segment.size_bytes:
+                raise DamagedLog(size, f"{segment.size_bytes - size} bytes are missing")
+            # the new generation replaces all copies, so it must not take over the damage of this one
+            scan = scan_verified if len(segment.members) > 1 else scan_headers
+            for position, header in scan(partial(self._files.pread, fd), 0, segment.size_bytes):
+                self._pace.step()
+                yield header, read_exactly(self._files, fd, header.size_bytes, position)
+        finally:
+            self._files.close(fd)
+
+
+class _Writer:
+    """Writes a new generation of a segment's log."""
+
+    def __init__(
+        self, files: Files, folder: PartitionFolder, segment: SealedSegment, generation: int, aborts: Iterable[Abort]
+    ) -> None:
+        """Of the old log's `aborts`, it keeps those whose markers it gets."""
+        self._aborts = AbortFinder(aborts)
+        self._files = files
+        self._folder = folder
+        self._segment = segment
+        self._generation = generation
+        self._indexes = SegmentIndexes(segment.first_offset)
+        self._max_timestamp = NO_TIMESTAMP
+        self._waiting: list[bytes | memoryview] = []
+        self._waiting_bytes = 0
+        self._position = 0
+        self._fd = files.open(folder.file(segment.id, LOG, generation), create=True)
+        files.ftruncate(self._fd, 0)
+
+    def add(self, kept: Kept) -> None:
+        header = kept.header
+        self._aborts.observe(header, marker_at(lambda size, position: bytes(kept.data), self._position, header))
+        self._indexes.note(header.base_offset, self._position + self._waiting_bytes, header.max_timestamp)
+        if header.record_count:
+            self._max_timestamp = max(self._max_timestamp, header.max_timestamp)
+        self._waiting.append(kept.data)
+        self._waiting_bytes += len(kept.data)
+        if self._waiting_bytes >= WRITE_BYTES:
+            self._write()
+
+    def finish(self) -> SealedSegment:
+        """Sync the file, and return its metadata."""
+        self._write()
+        files, segment = self._files, self._segment
+        if self._max_timestamp < 0:  # the file's time is the age of its records
+            written_ms = files.modified_ms(self._folder.file(segment.id, LOG, segment.generation))
+            files.set_modified_ms(self._folder.file(segment.id, LOG, self._generation), written_ms)
+        files.fdatasync(self._fd)
+        files.sync_folder(self._folder.path)
+        max_timestamp_offset = batch_with_max_timestamp(files, self._fd, self._indexes, self._position)
+        index_files = IndexFiles(files, self._folder, segment.id, self._generation)
+        if index_files.are_behind(self._position):
+            index_files.write(index_files.take(self._indexes, self._position, segment.end_offset))
+        aborts = self._aborts.aborts
+        if aborts:
+            path = self._folder.file(segment.id, ABORTS, self._generation)
+            write_aborts(files, path, aborts, self._position, segment.end_offset)
+        inherited = [each for each in segment.crossing_aborts if each.marker_offset >= segment.end_offset]
+        self._close()
+        return replace(
+            segment,
+            generation=self._generation,
+            size_bytes=self._position,
+            max_timestamp=self._max_timestamp,
+            max_timestamp_offset=max_timestamp_offset,
+            abort_count=len(aborts),
+            crossing_aborts=(*aborts.overlapping(0, segment.first_offset), *inherited),
+        )
+
+    def discard(self) -> None:
+        """Discard the new generation."""
+        self._close()
+        self._folder.remove_log(self._segment.id, self._generation)
+
+    def _write(self) -> None:
+        write_exactly(self._files, self._fd, b"".join(self._waiting), self._position)
+        self._position += self._waiting_bytes
+        self._waiting.clear()
+        self._waiting_bytes = 0
+
+    def _close(self) -> None:
+        if self._fd >= 0:
+            fd, self._fd = self._fd, -1
+            self._files.close(fd)

@@ -1,0 +1,341 @@
+"""Group commit: the thread that syncs appended batches, and the callbacks that wait for it.
+
+The loop passes each log's current end to the thread, which then syncs. So everything up to that end is durable when it
+reports back. While one round runs, the next one accumulates, so thousands of batches share a sync. If a round has small
+appends to several logs, they share one sync of the `journal`, and their own files are synced later.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import logging
+import threading
+from collections import deque
+from collections.abc import Callable
+from enum import Enum, auto
+from queue import Empty, SimpleQueue
+
+from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.background import Background
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.segments.counters import RecentSyncs, StoreCounters
+from walrusmq.segments.log.open_log import OpenLog
+from walrusmq.segments.sync.sync_rounds import LogSync as LogSync
+from walrusmq.segments.sync.sync_rounds import SyncDone, SyncRounds
+
+logger = logging.getLogger("walrusmq.segments")
+
+MAX_PINNED = 256
+"""The limit on extra descriptors that pending syncs hold. Beyond it, the thread opens files by path."""
+MAX_RECENT_BYTES = 32 << 20
+"""The limit on the copies of batches that pending syncs hold. Beyond it, the thread reads them from their logs."""
+FLUSH_S = 10.0
+"""How long a log's file may stay unsynced because of the journal. Linux writes it back after 30 s by itself, and might
+forget a failure of that."""
+FINAL_SYNCS_AT_ONCE = 16
+"""How many ending logs a round syncs. A failover ends thousands, and new batches must not wait for them all."""
+
+
+class _Need(Enum):
+    """Who waits for a sync."""
+
+    PRODUCER = auto()
+    SEAL = auto()
+    NOBODY = auto()
+
+
+_Handed = tuple[list[LogSync], _Need]
+
+
+class CommitThread:
+    """Syncs logs for their partitions. Everything but `_run` and what it calls happens on the event loop's thread."""
+
+    def __init__(self, files: Files, interval_ms: int, counters: StoreCounters, slicer: TimeSlicer) -> None:
+        self._slicer = slicer
+        self._interval_s = interval_ms / 1000
+        self._counters = counters
+        self._rounds = SyncRounds(files, counters, self._report_soon)
+        self.journal = self._rounds.journal
+        """The store starts it. Until then, each file is synced by itself."""
+        self._flusher = Background("walrus-journal")
+        self._flush_timer: asyncio.TimerHandle | None = None
+        self._is_flushing = False
+        self._queue: SimpleQueue[_Handed | None] = SimpleQueue()
+        self._wanted: dict[OpenLog, SyncDone] = {}
+        self._dirty: dict[OpenLog, SyncDone] = {}
+        self._timer: asyncio.TimerHandle | None = None
+        self._timers: dict[OpenLog, asyncio.TimerHandle] = {}
+        self._pinned = 0
+        self._recent_bytes = 0
+        self._is_stopping = False
+        self._is_closed = False
+        self._unreported: deque[LogSync] = deque()
+        self._thread: threading.Thread | None = None
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._ended: asyncio.Future[None] | None = None
+
+    def request(self, log: OpenLog, done: SyncDone) -> None:
+        """Sync soon: all appends of this loop iteration share the sync. `done` is called on the loop."""
+        requested = self._wanted
+        if log not in requested:
+            if not requested:
+                self._running_loop().call_soon(self._hand_over)
+            requested[log] = done
+
+    def request_later(self, log: OpenLog, done: SyncDone) -> None:
+        """Sync within `fsync.interval.ms`, after any urgent syncs."""
+        dirty = self._dirty
+        if log not in dirty:
+            if not dirty:
+                self._timer = self._running_loop().call_later(self._interval_s, self._hand_over_dirty)
+            dirty[log] = done
+
+    def request_within(self, log: OpenLog, done: SyncDone, delay_ms: int) -> None:
+        """Sync at most `flush.ms` after the first call since the last sync."""
+        if log not in self._timers:
+            self._timers[log] = self._running_loop().call_later(delay_ms / 1000, self._due, log, done)
+
+    async def sync_file(self, log: OpenLog) -> OSError | None:
+        """Sync the log's own file, so that no replay writes to it. Returns the error if a sync of it has failed.
+
+        This ends a log that gets no more batches. Afterwards its file may be cut, replaced, moved or removed.
+        """
+        if log.synced_position == log.position and not self.journal.has(log):
+            return log.sync_error
+        if self._is_closed:
+            return OSError(errno.ESHUTDOWN, "the node is stopping")
+        ended: asyncio.Future[OSError | None] = self._running_loop().create_future()
+
+        def done(sync: LogSync) -> None:
+            if not ended.done():
+                ended.set_result(sync.error)
+
+        self._put({log: done}, _Need.SEAL, needs_file=True)
+        return await ended
+
+    def forget(self, log: OpenLog) -> None:
+        """Start no more syncs of a log that is being removed. The journal drops it soon."""
+        self._wanted.pop(log, None)
+        self._dirty.pop(log, None)
+        timer = self._timers.pop(log, None)
+        if timer is not None:
+            timer.cancel()
+        if self.journal.has(log):
+            self._flush()
+
+    async def stop(self) -> bool:
+        """Stop the threads once all pending syncs are done and reported. Later requests are ignored.
+
+        Returns whether the logs' own files have everything that was reported as synced.
+        """
+        for timer in (self._timer, self._flush_timer, *self._timers.values()):
+            if timer is not None:
+                timer.cancel()
+        self._is_stopping = True
+        self._hand_over()
+        self._is_closed = True
+        if (thread := self._thread) is not None:
+            self._ended = self._running_loop().create_future()
+            self._queue.put(None)
+            await self._ended
+            thread.join()
+            self._thread = None
+        is_whole = await self._flusher.run(self.journal.stop) if self.journal.has_files else self.journal.stop()
+        await self._flusher.stop()
+        return is_whole
+
+    def _running_loop(self) -> asyncio.AbstractEventLoop:
+        if self._loop is None:
+            self._loop = asyncio.get_running_loop()
+        return self._loop
+
+    def _hand_over(self) -> None:
+        requested, self._wanted = self._wanted, {}
+        self._put(requested, _Need.PRODUCER, needs_file=self._is_stopping or not self.journal.is_in_use)
+
+    def _hand_over_dirty(self) -> None:
+        dirty, self._dirty = self._dirty, {}
+        self._put(dirty, _Need.NOBODY, needs_file=True)
+
+    def _due(self, log: OpenLog, done: SyncDone) -> None:
+        del self._timers[log]
+        self._put({log: done}, _Need.NOBODY, needs_file=True)
+
+    def _put(self, logs: dict[OpenLog, SyncDone], need: _Need, *, needs_file: bool) -> None:
+        if self._is_closed or not logs:
+            return
+        if self._thread is None:
+            self._thread = threading.Thread(target=self._run, name="walrus-commit", daemon=True)
+            self._thread.start()
+        syncs = []
+        for log, done in logs.items():
+            handle = log.file.handle if self._pinned < MAX_PINNED else None
+            if handle is not None:
+                handle.pin()
+                self._pinned += 1
+            sync = LogSync(log, handle, done, needs_file or log.has_final_end)
+            if log.recent and self._recent_bytes < MAX_RECENT_BYTES:
+                sync.recent = log.recent
+                self._recent_bytes += len(log.recent)
+            log.recent = None if sync.needs_file else bytearray()
+            syncs.append(sync)
+        self._queue.put((syncs, need))
+
+    def _report(self, finished: list[LogSync], journal_s: float) -> None:
+        """On the loop, report the results of syncs of files, or of one sync of the journal that took `journal_s`."""
+        for sync in finished:
+            if sync.handle is not None:
+                sync.handle.unpin()
+                self._pinned -= 1
+            if sync.recent is not None:
+                self._recent_bytes -= len(sync.recent)
+        if self._counters.recent_syncs is not None:
+            _count(self._counters.recent_syncs, finished, journal_s)
+        is_reporting = bool(self._unreported)
+        self._unreported.extend(finished)
+        if not is_reporting:
+            self._slicer.work_off(self._report_next)
+        if self.journal.has_files:
+            self._plan_flush()
+
+    def _report_next(self) -> bool:
+        if self._unreported:
+            sync = self._unreported.popleft()
+            sync.done(sync)
+        return bool(self._unreported)
+
+    def _plan_flush(self) -> None:
+        if self._is_flushing or self._is_stopping:
+            return
+        if self.journal.needs_flush:
+            self._flush()
+        elif self._flush_timer is None and not self.journal.is_empty:
+            self._flush_timer = self._running_loop().call_later(FLUSH_S, self._flush)
+
+    def _flush(self) -> None:
+        if self._flush_timer is not None:
+            self._flush_timer.cancel()
+            self._flush_timer = None
+        if not (self._is_flushing or self._is_stopping):
+            self._is_flushing = True
+            self._flusher.run(self.journal.flush).add_done_callback(self._flushed)
+
+    def _flushed(self, flushing: asyncio.Future[None]) -> None:
+        self._is_flushing = False
+        if (error := flushing.exception()) is not None:
+            logger.error("the logs in the journal couldn't be synced, which is tried again later: %s", error)
+        self._plan_flush()
+
+    def _run(self) -> None:
+        """The thread's main loop. Each round syncs all urgent logs and some others. The last one syncs them all."""
+        assert self._loop is not None
+        final: deque[LogSync] = deque()
+        later: deque[LogSync] = deque()
+        must_end = False
+        while not must_end:
+            gathered, must_end = self._gather(wait=not (final or later))
+            while self._is_stopping and not must_end:  # the stop is still handing over its logs
+                more, must_end = self._gather(wait=True)
+                gathered += more
+            urgent: list[LogSync] = []
+            for syncs, need in gathered:
+                (urgent if need is _Need.PRODUCER else final if need is _Need.SEAL else later).extend(syncs)
+            if must_end:
+                urgent = sorted([*later, *final, *urgent], key=lambda sync: sync.end_offset)
+                final.clear()
+                later.clear()
+            if urgent:
+                self._rounds.run(urgent)
+            if final:
+                self._rounds.run([final.popleft() for _ in range(min(len(final), FINAL_SYNCS_AT_ONCE))])
+            if later:
+                self._rounds.run([later.popleft()])
+        self._loop.call_soon_threadsafe(self._end)
+
+    def _report_soon(self, finished: list[LogSync], journal_s: float) -> None:
+        assert self._loop is not None
+        self._loop.call_soon_threadsafe(self._report, finished, journal_s)
+
+    def _end(self) -> None:
+        assert self._ended is not None
+        if self._unreported:
+            self._running_loop().call_soon(self._end)
+        else:
+            self._ended.set_result(None)
+
+    def _gather(self, *, wait: bool) -> tuple[list[_Handed], bool]:
+        """Collect the pending requests, and whether they are the last."""
+        handed: list[_Handed] = []
+        try:
+            item = self._queue.get(block=wait)
+            for _ in range(self._queue.qsize()):
+                if item is None:
+                    break
+                handed.append(item)
+                item = self._queue.get_nowait()
+        except Empty:
+            return handed, False
+        if item is None:
+            return handed, True
+        handed.append(item)
+        return handed, False
+
+
+def _count(recent: RecentSyncs, finished: list[LogSync], journal_s: float) -> None:
+    """Count the syncs of a round, before their logs hear of them."""
+    if journal_s:
+        recent.add(journal_s, sum({sync.log: sync.end_offset - sync.log.synced_offset for sync in finished}.values()))
+        return
+    for sync in finished:
+        if sync.seconds:
+            recent.add(sync.seconds, sync.end_offset - sync.log.synced_offset)
+
+
+Acknowledged = Callable[[KafkaError | None], None]
+
+
+def settles(outcome: asyncio.Future[KafkaError | None]) -> Acknowledged:
+    """A callback that resolves a future, unless it was cancelled."""
+
+    def settle(error: KafkaError | None) -> None:
+        if not outcome.done():
+            outcome.set_result(error)
+
+    return settle
+
+
+class Acknowledgements:
+    """Callbacks by the end offset that they wait for. Called on the event loop's thread, in order."""
+
+    __slots__ = ("_waiting",)
+
+    def __init__(self) -> None:
+        self._waiting: deque[tuple[int, Acknowledged]] | None = None  # an empty deque takes 0.7 KB
+
+    def __len__(self) -> int:
+        return len(self._waiting or ())
+
+    @property
+    def first_end(self) -> int | None:
+        """The end offset that the oldest callback waits for."""
+        return self._waiting[0][0] if self._waiting else None
+
+    def add(self, end_offset: int, callback: Acknowledged) -> None:
+        """Call `callback` once the log is synced up to `end_offset`, after those added before."""
+        if self._waiting is None:
+            self._waiting = deque()
+        self._waiting.append((end_offset, callback))
+
+    def release(self, synced_offset: int) -> None:
+        """Run the callbacks up to the synced offset."""
+        waiting = self._waiting
+        while waiting and waiting[0][0] <= synced_offset:
+            waiting.popleft()[1](None)
+
+    def fail(self, error: KafkaError) -> None:
+        """Fail all waiting callbacks."""
+        waiting, self._waiting = self._waiting, None
+        for _, callback in waiting or ():
+            callback(error)

@@ -1,0 +1,187 @@
+"""One round of the commit thread: small appends to several logs share a sync of the journal, and any other log has its
+own file synced.
+
+A log that is busy alone skips the journal, which would only add a write.
+"""
+
+from __future__ import annotations
+
+import errno
+import logging
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+
+from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import read_exactly
+from walrusmq.segments.counters import StoreCounters
+from walrusmq.segments.log.handles import OpenFile
+from walrusmq.segments.log.open_log import MAX_JOURNALED_BYTES, OpenLog
+from walrusmq.segments.log.partition_folder import UNSYNCED
+from walrusmq.segments.sync.journal import LOGS_PER_SYNC_THREAD, MAX_FILE_BYTES, Appended, Journal, in_parallel
+
+logger = logging.getLogger("walrusmq.segments")
+
+SHORTEST_SYNC_S = 1e-9
+"""A clock may be too coarse to time a sync."""
+SLOW_SYNC_S = 0.005
+"""If a sync takes this long, it is worth starting a thread for every two files."""
+
+
+class LogSync:
+    """One log to sync, up to where it ended when the loop handed it over."""
+
+    __slots__ = (
+        "done", "end_offset", "error", "folders", "handle", "log", "max_timestamp", "needs_file", "position", "recent",
+        "seconds",
+    )  # fmt: skip
+
+    def __init__(self, log: OpenLog, handle: OpenFile | None, done: SyncDone, needs_file: bool) -> None:
+        self.log = log
+        self.handle = handle
+        self.done = done
+        self.needs_file = needs_file
+        """Whether the journal can't stand in for the log's own file."""
+        self.end_offset = log.end_offset
+        self.position = log.position
+        self.max_timestamp = log.indexes.max_timestamp
+        self.folders = log.folders_to_sync
+        self.recent: bytearray | None = None
+        """The log's `recent` bytes. Some are missing if a thread has written them."""
+        self.error: OSError | None = None
+        self.seconds = 0.0
+        """How long the sync of the file took; 0 if another sync covered it."""
+
+
+SyncDone = Callable[[LogSync], None]
+Report = Callable[[list[LogSync], float], None]
+"""Takes syncs that have ended. If they shared a sync of the journal, it gets the seconds of that, and otherwise 0."""
+
+
+def _is_first(sync: LogSync) -> bool:
+    """Whether this has made the first log in its folder durable. Each later log has a file beside it as proof."""
+    return sync.error is None and (sync.log.segment.id == 1 or len(sync.folders) > 1)
+
+
+class SyncRounds:
+    """Used on the commit thread."""
+
+    def __init__(self, files: Files, counters: StoreCounters, report: Report) -> None:
+        self._files = files
+        self._counters = counters
+        self._report = report
+        self.journal = Journal(files, self._note_failure)
+        self._last_sync_s = 0.0
+        self._synced_folders: set[str] = set()
+        """In this round. New partitions all need their common parent."""
+
+    def run(self, syncs: list[LogSync]) -> None:
+        """Sync each log once, even if it was requested several times. The last request has the furthest end."""
+        last = {sync.log: sync for sync in syncs}
+        if len(last) > 1 or self.journal.has(syncs[0].log):
+            small = self._small_appends(syncs, last)
+            if small and (seconds := self._sync_journal(small)):
+                if len(small) == len(last):
+                    self._finish(syncs, seconds)
+                    return
+                for log, *_ in small:
+                    del last[log]
+                self._finish([sync for sync in syncs if sync.log not in last], seconds)
+                syncs = [sync for sync in syncs if sync.log in last]
+        self._synced_folders.clear()
+        per_thread = 2 if self._last_sync_s >= SLOW_SYNC_S else LOGS_PER_SYNC_THREAD
+        in_parallel(self._sync_file, list(last.values()), per_thread)
+        self.journal.release(last)
+        self._finish(syncs, 0.0)
+
+    def _finish(self, syncs: list[LogSync], journal_s: float) -> None:
+        for sync in syncs:
+            log = sync.log
+            sync.error = log.sync_error
+            if sync.position > log.durable_position:
+                log.durable_position = sync.position
+        new = [sync.log for sync in syncs if sync.folders and sync.position and _is_first(sync)]
+        self._report(syncs, journal_s)
+        self.journal.list_new_files(new)
+
+    def _small_appends(self, syncs: list[LogSync], last: dict[OpenLog, LogSync]) -> list[Appended]:
+        """What the journal should take of this round."""
+        recent: dict[OpenLog, list[bytearray]] = {}
+        if len(syncs) > len(last):
+            for sync in syncs:
+                recent.setdefault(sync.log, []).append(sync.recent or bytearray())
+        excluded = {sync.log for sync in syncs if sync.needs_file}
+        small: list[Appended] = []
+        total = 0
+        for log, sync in last.items():
+            start = log.durable_position or log.synced_position
+            size = sync.position - start
+            if log in excluded or log.sync_error is not None or not 0 <= size <= MAX_JOURNALED_BYTES:
+                continue
+            total += size
+            if total > MAX_FILE_BYTES:
+                return []
+            data = b"".join(recent[log]) if recent else sync.recent
+            if data is None or len(data) != size:
+                data = self._read_back(sync, start)
+            if data is not None:
+                small.append((log, start, data, sync.folders))
+        return small if small and self.journal.has_room(total, len(small)) else []
+
+    def _read_back(self, sync: LogSync, start: int) -> bytes | None:
+        """The log's bytes from `start` on. None if they can't be read, so that its file is synced instead."""
+        size = sync.position - start
+        with suppress(OSError), self._opened(sync) as fd:
+            data = read_exactly(self._files, fd, size, start)
+            return data if len(data) == size else None
+        return None
+
+    def _sync_journal(self, appended: list[Appended]) -> float:
+        """Returns how long it took, or 0 if it failed."""
+        started = self._counters.begin_sync()
+        is_durable = self.journal.append(appended)
+        seconds = self._last_sync_s = self._counters.end_sync(started)
+        return max(seconds, SHORTEST_SYNC_S) if is_durable else 0.0
+
+    def _sync_file(self, sync: LogSync) -> None:
+        log = sync.log
+        if log.sync_error is not None:
+            return
+        started = self._counters.begin_sync()
+        try:
+            if sync.handle is not None:
+                log.sync(sync.handle.fd)
+            else:
+                with self._opened(sync) as fd:
+                    log.sync(fd)
+            for folder in self.journal.folders_for(log, sync.folders):
+                if folder not in self._synced_folders:
+                    self._files.sync_folder(folder)
+                    self._synced_folders.add(folder)
+        except OSError as error:
+            log.sync_error = error
+            self._note_failure(log)
+        except Exception as error:
+            logger.exception("syncing %s failed unexpectedly", log.file.path)
+            log.sync_error = OSError(errno.EIO, f"{type(error).__name__}: {error}")
+            self._note_failure(log)
+        sync.seconds = self._last_sync_s = self._counters.end_sync(started)
+
+    def _note_failure(self, log: OpenLog) -> None:
+        """Count a failed sync, and record it for the next start, in case this process is killed.
+
+        A power loss drops both this mark and the cache.
+        """
+        self._counters.failed_syncs += 1
+        with suppress(OSError):
+            if not isinstance(log.sync_error, FileNotFoundError):  # a new file would stop the removal of its folder
+                self._files.close(self._files.open(log.folder.file(log.segment.id, UNSYNCED), create=True))
+
+    @contextmanager
+    def _opened(self, sync: LogSync) -> Iterator[int]:
+        """The log's file, even if the pool had to close it. Linux (since 4.17) still reports its write errors."""
+        fd = self._files.open(sync.log.file.path) if sync.handle is None else sync.handle.fd
+        try:
+            yield fd
+        finally:
+            if sync.handle is None:
+                self._files.close(fd)

@@ -1,0 +1,473 @@
+"""Compaction by a running node: what stays, what goes, and what goes wrong."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import logging
+import os
+import shutil
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+from support.chains import sealed_of
+from support.clocks import MovedClock
+from support.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.image_check import check_image
+from support.reading import only_partition, read_compacted
+from support.waiting import until
+
+from walrusmq.broker.compaction import compaction_rounds
+from walrusmq.broker.metadata.commands import MoveLogStart, NamedValue, ResourceType, SetConfigs
+from walrusmq.broker.node import Node
+from walrusmq.metrics.catalogue import COMPACTION_FAILURES, COMPACTIONS
+from walrusmq.protocol.errors import RequestTimedOut
+from walrusmq.protocol.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
+from walrusmq.protocol.records.batch import Producer, Record, encode_batch
+from walrusmq.protocol.records.compression import Codec
+from walrusmq.segments.sealed.compacted_files import CompactedFiles
+from walrusmq.segments.segment import SealedSegment
+
+RECORDS_MS = 1_700_000_000_000
+SMALL_BYTES = 1000
+QUICK = {"monitor_check_ms": 2, "log_cleaner_backoff_ms": 2, "log_cleaner_min_cleanable_ratio": 0}
+
+BECOMES_TRIES = 1000
+"""Ten seconds."""
+
+Entry = tuple[str, str | None]
+
+
+@asynccontextmanager
+async def a_node(folder: Path, *, clock: Any = None, **given: Any) -> AsyncIterator[tuple[Node, Wire]]:
+    settings = {**QUICK, **given}
+    clock = clock or MovedClock(RECORDS_MS)
+    async with running_node(folder, clock=clock, **settings) as node, await Wire.to(node) as wire:
+        yield node, wire
+
+
+def keyed(*entries: Entry, timestamp: int = RECORDS_MS, **how: Any) -> bytes:
+    records = [
+        Record(offset, timestamp, key.encode(), None if value is None else value.encode())
+        for offset, (key, value) in enumerate(entries)
+    ]
+    return encode_batch(records, **how)
+
+
+async def put(wire: Wire, *entries: Entry, topic: str = "t", **how: Any) -> int:
+    part = only_partition(await wire.ask(produce(topic, keyed(*entries, **how)), 9))
+    assert part.error_code == 0
+    base_offset: int = part.base_offset
+    return base_offset
+
+
+async def seal(node: Node, topic: str = "t") -> None:
+    """Seal the open segment, however full it is."""
+    (partition,) = node.led.by_name[topic].values()
+    await node.rollovers.begin(partition, "manual")
+
+
+async def compacted(node: Node, rounds: int = 1) -> None:
+    """Wait until this many rounds have succeeded since the node started."""
+    await until(lambda: node.metrics.compactions >= rounds)
+
+
+async def set_policy(node: Node, topic: str, policy: str) -> None:
+    configs = [NamedValue(name="cleanup.policy", value=policy)]
+    await node.proposer.propose(SetConfigs(resource_type=ResourceType.TOPIC, name=topic, configs=configs))
+
+
+async def contents(wire: Wire, topic: str = "t", offset: int = 0) -> list[tuple[int, str, str | None]]:
+    return [
+        (record.offset, (record.key or b"").decode(), None if record.value is None else record.value.decode())
+        for record in await read_compacted(wire, topic, offset=offset)
+    ]
+
+
+async def becomes(wire: Wire, expected: list[tuple[int, str, str | None]]) -> None:
+    """Wait until the topic holds exactly the expected records."""
+    found = await contents(wire)
+    for _ in range(BECOMES_TRIES):
+        if found == expected:
+            return
+        await asyncio.sleep(0.01)
+        found = await contents(wire)
+    assert found == expected
+
+
+async def offset_at(wire: Wire, timestamp: int) -> tuple[int, int]:
+    """(offset, timestamp) that ListOffsets finds."""
+    topics = [ListOffsetsTopic(name="t", partitions=[ListOffsetsPartition(partition_index=0, timestamp=timestamp)])]
+    part = only_partition(await wire.ask(ListOffsetsRequest(replica_id=-1, topics=topics), 7))
+    return part.offset, part.timestamp
+
+
+def forget_producers(folder: Path) -> None:
+    """Make the next start rebuild the producer state from the logs, as after a crash."""
+    for path in folder.rglob("*.producers"):
+        path.unlink()
+    (folder / "segments.clean").unlink()
+
+
+def age_files(folder: Path) -> None:
+    """Set the modification time of all logs to the timestamp of their records."""
+    for path in (folder / "topics").rglob("*.log"):
+        os.utime(path, (RECORDS_MS / 1000, RECORDS_MS / 1000))
+
+
+def logs_in(folder: Path) -> list[str]:
+    return sorted(path.name for path in (folder / "topics").rglob("*.log"))
+
+
+async def test_the_last_value_of_each_key_stays_and_counts_stay_exact(tmp_path: Path) -> None:
+    async with a_node(tmp_path) as (node, wire):
+        await create_topic(wire, "t", cleanup_policy="compact")
+        for number in range(30):
+            await put(wire, (f"k{number % 3}", str(number)), (f"once-{number % 10}-{number // 10}", "x"))
+            if number % 10 == 9:
+                before = sealed_of(node, "t")
+                await seal(node)
+        await put(wire, ("k0", "open"))
+        last = [sealed_of(node, "t")[-1]]
+        counts = [(facts.first_offset, facts.end_offset) for facts in [*before, *last]]
+        await until(lambda: all(facts.generation for facts in sealed_of(node, "t")))
+        values = {key: value for _, key, value in await contents(wire)}
+        assert values == {
+            "k0": "open", "k1": "28", "k2": "29", **{f"once-{n}-{t}": "x" for n in range(10) for t in range(3)}
+        }  # fmt: skip
+        # the previous value of k0 stays until the segment with the new one is sealed
+        assert [offset for offset, key, _ in await contents(wire) if key.startswith("k")] == [54, 56, 58, 60]
+        assert [(facts.first_offset, facts.end_offset) for facts in sealed_of(node, "t")][-1:] == counts[-1:]
+        check_image(node.image)
+        found = await contents(wire)
+    async with a_node(tmp_path) as (node, wire):
+        assert await contents(wire) == found
+
+
+async def test_a_read_at_any_offset_finds_the_next_record(tmp_path: Path) -> None:
+    async with a_node(tmp_path) as (node, wire):
+        await create_topic(wire, "t", cleanup_policy="compact")
+        for number in range(40):
+            await put(wire, (f"k{number % 4}", str(number)))
+            if number % 8 == 7:
+                await seal(node)
+        await until(lambda: [facts.generation > 0 for facts in sealed_of(node, "t")] == [True])
+        everything = [(number, f"k{number % 4}", str(number)) for number in range(36, 40)]
+        for offset in range(41):
+            assert await contents(wire, offset=offset) == [each for each in everything if each[0] >= offset]
+
+
+async def test_an_emptied_segment_is_removed_from_the_chain(tmp_path: Path) -> None:
+    async with a_node(tmp_path) as (node, wire):
+        await create_topic(wire, "t", cleanup_policy="compact")
+        for value in range(5):
+            await put(wire, ("k", str(value)))
+            await seal(node)
+        await until(lambda: [facts.id for facts in sealed_of(node, "t")] == [5])
+        assert node.image.sealed_segment_count == 1
+        assert await contents(wire) == [(4, "k", "4")]
+        assert await offset_at(wire, -2) == (0, -1), "the log start is unchanged"
+        await put(wire, ("k", "5"))
+        await until(lambda: logs_in(tmp_path) == ["0000000005.log", "0000000006.log"])
+        check_image(node.image)
+    async with a_node(tmp_path) as (node, wire):
+        assert await contents(wire) == [(4, "k", "4"), (5, "k", "5")]
+        check_image(node.image)
+
+
+async def test_a_deleted_key_stays_deleted_in_a_backup_taken_during_a_compaction(tmp_path: Path) -> None:
+    """The backup has the segments from before the round, and the round's note that they are compacted."""
+    live, backup = tmp_path / "live", tmp_path / "backup"
+
+    async with a_node(live) as (node, wire):
+        await create_topic(wire, "t", retention_ms="-1", delete_retention_ms="0")
+        await put(wire, ("deleted", "old"), ("deleted", None))
+        await seal(node)
+        shutil.copytree(live, backup)
+        await set_policy(node, "t", "compact")
+        await compacted(node)
+        (note,) = live.rglob("cleaned")
+        shutil.copy(note, backup / note.relative_to(live))
+    async with a_node(backup) as (node, wire):
+        await set_policy(node, "t", "compact")
+        for _ in range(3):
+            rounds = node.metrics.compactions
+            await put(wire, ("other", "x"))
+            await seal(node)
+            await compacted(node, rounds + 1)
+        assert (0, "deleted", "old") not in await contents(wire)
+
+
+async def test_a_tombstone_is_removed_exactly_after_delete_retention(tmp_path: Path) -> None:
+    clock = MovedClock(RECORDS_MS)
+    async with a_node(tmp_path, clock=clock) as (node, wire):
+        await create_topic(wire, "t", cleanup_policy="compact", delete_retention_ms="1000")
+        await put(wire, ("a", "1"), ("b", "1"))
+        await put(wire, ("a", None))
+        await seal(node)
+        await compacted(node, 1)
+        assert await contents(wire) == [(1, "b", "1"), (2, "a", None)]
+        clock.ms += 999
+        await put(wire, ("c", "1"))
+        await seal(node)
+        await compacted(node, 2)
+        assert await contents(wire) == [(1, "b", "1"), (2, "a", None), (3, "c", "1")]
+        clock.ms += 1
+        await put(wire, ("d", "1"))
+        await seal(node)
+        await compacted(node, 3)
+        assert await contents(wire) == [(1, "b", "1"), (3, "c", "1"), (4, "d", "1")]
+
+
+@pytest.mark.parametrize("codec", [Codec.NONE, Codec.GZIP, Codec.LZ4])
+async def test_timestamp_lookups_work_after_compaction(tmp_path: Path, codec: Codec) -> None:
+    async with a_node(tmp_path) as (node, wire):
+        await create_topic(wire, "t", cleanup_policy="compact")
+        await put(wire, ("a", "1"), timestamp=RECORDS_MS + 50, codec=codec)
+        await put(wire, ("b", "1"), ("a", "2"), timestamp=RECORDS_MS + 10, codec=codec)
+        await put(wire, ("c", "1"), timestamp=RECORDS_MS + 20, codec=codec)
+        await seal(node)
+        await compacted(node)
+        assert [offset for offset, _, _ in await contents(wire)] == [1, 2, 3]
+        assert await offset_at(wire, RECORDS_MS) == (1, RECORDS_MS + 10)
+        assert await offset_at(wire, RECORDS_MS + 11) == (3, RECORDS_MS + 20)
+        assert await offset_at(wire, RECORDS_MS + 21) == (-1, -1)
+        assert await offset_at(wire, -3) == (3, RECORDS_MS + 20)
+
+
+async def test_producer_sequences_survive_compaction(tmp_path: Path) -> None:
+    async with a_node(tmp_path) as (node, wire):
+        await create_topic(wire, "t", cleanup_policy="compact")
+        for sequence in range(3):
+            await put(wire, ("k", str(sequence)), producer=Producer(7, 0, sequence))
+        await seal(node)
+        await put(wire, ("k", "by another"), producer=Producer(8, 0, 0))
+        await seal(node)
+        await becomes(wire, [(3, "k", "by another")])
+    forget_producers(tmp_path)
+    async with a_node(tmp_path) as (node, wire):
+        assert await put(wire, ("k", "2"), producer=Producer(7, 0, 2)) == 2, "a retry"
+        assert await put(wire, ("k", "3"), producer=Producer(7, 0, 3)) == 4
+
+
+async def test_min_lag_protects_new_records_and_max_lag_overrides_the_dirty_ratio(tmp_path: Path) -> None:
+    clock = MovedClock(RECORDS_MS)
+    async with a_node(tmp_path, clock=clock, log_cleaner_min_cleanable_ratio=1) as (node, wire):
+        await create_topic(
+            wire, "t", cleanup_policy="compact", min_compaction_lag_ms="100", max_compaction_lag_ms="100000"
+        )
+        for value in range(2):
+            await put(wire, ("k", str(value)))
+            await seal(node)
+        clock.ms += 100_000 - 1
+        await asyncio.sleep(0.05)
+        assert node.metrics.compactions == 0, "the dirty ratio can never exceed 1"
+        await put(wire, ("k", "young"), timestamp=clock.ms)
+        await seal(node)
+        clock.ms += 1
+        await compacted(node)
+        assert await contents(wire) == [(1, "k", "1"), (2, "k", "young")]
+
+
+@pytest.mark.parametrize(("ratio", "is_compacted"), [("0.4", True), ("0.6", False)])
+async def test_a_log_is_compacted_once_it_exceeds_the_dirty_ratio(
+    tmp_path: Path, ratio: str, is_compacted: bool
+) -> None:
+    async with a_node(tmp_path) as (node, wire):
+        await create_topic(wire, "t", cleanup_policy="compact", min_cleanable_dirty_ratio="0")
+        await put(wire, ("old", "1"))
+        await seal(node)
+        await compacted(node)
+        configs = [NamedValue(name="min.cleanable.dirty.ratio", value=ratio)]
+        await node.proposer.propose(SetConfigs(resource_type=ResourceType.TOPIC, name="t", configs=configs))
+        await put(wire, ("new", "1"))  # the same size again, so half of the log is dirty
+        await seal(node)
+        if is_compacted:
+            await compacted(node, 2)
+        else:
+            await asyncio.sleep(0.1)
+            assert node.metrics.compactions == 1
+
+
+async def test_compaction_and_retention_both_apply_with_both_policies(tmp_path: Path) -> None:
+    clock = MovedClock(RECORDS_MS)
+    async with a_node(tmp_path, clock=clock, log_retention_check_interval_ms=2) as (node, wire):
+        await create_topic(wire, "t", cleanup_policy="compact,delete", retention_ms="100000")
+        await put(wire, ("a", "1"), ("b", "1"), producer=Producer(7, 0, 0))
+        await seal(node)
+        await put(wire, ("a", "2"), ("b", "2"), timestamp=RECORDS_MS + 50_000)
+        await seal(node)
+        await becomes(wire, [(2, "a", "2"), (3, "b", "2")])
+        assert sealed_of(node, "t")[0].max_timestamp == -1, "only the producer's state is left"
+        clock.ms += 150_001
+        await asyncio.sleep(0.1)
+        assert node.image.topics_by_name["t"].partitions[0].log_start_offset == 0, "the file is still too new"
+        age_files(tmp_path)
+        await until(lambda: node.image.topics_by_name["t"].partitions[0].log_start_offset == 4)
+        await until(lambda: logs_in(tmp_path) == ["0000000003.log"])
+
+
+async def test_a_log_with_too_many_keys_is_compacted_in_several_rounds(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(compaction_rounds, "DEFAULT_MAX_KEYS", 4)
+
+    async with a_node(tmp_path) as (node, wire):
+        await create_topic(wire, "t", cleanup_policy="compact")
+        for turn in range(3):
+            for key in range(10):
+                await put(wire, (f"k{key}", str(turn)))
+            await seal(node)
+        await until(lambda: all(facts.first_offset == 20 for facts in sealed_of(node, "t")))
+        assert await contents(wire) == [(20 + key, f"k{key}", "2") for key in range(10)]
+
+
+async def test_a_damaged_partition_is_logged_and_the_others_are_still_compacted(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def scenario() -> None:
+        async with a_node(tmp_path) as (node, wire):
+            for topic in ("bad", "t"):
+                await create_topic(wire, topic, cleanup_policy="delete")
+                await put(wire, ("k", "1"), topic=topic)
+                await put(wire, ("k", "2"), topic=topic)
+                await seal(node, topic)
+            (bad,) = node.led.by_name["bad"].values()
+            path = Path(bad.log.folder.path) / "0000000001.log"
+            os.truncate(path, path.stat().st_size - 1)
+            for topic in ("bad", "t"):
+                await set_policy(node, topic, "compact")
+            await compacted(node)
+            await until(lambda: node.metrics.compaction_failures > 0)
+            assert await contents(wire) == [(1, "k", "2")]
+            counted = dict(node.metrics.read())
+            assert counted[COMPACTION_FAILURES] == {(): 1}
+            assert counted[COMPACTIONS] == {(): 1}
+        assert "bad-0 can't be compacted, retrying in 60 s: 1 bytes are missing" in caplog.text
+        assert "Traceback" not in caplog.text
+
+    with caplog.at_level(logging.ERROR):
+        await scenario()
+
+
+@pytest.mark.parametrize("fault", [OSError(errno.EIO, "the disk fails"), RuntimeError("a defect")])
+async def test_a_failed_write_is_logged_and_other_partitions_are_still_compacted(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, fault: Exception
+) -> None:
+    compact = CompactedFiles.compact
+
+    def failing(cleaning: CompactedFiles, facts: SealedSegment, *more: Any, **how: Any) -> SealedSegment | None:
+        if facts.size_bytes > SMALL_BYTES:
+            raise fault
+        return compact(cleaning, facts, *more, **how)
+
+    monkeypatch.setattr(CompactedFiles, "compact", failing)
+
+    async def scenario() -> None:
+        async with a_node(tmp_path) as (node, wire):
+            for topic, value in (("bad", "x" * SMALL_BYTES), ("t", "x")):
+                await create_topic(wire, topic, cleanup_policy="compact")
+                await put(wire, ("k", value), topic=topic)
+                await put(wire, ("k", value), topic=topic)
+                await seal(node, topic)
+            await becomes(wire, [(1, "k", "x")])
+            await until(lambda: node.metrics.compaction_failures == 1)
+            assert [offset for offset, _, _ in await contents(wire, "bad")] == [0, 1]
+        assert f"bad-0 can't be compacted, retrying in 60 s: {fault}" in caplog.text
+        assert ("Traceback" in caplog.text) is isinstance(fault, RuntimeError)
+
+    with caplog.at_level(logging.ERROR):
+        await scenario()
+
+
+async def test_the_cleaner_survives_an_unexpected_exception(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    forget_closed = compaction_rounds.CompactionRounds.forget_closed
+    faults = [RuntimeError("a defect")]
+
+    def failing(rounds: compaction_rounds.CompactionRounds) -> None:
+        if faults:
+            raise faults.pop()
+        forget_closed(rounds)
+
+    monkeypatch.setattr(compaction_rounds.CompactionRounds, "forget_closed", failing)
+
+    async with a_node(tmp_path) as (node, wire):
+        await create_topic(wire, "t", cleanup_policy="compact")
+        await put(wire, ("k", "1"))
+        await seal(node)
+        await compacted(node)
+    (record,) = [record for record in caplog.records if record.levelno >= logging.ERROR]
+    assert record.exc_info
+    assert "a compaction round failed" in record.getMessage()
+
+
+async def test_a_round_tolerates_segments_that_were_deleted_after_it_was_planned(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with a_node(tmp_path, log_cleaner_backoff_ms=600_000) as (node, wire):
+        topic_id = await create_topic(wire, "t", cleanup_policy="compact")
+        for value in range(4):
+            await put(wire, ("k", str(value)), ("k", str(value)), ("once", str(value)))
+            await seal(node)
+        rounds = node.partitions.cleaner._loaded_rounds()
+        (partition,) = node.led.by_name["t"].values()
+        rules = partition.config.compaction
+        assert rules is not None
+        due = await rounds.due(partition, rules)
+        assert due is not None
+        await node.proposer.propose(MoveLogStart(topic_id=topic_id, partition=0, log_start_offset=6))
+        await rounds.run(due)
+        assert (await contents(wire, offset=6))[-1] == (11, "once", "3")
+    assert not any(name.startswith("0000000001-") for name in logs_in(tmp_path))
+
+
+async def test_a_generation_whose_proposal_timed_out_is_not_reused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """If the proposal still took effect, the metadata would have the wrong size."""
+
+    async with a_node(tmp_path, log_cleaner_backoff_ms=600_000) as (node, wire):
+        await create_topic(wire, "t", cleanup_policy="compact")
+        await put(wire, ("k", "1"))
+        await put(wire, ("k", "2"))
+        await seal(node)
+        (partition,) = node.led.by_name["t"].values()
+        rules = partition.config.compaction
+        assert rules is not None
+        rounds = node.partitions.cleaner._loaded_rounds()
+        with monkeypatch.context() as patch:
+            patch.setattr(node.proposer, "propose", outcome_unknown)
+            due = await rounds.due(partition, rules)
+            assert due is not None
+            first_attempt = node.image.applied_index
+            with pytest.raises(RequestTimedOut):
+                await rounds.run(due)
+            assert f"0000000001-{first_attempt}.log" in logs_in(tmp_path)
+        due = await rounds.due(partition, rules)
+        assert due is not None
+        await rounds.run(due)
+        assert sealed_of(node, "t")[0].generation > first_attempt
+        assert await contents(wire) == [(1, "k", "2")]
+
+
+async def outcome_unknown(command: object) -> None:
+    raise RequestTimedOut(f"{command} may be in the log, or not")
+
+
+async def test_a_reader_reaches_the_end_of_a_log_that_compaction_emptied(tmp_path: Path) -> None:
+    async with a_node(tmp_path) as (node, wire):
+        await create_topic(wire, "t", cleanup_policy="delete")
+        assert only_partition(await wire.ask(produce("t", batch_of(b"no key")), 9)).error_code == 0
+        await seal(node)
+        await set_policy(node, "t", "compact")
+        await compacted(node)
+        assert await contents(wire) == []
+        await put(wire, ("k", "1"))
+        await seal(node)
+        await until(lambda: [facts.id for facts in sealed_of(node, "t")] == [2])
+        assert await contents(wire) == [(1, "k", "1")]

@@ -1,0 +1,133 @@
+"""The leader compacts a segment, and the other holders copy the result."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import pytest
+from support.embedded import Wire, produce
+from support.embedded_clusters import again, leading, roll, three_nodes
+from support.reading import only_partition
+from support.sealed_copies import (
+    SETTINGS,
+    consume,
+    content,
+    copied,
+    create,
+    flip,
+    holders,
+    log_of,
+    logs_of,
+    sealed,
+)
+from support.waiting import until
+
+from walrusmq.protocol.errors import NotEnoughReplicas
+from walrusmq.protocol.records.batch import Record, encode_batch
+from walrusmq.segments.sealed.compacted_files import read_cleaned_offset, write_cleaned_offset
+
+BY_HAND = {**SETTINGS, "log_cleaner_backoff_ms": 600_000}
+KEPT = [b"b1", b"a2", b"c1"]
+
+
+async def write(nodes):
+    """Compaction empties the first segment, and shortens the second."""
+    await create(nodes, cleanup_policy="compact")
+    for values in ([b"a0"], [b"a1", b"b1"], [b"a2", b"c1"]):
+        async with await Wire.to(nodes[0]) as wire:
+            for value in values:
+                batch = encode_batch([Record(0, 1000, value[:1], value)])
+                assert only_partition(await wire.ask(produce("t", batch), 9)).error_code == 0
+        await roll(nodes, "t", 1)
+    await copied(nodes, 3)
+
+
+def has_just_the_chain(node):
+    return len(sealed(node)) == 2 and logs_of(node) == {log_of(node, each) for each in sealed(node)}
+
+
+async def test_all_holders_get_the_new_generation_and_remove_the_old_even_one_that_was_down(tmp_path):
+    async with three_nodes(tmp_path, **BY_HAND) as nodes:
+        one, two, three = nodes
+        await write(nodes)
+        await three.stop()
+        await until(lambda: not one.image.is_live(3))
+        await one.partitions.cleaner.compact_all()
+        assert holders(one) == [{1, 2}, {1, 2, 3}]
+        async with again(three, **BY_HAND) as three:
+            await until(lambda: holders(one) == [{1, 2, 3}] * 2 and all(map(has_just_the_chain, (one, two, three))))
+            assert content(log_of(one)) == content(log_of(two)) == content(log_of(three))
+            assert three.store.names_set_aside() == []
+            assert await consume(one, 3) == KEPT
+
+
+async def test_a_node_that_was_refilled_sets_nothing_aside_when_compaction_empties_a_segment(tmp_path):
+    async with three_nodes(tmp_path, **BY_HAND) as nodes:
+        one, _, three = nodes
+        await write(nodes)
+        await three.stop()
+        shutil.rmtree(tmp_path / "3" / "topics")
+        async with again(three, **BY_HAND) as three:
+            await until(lambda: three.metrics.repaired_segments >= 3 and holders(one) == [{1, 2, 3}] * 3)
+            await one.partitions.cleaner.compact_all()
+            await until(lambda: has_just_the_chain(three))
+            assert three.store.names_set_aside() == []
+
+
+async def test_a_new_generation_does_not_count_with_too_few_copies(tmp_path, monkeypatch):
+    async with three_nodes(tmp_path, **BY_HAND) as nodes:
+        one = nodes[0]
+        await write(nodes)
+        for node in nodes[1:]:
+            monkeypatch.setattr(node.store.files, "free_bytes", lambda path: 0)
+        with pytest.raises(NotEnoughReplicas, match="its disk has only 0 MB left"):
+            await one.partitions.cleaner.compact_all()
+        assert (sealed(one)[0].generation, holders(one)[0]) == (0, {1, 2, 3})
+        await until(lambda: has_just_the_chain(one))
+
+
+async def test_the_damage_of_the_leaders_copy_is_not_spread(tmp_path):
+    async with three_nodes(tmp_path, **BY_HAND) as nodes:
+        one = nodes[0]
+        await write(nodes)
+        damaged = sealed(one)[1]
+        flip(log_of(one, damaged), damaged.size_bytes - 2)
+        await one.partitions.cleaner.compact_all()
+        await until(lambda: sealed(one)[1].version == damaged.version + 2)
+        await one.partitions.cleaner.compact_all()
+        assert await consume(one, 3) == KEPT
+
+
+async def test_a_backup_whose_files_were_compacted_after_its_metadata_was_copied_has_every_key(tmp_path):
+    async with three_nodes(tmp_path, **BY_HAND) as nodes:
+        await write(nodes)
+        for node in nodes:
+            ignored = shutil.ignore_patterns("topics", "lock", "segments.*")
+            shutil.copytree(node.settings.data_dir, tmp_path / f"backup-{node.node_id}", ignore=ignored)
+        await nodes[0].partitions.cleaner.compact_all()
+        await until(lambda: all(map(has_just_the_chain, nodes)))
+        for node in nodes:
+            shutil.copytree(Path(node.settings.data_dir, "topics"), tmp_path / f"backup-{node.node_id}" / "topics")
+    for node in nodes:
+        shutil.rmtree(node.settings.data_dir)
+        (tmp_path / f"backup-{node.node_id}").rename(node.settings.data_dir)
+    async with AsyncExitStack() as stack:
+        nodes = await asyncio.gather(*(stack.enter_async_context(again(node, **BY_HAND)) for node in nodes))
+        await until(lambda: all(holders(node)[1:3] == [{1, 2, 3}] * 2 and sealed(node)[1].generation for node in nodes))
+        assert await consume(leading(nodes, "t"), 3) == KEPT
+
+
+async def test_a_leader_trusts_only_the_cleaned_offset_of_its_own_epoch(tmp_path):
+    async with three_nodes(tmp_path, **BY_HAND) as nodes:
+        two = nodes[1]
+        await write(nodes)
+        topic = two.image.topics_by_name["t"]
+        folder, epoch = two.store.folder_of("t", topic.id, 0), topic.partitions[0].open.leader_epoch
+        write_cleaned_offset(two.store.files, folder, 5, epoch)
+        assert read_cleaned_offset(two.store.files, folder, epoch) == 5
+        await roll(nodes, "t", 2)
+        await two.partitions.cleaner.compact_all()
+        assert await consume(two, 3) == KEPT

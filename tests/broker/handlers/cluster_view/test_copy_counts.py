@@ -1,0 +1,61 @@
+"""What counts as lacking copies."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+from support.made_up_images import SEGMENT_BYTES, image_with
+
+from walrusmq.broker.handlers.cluster_view.copy_counts import SEGMENTS_PER_STEP, count_copies
+from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.segments.log_config import LogConfig
+
+
+def counted(image, **config):
+    return run_to_end(count_copies(image, lambda _: LogConfig(**config)))
+
+
+@pytest.mark.parametrize(
+    ("facts", "expected", "awaited"),
+    [
+        pytest.param({}, (0, 0, 0), set(), id="all is well"),
+        pytest.param({"dead": [3]}, (1, 0, 0), set(), id="a follower is dead"),
+        pytest.param({"restarted": [3]}, (1, 0, 0), set(), id="a follower has restarted"),
+        pytest.param({"members": (1, 2)}, (1, 0, 0), set(), id="a follower is missing"),
+        pytest.param({"members": (1, 2), "nodes": 2, "copies": 0}, (0, 0, 0), set(), id="auto on two nodes"),
+        pytest.param({"dead": [1]}, (1, 0, 1), set(), id="a failover is due"),
+        pytest.param({"restarted": [1]}, (1, 0, 1), set(), id="the leader has restarted"),
+        pytest.param({"dead": [1], "wiped": [2, 3]}, (1, 1, 1), {1}, id="the only witness is dead"),
+        pytest.param({"dead": [2, 3]}, (1, 1, 0), {2, 3}, id="too few nodes are live"),
+        pytest.param({"dead": [2, 3], "nodes": 5}, (1, 1, 0), set(), id="others can replace them"),
+        pytest.param({"members": (1,), "copies": 1, "dead": [1]}, (1, 1, 1), {1}, id="the only copy is down"),
+        pytest.param({"members": (1,), "copies": 1, "restarted": [1]}, (0, 0, 0), set(), id="and is back"),
+    ],
+)
+def test_an_open_segment(facts, expected, awaited):
+    counts = counted(image_with(**facts))
+    found = counts.under_replicated_partitions, counts.partitions_under_min_insync, counts.partitions_without_leader
+    assert (found, counts.awaited_nodes) == (expected, awaited)
+    assert counts.unwritable_partitions == max(expected[1:])
+
+
+def test_the_topics_settings_count():
+    assert counted(image_with(dead=[3]), min_insync_replicas=3).awaited_nodes == {3}
+    assert not counted(image_with(dead=[1], wiped=[2, 3]), allows_unclean_election=True).awaited_nodes
+
+
+def test_sealed_segments_are_counted_by_their_live_holders():
+    many = 2 * SEGMENTS_PER_STEP + 1
+    image = image_with(sealed=[(1, 2, 3), (1,), (5,), (4,), *[(1, 2, 4)] * many], nodes=5, dead=[4, 5])
+    sealed = image.topics_by_name["t"].partitions[0].sealed
+    sealed[2] = replace(sealed[2], size_bytes=0)
+    counts = counted(image)
+    assert (counts.unreadable_segments, counts.awaited_nodes) == (1, {4})
+    assert (counts.under_replicated_segments, counts.repair_bytes) == (1 + many, (2 + many) * SEGMENT_BYTES)
+    assert counts.held_segments == {1: 3 + many, 2: 2 + many, 3: 2, 4: 1 + many}
+
+
+@pytest.mark.parametrize(("racks", "expected"), [("", 0), ("aaaa", 0), ("aaab", 2), ("aabb", 0)])
+def test_copies_in_one_rack_count_only_if_there_is_another(racks, expected):
+    assert counted(image_with(sealed=[(1, 2, 3), (1,)], nodes=4, racks=racks)).segments_in_one_rack == expected

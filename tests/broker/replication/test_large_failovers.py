@@ -1,0 +1,64 @@
+"""Closing many segments on slow disks: nothing is begun twice, the urgent go first, and the log stays short."""
+
+from __future__ import annotations
+
+import logging
+import time
+
+from support.copied_topic import copied_topic
+from support.waiting import until
+
+from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.messages.internal.close_segments import Question, Step
+from walrusmq.protocol.records.batch import Producer
+from walrusmq.segments.follower.offers import Offers
+from walrusmq.segments.log.producer_snapshots import encode_snapshot
+
+
+async def offer_to_node_two(nodes):
+    """Returns the asking task, and the file thread that the offer needs."""
+    await nodes.create(1, 2, 3)
+    await nodes.put(b"first", producer=Producer(7, 0, 0))
+    for node in nodes.values():
+        node.settings.replica_lag_time_max_ms = 1_000
+    led = nodes[1].led.get("t", 0)
+    producers = encode_snapshot(led.producers.snapshot(nodes[1].clock.now_ms()))
+    question = Question(step=Step.OFFER, topic_id=led.topic_id, segment_id=1, next_first_offset=1, producers=producers)
+    questions = nodes[1].partitions._shared.seals._questions
+    return lambda: questions.ask(2, question), nodes[2].store.shared.file_thread(led.log.folder)
+
+
+async def test_a_node_with_a_long_queue_is_waited_for_and_does_the_work_once(tmp_path, monkeypatch):
+    async with copied_topic(tmp_path) as nodes:
+        ask, thread = await offer_to_node_two(nodes)
+        writes, write = [], Offers._write
+        monkeypatch.setattr(Offers, "_write", lambda *arguments: writes.append(write(*arguments)))
+        for _ in range(100):
+            thread.run(lambda: time.sleep(0.025))
+        assert not (await ask()).error_code
+        assert not (await ask()).error_code
+        assert len(writes) == 1
+
+
+async def test_a_node_that_makes_no_progress_is_given_up_and_its_late_work_is_used(tmp_path, monkeypatch):
+    async with copied_topic(tmp_path) as nodes:
+        ask, _ = await offer_to_node_two(nodes)
+        writes, write = [], Offers._write
+        monkeypatch.setattr(Offers, "_write", lambda *arguments: writes.append(write(*arguments)))
+        with nodes.disks[2].held("fdatasync"):
+            assert (await ask()).error_code == ErrorCode.REQUEST_TIMED_OUT
+        await until(lambda: writes)
+        assert not (await ask()).error_code
+        assert len(writes) == 1
+
+
+async def test_partitions_that_cant_go_on_dont_flood_the_log(tmp_path, caplog):
+    async with copied_topic(tmp_path) as nodes:
+        await nodes.create(partitions=300, min_insync_replicas="3")
+        await nodes.kill(3)
+        await until(lambda: "partitions without a leader" in caplog.text and "can't open its next" in caplog.text)
+        with caplog.at_level(logging.INFO, "walrusmq.rollovers"):
+            await nodes.start(3)
+            await until(lambda: "the failover is over" in caplog.text)
+        seconds = caplog.records[-1].created - caplog.records[0].created
+        assert sum(each.name == "walrusmq.rollovers" for each in caplog.records) < 30 * (seconds + 1)

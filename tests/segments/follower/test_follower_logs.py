@@ -1,0 +1,203 @@
+"""A follower's copy of an open segment: what it takes, what it acknowledges, and what it admits after a restart."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from support.crash_disk import CrashDisk
+from support.segment_stores import TOPIC_ID, a_store
+from support.waiting import until
+
+from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.records.batch import Producer, Record, encode_batch
+from walrusmq.segments.follower import follower_log
+from walrusmq.segments.follower.follower_log import FollowerLog
+from walrusmq.segments.log.producer_snapshots import encode_snapshot
+from walrusmq.segments.log.producers import ProducerBatch, ProducerSnapshot
+from walrusmq.segments.log_config import Durability, LogConfig
+from walrusmq.segments.segment import OpenSegment
+from walrusmq.segments.store import SegmentStore
+from walrusmq.segments.sync.commit import settles
+
+KEY = TOPIC_ID, 0
+SEGMENT = OpenSegment(1, 1, 0, 0, (1, 2), is_synced=True)
+BATCHES = [
+    encode_batch([Record(n, 1, None, b"value %d" % n)], leader_epoch=0, producer=Producer(7, 0, n)) for n in range(3)
+]
+
+
+class Follower:
+    """Node 2, through restarts."""
+
+    def __init__(self, folder: Path, seed: int = 0, segment: OpenSegment = SEGMENT) -> None:
+        self.folder, self.disk, self.segment = folder, CrashDisk(folder, seed), segment
+        self.config = LogConfig() if segment.is_synced else LogConfig(durability=Durability.NEVER)
+        self.losses: list[int] = []
+        """The log's size whenever a loss was reported."""
+        self.store = self._started()
+
+    def _started(self) -> SegmentStore:
+        async def report_loss() -> None:
+            self.losses.append(self.path.stat().st_size if self.path.exists() else 0)
+
+        store = a_store(self.folder, self.disk)
+        store.node_id, store.followed.report_loss = 2, report_loss
+        return store
+
+    @property
+    def path(self) -> Path:
+        return self.folder / "topics" / f"{TOPIC_ID.hex()}-0" / f"{self.segment.id:010}.log"
+
+    def follow(self) -> FollowerLog:
+        return self.store.follow("t", KEY, self.segment, self.config)
+
+    async def crash(self, *, loses_power: bool = False, meanwhile: Callable[[], object] = lambda: None) -> None:
+        self.disk.power_off()
+        await self.store.stop()
+        self.disk.power_on() if loses_power else self.disk.restart_process()
+        meanwhile()
+        self.store = self._started()
+
+    async def recovered(self) -> FollowerLog:
+        return await self.store.recover_copy("t", KEY, [], self.segment, self.config)
+
+
+async def take(copy: FollowerLog, *batches: bytes) -> KafkaError | None:
+    for batch in batches:
+        copy.take(copy.taken_position, batch)
+    if copy.failure is not None or copy.is_stored:
+        return copy.failure
+    stored: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
+    copy.when_stored(settles(stored))
+    return await stored
+
+
+@pytest.mark.parametrize("seed", range(6))
+async def test_what_a_follower_has_acknowledged_survives_a_power_loss(tmp_path: Path, seed: int) -> None:
+    node = Follower(tmp_path, seed)
+    copy = node.follow()
+    assert await take(copy, *BATCHES[:2]) is None
+    copy.take(copy.taken_position, BATCHES[2])
+    await node.crash(loses_power=True)
+    copy = await node.recovered()
+    assert node.path.read_bytes() in (b"".join(BATCHES[:2]), b"".join(BATCHES))
+    assert copy.producers.check(7, 0, 1, 1, 0) is not None
+    assert not node.losses
+    await node.store.stop()
+
+
+@pytest.mark.parametrize("seed", range(6))
+async def test_a_clean_stop_after_a_kill_syncs_a_copy_that_was_never_opened_again(tmp_path: Path, seed: int) -> None:
+    node = Follower(tmp_path, seed, OpenSegment(1, 1, 0, 0, (1, 2)))
+    assert await take(node.follow(), *BATCHES) is None
+    await node.crash()
+    await node.store.stop()
+    node.disk.power_on()
+    assert node.path.read_bytes() == b"".join(BATCHES)
+
+
+@pytest.mark.parametrize(
+    "wrong",
+    [BATCHES[2], BATCHES[1][:-1], BATCHES[1][:30], BATCHES[1].replace(b"value", b"vAlue"), bytes(100)],
+    ids=["a gap", "cut off", "half a header", "damaged", "zeros"],
+)
+async def test_bytes_that_do_not_continue_the_log_are_refused_and_leave_no_trace(tmp_path: Path, wrong: bytes) -> None:
+    node = Follower(tmp_path)
+    copy = node.follow()
+    await take(copy, BATCHES[0])
+    assert await take(copy, wrong) is not None
+    assert await take(copy, BATCHES[1]) is not None
+    assert node.path.read_bytes() == BATCHES[0]
+    await node.store.stop()
+
+
+async def test_a_stopped_copy_acknowledges_nothing_even_if_it_was_written_before(tmp_path: Path) -> None:
+    node = Follower(tmp_path)
+    copy = node.follow()
+    taking = asyncio.create_task(take(copy, BATCHES[0]))
+    await asyncio.sleep(0)
+    copy.stop()
+    assert await taking is not None
+    await node.store.stop()
+
+
+async def test_a_copy_can_be_completed_after_a_write_has_failed(tmp_path: Path) -> None:
+    node = Follower(tmp_path)
+    copy = node.follow()
+    await take(copy, BATCHES[0])
+    node.disk.fail("pwrite", errno.ENOSPC, path=".log")
+    assert await take(copy, BATCHES[1]) is not None
+    copy.retry()
+    assert await take(copy, *BATCHES[1:]) is None
+    assert node.path.read_bytes() == b"".join(BATCHES)
+    await node.store.stop()
+
+
+@pytest.mark.parametrize(
+    ("harm", "left", "is_loss"),
+    [
+        pytest.param(lambda data: data + BATCHES[0][:40], 3, False, id="a torn header"),
+        pytest.param(lambda data: data + BATCHES[2][:-1], 3, False, id="a torn batch"),
+        pytest.param(lambda data: data.replace(b"value 2", b"vAlue 2"), 2, True, id="the last batch is damaged"),
+        pytest.param(lambda data: data.replace(b"value 1", b"vAlue 1"), 1, True, id="an earlier one is"),
+        pytest.param(lambda data: data[:9] + b"\x7f" + data[10:], 0, True, id="a length is"),
+        pytest.param(None, 0, True, id="the log is gone"),
+    ],
+)
+async def test_a_loss_is_reported_before_its_evidence_is_cut_off(
+    tmp_path: Path, harm: Callable[[bytes], bytes] | None, left: int, is_loss: bool
+) -> None:
+    node, harmed = Follower(tmp_path), harm(b"".join(BATCHES)) if harm else b""
+    await take(node.follow(), *BATCHES)
+    await node.crash(meanwhile=lambda: node.path.write_bytes(harmed) if harm else node.path.unlink())
+    copy = await node.recovered()
+    assert (copy.log.end_offset, copy.log.position) == (left, len(b"".join(BATCHES[:left])))
+    assert node.losses == ([len(harmed)] if is_loss else [])
+    assert bool(node.store.names_set_aside()) == (is_loss and harm is not None)
+    await node.store.stop()
+
+
+@pytest.mark.parametrize("evidence", ["checkpoint", "clean stop"])
+async def test_a_log_that_is_shorter_than_it_was_is_a_loss(
+    tmp_path: Path, evidence: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(follower_log, "CHECKPOINT_INTERVAL_BYTES", 1 if evidence == "checkpoint" else 1 << 20)
+    node = Follower(tmp_path)
+    await take(node.follow(), b"".join(BATCHES))
+    await (node.store.background.drained() if evidence == "checkpoint" else node.store.stop())
+    await node.crash(meanwhile=lambda: node.path.write_bytes(BATCHES[0]))
+    assert (await node.recovered()).log.end_offset == 1
+    assert node.losses
+    await node.store.stop()
+
+
+async def test_of_two_offers_the_one_that_was_recorded_counts_also_after_a_crash(tmp_path: Path) -> None:
+    node = Follower(tmp_path, segment=OpenSegment(2, 1, 1, 10, (1, 2), is_synced=True))
+    for first_offset in (10, 20):
+        producers = [ProducerSnapshot(first_offset, 0, 2**60, (ProducerBatch(0, 0, 0, 1, 0),))]
+        await node.store.take_offer("t", *KEY, 2, first_offset, encode_snapshot(producers))
+    assert [each.producer_id for each in node.follow().producers.snapshot(0)] == [10]
+    await node.store.background.drained()
+    await node.crash()
+    assert [each.producer_id for each in (await node.recovered()).producers.snapshot(0)] == [10]
+    await node.store.stop()
+
+
+@pytest.mark.parametrize(
+    ("config", "interval_ms"),
+    [
+        pytest.param(LogConfig(durability=Durability.INTERVAL), 1, id="fsync.interval.ms"),
+        pytest.param(LogConfig(durability=Durability.INTERVAL, flush_ms=1), 600_000, id="flush.ms"),
+        pytest.param(LogConfig(durability=Durability.NEVER, flush_messages=2), 600_000, id="flush.messages"),
+    ],
+)
+async def test_a_follower_syncs_later_by_the_same_rules_as_its_leader(tmp_path, config, interval_ms):
+    store = a_store(tmp_path, CrashDisk(tmp_path), fsync_interval_ms=interval_ms)
+    copy = store.follow("t", KEY, OpenSegment(1, 1, 0, 0, (1, 2)), config)
+    assert await take(copy, *BATCHES[:2]) is None
+    await until(lambda: copy.log.synced_offset == 2)
+    await store.stop()

@@ -1,0 +1,245 @@
+"""When disk writes stall, they move to a thread. Appends stay atomic."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import gc
+import logging
+import shutil
+import weakref
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from support.appends import offset, refusal, send
+from support.crash_disk import CrashDisk
+from support.segment_stores import (
+    NOW_MS,
+    Image,
+    a_partition,
+    a_store,
+    acknowledged,
+    append,
+    append_durably,
+    batch,
+    read_all,
+    roll,
+    values,
+)
+from support.waiting import until
+
+from walrusmq.protocol.errors import (
+    KafkaError,
+    KafkaStorageError,
+    NotEnoughReplicasAfterAppend,
+    UnknownTopicOrPartition,
+)
+from walrusmq.protocol.records.batch import Producer
+from walrusmq.segments.leader import slow_writes
+from walrusmq.segments.leader.partition import Appended, Partition
+from walrusmq.segments.log_config import LogConfig, TimestampType
+
+
+def be_slow(partition: Partition) -> None:
+    partition.shared.slow_writes.note(partition, 1.0)
+
+
+async def turns() -> None:
+    """Let the loop start its pending work."""
+    for _ in range(5):
+        await asyncio.sleep(0)
+
+
+async def test_a_slow_write_moves_the_writes_of_all_partitions_to_the_thread(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    store = a_store(tmp_path)
+    slow, other = a_partition(store), a_partition(store, index=1)
+    assert await offset(send(store, other, "a")) == 0
+    assert await offset(send(store, other, "b")) == 1
+    assert other.takes_directly
+    with monkeypatch.context() as patched, caplog.at_level(logging.WARNING, logger="walrusmq.segments"):
+        patched.setattr("walrusmq.segments.leader.partition.SLOW_WRITE_S", -1.0)
+        append(slow, "a")
+        append(slow, "b")
+    assert not other.takes_directly
+    assert len(caplog.messages) == 1
+    assert store.counters.slow_writes == 2
+    monkeypatch.setattr(slow_writes, "SLOW_WRITE_S", -1.0)
+    assert await offset(send(store, other, "c")) == 2
+    assert store.counters.slow_writes == 3, "the thread counts too"
+    monkeypatch.setattr(slow_writes, "CALM_S", 0.0)
+    await until(lambda: not store.appends._lines)
+    assert send(store, other, "d").done(), "no write was slow for a while"
+    await store.stop()
+
+
+async def test_a_stuck_write_neither_blocks_the_loop_nor_reorders_later_batches(tmp_path: Path) -> None:
+    disk = CrashDisk(tmp_path)
+    store = a_store(tmp_path, disk)
+    partition = a_partition(store)
+    await append_durably(partition, "first")
+    be_slow(partition)
+    with disk.held("pwrite"):
+        sent = [send(store, partition, text, producer=Producer(7, 0, number)) for number, text in enumerate("abc")]
+        sent.append(send(store, partition, "a", producer=Producer(7, 0, 0)))
+        await turns()
+        assert not any(future.done() for future in sent)
+        assert partition.log_end_offset == 1, "nothing counts as appended before it is written"
+    assert [await offset(future) for future in sent] == [1, 2, 3, 1]
+    assert await acknowledged(partition, 4) is None
+    assert values(read_all(partition)) == [b"first", b"a", b"b", b"c"]
+    await store.stop()
+
+
+async def test_a_failed_write_is_refused_and_leaves_nothing_behind(tmp_path: Path) -> None:
+    disk = CrashDisk(tmp_path)
+    store = a_store(tmp_path, disk)
+    partition = a_partition(store)
+    await append_durably(partition, "a")
+    be_slow(partition)
+    disk.fail("pwrite", errno.EIO)
+    lost, kept = send(store, partition, "lost"), send(store, partition, "kept")
+    assert isinstance(await refusal(lost), KafkaStorageError)
+    assert await offset(kept) == 1
+    disk.room = 10
+    assert isinstance(await refusal(send(store, partition, "x" * 100)), KafkaStorageError)
+    assert store.shared.refused_writes
+    disk.heal()
+    assert await offset(send(store, partition, "b")) == 2
+    assert not store.shared.refused_writes
+    assert await acknowledged(partition, 3) is None
+    assert values(read_all(partition)) == [b"a", b"kept", b"b"]
+    assert store.counters.failed_writes == 2
+    await store.stop()
+
+
+async def test_a_seal_waits_for_the_pending_write_and_the_rest_goes_to_the_next_segment(tmp_path: Path) -> None:
+    disk = CrashDisk(tmp_path)
+    store = a_store(tmp_path, disk)
+    image = Image()
+    partition = a_partition(store, image)
+    await append_durably(partition, "a")
+    be_slow(partition)
+    with disk.held("pwrite"):
+        under_way, behind = send(store, partition, "b"), send(store, partition, "c")
+        await turns()
+        rolling = asyncio.ensure_future(roll(partition, image))
+        await turns()
+        assert not partition.is_open
+        assert not rolling.done()
+    assert (await rolling).end_offset == 2
+    assert await offset(under_way) == 1
+    assert not behind.done()
+    store.appends.resume(partition)
+    assert await offset(behind) == 2
+    assert await acknowledged(partition, 3) is None
+    assert values(read_all(partition)) == [b"a", b"b", b"c"]
+    await store.stop()
+
+
+async def test_a_batch_written_during_a_failed_sync_has_an_unknown_outcome(tmp_path: Path) -> None:
+    """Its bytes are in the file until the seal cuts them off, so a crash could bring it back."""
+    disk = CrashDisk(tmp_path)
+    store = a_store(tmp_path, disk)
+    image = Image()
+    partition = a_partition(store, image)
+    await append_durably(partition, "a")
+    be_slow(partition)
+    with disk.held("pwrite"):
+        under_way, behind = send(store, partition, "b"), send(store, partition, "c")
+        await turns()
+        disk.fail("fdatasync")
+        partition.sync_soon()
+        async with asyncio.timeout(30):
+            while not partition.log.is_rewound:  # noqa: ASYNC110
+                await asyncio.sleep(0.005)
+    assert (await roll(partition, image)).end_offset == 1
+    assert isinstance(await refusal(under_way), NotEnoughReplicasAfterAppend)
+    store.appends.resume(partition)
+    assert await offset(behind) == 1
+    assert await acknowledged(partition, 2) is None
+    assert values(read_all(partition)) == [b"a", b"c"]
+    await store.stop()
+
+
+async def test_a_topic_can_be_deleted_while_a_write_is_stuck(tmp_path: Path) -> None:
+    disk = CrashDisk(tmp_path)
+    store = a_store(tmp_path, disk)
+    partition = a_partition(store)
+    await append_durably(partition, "a")
+    be_slow(partition)
+    with disk.held("pwrite"):
+        sent = [send(store, partition, "b"), send(store, partition, "c")]
+        await turns()
+        store.remove(partition.topic_id, 0)
+    for future in sent:
+        assert isinstance(await refusal(future), UnknownTopicOrPartition)
+    await store.stop()
+
+
+def lose_the_lease(partition: Partition) -> None:
+    partition.shared.lease.valid_until_s = 0.0
+
+
+def lower_the_size_limit(partition: Partition) -> None:
+    partition.config = LogConfig(max_message_bytes=1)
+
+
+def refuse_old_timestamps(partition: Partition) -> None:
+    partition.config = LogConfig(timestamp_before_max_ms=0)
+
+
+@pytest.mark.parametrize("change", [lose_the_lease, lower_the_size_limit, refuse_old_timestamps])
+async def test_a_batch_is_never_refused_after_it_was_written(
+    tmp_path: Path, change: Callable[[Partition], None]
+) -> None:
+    """Its producer would be told that nothing was stored, but the recovery after a crash would find the batch."""
+    disk = CrashDisk(tmp_path)
+    store = a_store(tmp_path, disk)
+    image = Image()
+    partition = a_partition(store, image)
+    await append_durably(partition, "a")
+    be_slow(partition)
+    with disk.held("pwrite"):
+        under_way, behind = (send(store, partition, text, timestamp=NOW_MS - 1) for text in "bc")
+        await turns()
+        change(partition)
+    outcomes = [await under_way, await behind]
+    killed = shutil.copytree(tmp_path, tmp_path.with_name(f"{tmp_path.name}-killed"))
+    await store.stop()
+    store = a_store(killed)
+    assert values(read_all(a_partition(store, image))) == [b"a", b"b"]
+    await store.stop()
+    assert [isinstance(outcome, KafkaError) for outcome in outcomes] == [False, True]
+
+
+async def test_a_stamped_batch_is_indexed_by_the_time_that_is_on_disk(tmp_path: Path) -> None:
+    disk = CrashDisk(tmp_path)
+    store = a_store(tmp_path, disk)
+    partition = a_partition(store)
+    partition.config = LogConfig(timestamp_type=TimestampType.LOG_APPEND_TIME)
+    await append_durably(partition, "a")
+    be_slow(partition)
+    with disk.held("pwrite"):
+        stamped = send(store, partition, "b", timestamp=NOW_MS + 5)
+        await turns()
+        partition.config = LogConfig()
+    assert await stamped == Appended(1, 2, NOW_MS, acknowledged=False)
+    assert await acknowledged(partition, 2) is None
+    assert read_all(partition)[-1].timestamp == partition.log.indexes.max_timestamp == NOW_MS
+    await store.stop()
+
+
+async def test_a_written_batch_is_freed_without_the_garbage_collector(tmp_path: Path) -> None:
+    store = a_store(tmp_path)
+    partition = a_partition(store)
+    be_slow(partition)
+    gc.disable()
+    try:
+        copy = weakref.ref(store.appends.append(partition, memoryview(batch("a")), lambda _: None).batch)
+        await until(lambda: copy() is None)
+    finally:
+        gc.enable()
+        await store.stop()

@@ -1,0 +1,96 @@
+"""A copy of a sealed log is completed from another, whatever is wrong with either."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+from support.segment_stores import TOPIC_ID
+
+from walrusmq.protocol.records.batch import Record, encode_batch
+from walrusmq.runtime.files import OsFiles
+from walrusmq.segments.log.partition_folder import UNSYNCED, PartitionFolder
+from walrusmq.segments.sealed.compacted_files import salvage
+from walrusmq.segments.sealed.copied_files import LogCopy
+from walrusmq.segments.segment import SealedSegment
+
+BATCHES = [
+    encode_batch([Record(each, 1000, None, b"value")], base_offset=each, leader_epoch=0)
+    for each in (10, 11, 13, 14, 15)
+]
+LOG = b"".join(BATCHES)
+SEGMENT = SealedSegment(1, 1, 0, 10, 16, len(LOG), 1000, 10, (1,))
+EPOCH = range(12, 16)
+"""No checksum covers it, and it changes no record."""
+
+
+def a_copy(tmp_path: Path, own: bytes | None) -> LogCopy:
+    files = OsFiles()
+    copy = LogCopy(files, PartitionFolder(files, str(tmp_path), "t", TOPIC_ID, 0), SEGMENT)
+    path = Path(copy.path)
+    path.unlink(missing_ok=True)
+    if own is not None:
+        path.parent.mkdir(exist_ok=True)
+        path.write_bytes(own)
+    copy.begin()
+    return copy
+
+
+def complete(copy: LogCopy, sources: list[bytes], part_bytes: int) -> bytes:
+    while not copy.is_whole:
+        if copy.check() is None:
+            continue
+        begin = copy.position
+        for source in sources:
+            copy.forget_added()
+            while copy.position == begin and (data := source[copy.wanted_position :][:part_bytes]):
+                if copy.add(data) is not None:
+                    break
+        assert copy.position > begin
+    return Path(copy.path).read_bytes()
+
+
+def test_any_prefix_is_completed_from_parts_of_any_size(tmp_path):
+    for size in range(0, len(LOG), 7):
+        assert complete(a_copy(tmp_path, LOG[:size] or None), [LOG], size % 200 + 1) == LOG
+
+
+def test_a_flipped_bit_is_neither_kept_nor_copied(tmp_path):
+    size = len(BATCHES[0])
+    for position in range(len(LOG)):
+        if position % size not in EPOCH:
+            damaged = bytearray(LOG)
+            damaged[position] ^= 0x10
+            assert complete(a_copy(tmp_path, bytes(damaged)), [LOG], size) == LOG, position
+            assert complete(a_copy(tmp_path, None), [bytes(damaged), LOG], size) == LOG, position
+
+
+def test_a_salvage_keeps_every_intact_batch(tmp_path):
+    for number in range(len(BATCHES)):
+        damaged = bytearray(LOG)
+        damaged[number * len(BATCHES[0]) + 65] ^= 1
+        copy = a_copy(tmp_path, bytes(damaged))
+        new, lost_bytes = salvage(OsFiles(), copy._folder, SEGMENT, 0, 7)
+        assert Path(copy._folder.log_of(new)).read_bytes() == b"".join(BATCHES[:number] + BATCHES[number + 1 :])
+        assert lost_bytes == len(BATCHES[0])
+
+
+def test_a_log_whose_sync_failed_is_written_again_even_after_another_generation_was_copied(tmp_path: Path) -> None:
+    files = OsFiles()
+    folder = PartitionFolder(files, str(tmp_path), "t", TOPIC_ID, 0)
+    old = Path(a_copy(tmp_path, LOG).path)
+    mark = Path(folder.file(SEGMENT.id, UNSYNCED))
+    mark.touch()
+
+    def copy_generation(generation: int) -> None:
+        copy = LogCopy(files, folder, replace(SEGMENT, generation=generation))
+        copy.begin()
+        complete(copy, [LOG], len(LOG))
+        copy.finish(-1)
+
+    copy_generation(7)
+    assert mark.exists()
+    folder.remove_log(SEGMENT.id, 7)
+    copy_generation(0)
+    assert not mark.exists()
+    assert old.read_bytes() == LOG

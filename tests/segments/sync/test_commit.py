@@ -1,0 +1,264 @@
+"""The commit thread by itself: what it syncs, in which order, and how it stops."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import threading
+from functools import partial
+from pathlib import Path
+
+import pytest
+from support.crash_disk import CrashDisk
+from support.segment_stores import TOPIC_ID, batch
+
+from walrusmq.protocol.errors import KafkaError, KafkaStorageError
+from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.segments.counters import StoreCounters
+from walrusmq.segments.log.handles import HandlePool, LogFile
+from walrusmq.segments.log.open_log import OpenLog
+from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
+from walrusmq.segments.segment import OpenSegment
+from walrusmq.segments.sync import commit
+from walrusmq.segments.sync.commit import Acknowledgements, CommitThread, LogSync
+
+
+class Bench:
+    """Some logs and a commit thread, without partitions."""
+
+    def __init__(self, folder: Path, interval_ms: int = 1000, max_open_files: int = 100) -> None:
+        self.disk = CrashDisk(folder)
+        self.pool = HandlePool(self.disk, max_open_files)
+        self.counters = StoreCounters()
+        self.commit = CommitThread(self.disk, interval_ms, self.counters, TimeSlicer())
+        self.folder = folder
+        self.done: list[tuple[str, int, OSError | None]] = []
+        self._names: dict[OpenLog, str] = {}
+        self._reported = asyncio.Event()
+
+    def log(self, name: str) -> OpenLog:
+        folder = PartitionFolder(self.disk, str(self.folder), "t", TOPIC_ID, len(self._names))
+        log = OpenLog(OpenSegment(1, 1, 0, 0, (1,)), folder, LogFile(self.pool, folder.file(1, LOG)), self.disk)
+        self._names[log] = name
+        return log
+
+    def write(self, log: OpenLog) -> None:
+        data = memoryview(batch("x"))
+        log.write(data)
+        log.advance(len(data), 1, 0)
+
+    def report(self, sync: LogSync) -> None:
+        self.done.append((self._names[sync.log], sync.end_offset, sync.error))
+        self._reported.set()
+
+    async def until(self, count: int) -> None:
+        async with asyncio.timeout(20):
+            while len(self.done) < count:
+                self._reported.clear()
+                await self._reported.wait()
+
+
+async def test_no_thread_before_the_first_sync_and_none_after_the_stop(tmp_path: Path) -> None:
+    threads = threading.active_count()
+    bench = Bench(tmp_path)
+    log = bench.log("a")
+    bench.write(log)
+    assert threading.active_count() == threads
+    bench.commit.request(log, bench.report)
+    await bench.until(1)
+    assert threading.active_count() == threads + 1
+    await bench.commit.stop()
+    await bench.commit.stop()
+    bench.commit.request(log, bench.report)  # as by a seal that is still under way
+    await asyncio.sleep(0)
+    assert threading.active_count() == threads
+    bench.pool.close()
+
+
+async def test_a_sync_covers_what_was_written_before_it_began_and_no_more(tmp_path: Path) -> None:
+    bench = Bench(tmp_path)
+    log = bench.log("a")
+    bench.write(log)
+    bench.commit.request(log, bench.report)
+    with bench.disk.held("fdatasync"):
+        await asyncio.sleep(0.01)
+        bench.write(log)
+        bench.write(log)
+    await bench.until(1)
+    assert bench.done == [("a", 1, None)]
+    bench.commit.request(log, bench.report)
+    await bench.until(2)
+    assert bench.done[1] == ("a", 3, None)
+    await bench.commit.stop()
+    bench.pool.close()
+
+
+async def test_urgent_syncs_run_before_interval_syncs(tmp_path: Path) -> None:
+    bench = Bench(tmp_path, interval_ms=1)
+    dirty = [bench.log(f"dirty {number}") for number in range(5)]
+    urgent = bench.log("urgent")
+    for log in [*dirty, urgent]:
+        bench.write(log)
+    with bench.disk.held("fdatasync"):
+        for log in dirty:
+            bench.commit.request_later(log, bench.report)
+        await asyncio.sleep(0.02)
+        bench.commit.request(urgent, bench.report)
+        await asyncio.sleep(0.02)
+    await bench.until(6)
+    assert [name for name, _, _ in bench.done].index("urgent") <= 1
+    await bench.commit.stop()
+    bench.pool.close()
+
+
+async def test_a_log_whose_sync_failed_is_never_synced_again(tmp_path: Path) -> None:
+    bench = Bench(tmp_path)
+    broken, whole = bench.log("broken"), bench.log("whole")
+    for log in (broken, whole):
+        bench.write(log)
+    bench.disk.fail("fdatasync", errno.EIO, path=broken.file.path)
+    for _ in range(2):
+        bench.commit.request(broken, bench.report)
+        bench.commit.request(whole, bench.report)
+        await bench.until(2)
+        assert [(name, error is None) for name, _, error in bench.done] == [("broken", False), ("whole", True)]
+        bench.done.clear()
+    assert bench.disk.calls.count("fdatasync") == 1 + 2
+    assert bench.counters.failed_syncs == 1
+    await bench.commit.stop()
+    bench.pool.close()
+
+
+async def test_a_folder_that_cannot_be_synced_fails_the_sync(tmp_path: Path) -> None:
+    bench = Bench(tmp_path)
+    log = bench.log("a")
+    bench.write(log)
+    bench.disk.fail("sync_folder", errno.EIO)
+    bench.commit.request(log, bench.report)
+    await bench.until(1)
+    assert bench.done[0][2] is not None
+    await bench.commit.stop()
+    bench.pool.close()
+
+
+async def test_files_that_had_to_be_closed_are_synced_by_their_path(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(commit, "MAX_PINNED", 2)
+    bench = Bench(tmp_path, max_open_files=3)
+    logs = [bench.log(str(number)) for number in range(20)]
+    for log in logs:
+        bench.write(log)
+        bench.commit.request(log, bench.report)
+    await bench.until(20)
+    assert {error for _, _, error in bench.done} == {None}
+    assert bench.disk.calls.count("fdatasync") == 20
+    await bench.commit.stop()
+    bench.pool.close()
+
+
+async def test_a_file_closed_during_its_sync_stays_open_until_it_ends(tmp_path: Path) -> None:
+    bench = Bench(tmp_path)
+    log = bench.log("a")
+    bench.write(log)
+    with bench.disk.held("fdatasync"):
+        bench.commit.request(log, bench.report)
+        await asyncio.sleep(0.01)
+        handle = log.file.handle
+        assert handle is not None
+        log.file.close()
+        assert handle.fd >= 0
+    await bench.until(1)
+    assert bench.done == [("a", 1, None)]
+    assert handle.fd == -1
+    await bench.commit.stop()
+
+
+async def test_an_unexpected_exception_is_reported_as_a_failed_sync(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    bench = Bench(tmp_path)
+    log = bench.log("a")
+    bench.write(log)
+
+    def broken(fd: int) -> None:
+        raise ZeroDivisionError("a fault of ours")
+
+    bench.disk.fdatasync = broken  # type: ignore[assignment,method-assign]
+    bench.commit.request(log, bench.report)
+    await bench.until(1)
+    assert "ZeroDivisionError: a fault of ours" in str(bench.done[0][2])
+    assert "failed unexpectedly" in caplog.text
+    await bench.commit.stop()
+    bench.pool.close()
+
+
+async def test_a_forgotten_log_is_not_synced(tmp_path: Path) -> None:
+    bench = Bench(tmp_path, interval_ms=1)
+    log = bench.log("a")
+    bench.write(log)
+    bench.commit.request(log, bench.report)
+    bench.commit.request_later(log, bench.report)
+    bench.commit.request_within(log, bench.report, 1)
+    bench.commit.forget(log)
+    await asyncio.sleep(0.01)
+    await bench.commit.stop()
+    assert bench.done == []
+    bench.pool.close()
+
+
+def test_callbacks_run_in_order_up_to_the_synced_offset() -> None:
+    waiting = Acknowledgements()
+    called: list[tuple[int, KafkaError | None]] = []
+    waiting.release(100)
+    for end_offset in (3, 5, 5, 9):
+        waiting.add(end_offset, lambda error, end=end_offset: called.append((end, error)))  # type: ignore[misc]
+    waiting.release(2)
+    assert called == []
+    waiting.release(5)
+    assert called == [(3, None), (5, None), (5, None)]
+    assert len(waiting) == 1
+
+
+def test_a_failure_is_delivered_once_to_every_waiter() -> None:
+    waiting = Acknowledgements()
+    errors: list[KafkaError | None] = []
+    waiting.add(3, errors.append)
+    waiting.add(5, errors.append)
+    error = KafkaStorageError("broken")
+    waiting.fail(error)
+    waiting.fail(error)
+    waiting.release(10)
+    assert errors == [error, error]
+    assert len(waiting) == 0
+
+
+def test_a_callback_may_register_another() -> None:
+    waiting = Acknowledgements()
+    called: list[int] = []
+
+    def again(number: int, error: KafkaError | None) -> None:
+        called.append(number)
+        if number < 3:
+            waiting.add(number + 1, partial(again, number + 1))
+
+    waiting.add(1, partial(again, 1))
+    waiting.release(2)
+    assert called == [1, 2]
+    waiting.release(3)
+    assert called == [1, 2, 3]
+
+
+async def test_a_late_sync_makes_no_file_in_a_folder_that_is_being_removed(tmp_path: Path) -> None:
+    bench = Bench(tmp_path)
+    log = bench.log("a")
+    bench.write(log)
+    log.file.close()
+    bench.disk.unlink(log.file.path)
+    before = set(bench.disk.listdir(log.folder.path))
+    bench.commit.request(log, bench.report)
+    await bench.until(1)
+    await bench.commit.stop()
+    bench.pool.close()
+    assert isinstance(bench.done[0][2], FileNotFoundError)
+    assert set(bench.disk.listdir(log.folder.path)) == before
