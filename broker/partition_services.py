@@ -48,14 +48,14 @@ class PartitionManager:
         self._store = store
         self._cluster = cluster
         self.leases = Leases(me, image, store.shared.lease, metrics, parts.lifecycle)
-        self.rollovers = Rollovers(me, image, proposer, metrics, store.appends, cluster.request)
+        self.rollovers = Rollovers(me, image, proposer, metrics, store.appends, cluster.call)
         earlier = EarlierBatches(image, settings, clock, cluster.request)
         store.appends.look_for_earlier = earlier.look_for
         self.hand_overs = HandOvers(image, cluster.request, earlier)
         self.led = LedPartitions(me, image, settings, store, self.rollovers, slicer, self.hand_overs)
-        self._remote_reads = store.shared.elsewhere = RemoteReads(cluster.request, image.is_live)
+        self._remote_reads = store.shared.elsewhere = RemoteReads(cluster.call, image.is_live)
         self._sealed: SealedCopies | None = None
-        self.requested_rollovers = RequestedRollovers(me, image, proposer, self.led, self.rollovers, cluster.request)
+        self.requested_rollovers = RequestedRollovers(me, image, proposer, self.led, self.rollovers, cluster.call)
         self.retention = Retention(clock, proposer, self.led, self.rollovers, metrics, slicer)
         self._monitor = Monitor(settings, clock, image, proposer, self.led, self.rollovers, self.retention)
         self._rebalancing = Rebalancing(settings, image, proposer, self.requested_rollovers, slicer)
@@ -185,7 +185,7 @@ class PartitionManager:
         if self._sealed is None:
             from walrusmq.broker.repair.assembly import SealedCopies
 
-            self._sealed = SealedCopies(self._parts, self._store, self._cluster.request, self.led.log_config)
+            self._sealed = SealedCopies(self._parts, self._store, self._cluster.call, self.led.log_config)
         return self._sealed
 
     def _start_sealed(self, *_: object) -> None:
@@ -212,5 +212,5 @@ class PartitionManager:
         reads = PeerRequests(parts.image, parts.settings, self._store, self.led, self._cluster.has_applied, is_leaving)
         handlers = {**reads.peer_handlers(), **self.requested_rollovers.peer_handlers(), **self.sealed.peer_handlers()}
         handlers |= self._shared_segments().peer_handlers()
-        copy_reads = CopyReads(self._store, self._cluster.request)
+        copy_reads = CopyReads(self._store, self._cluster.call)
         return {**handlers, ReadCopyRequest: copy_reads.answer}

@@ -18,6 +18,7 @@ from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
 from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.raft.types import NOBODY, Message
 from walrusmq.consensus.transport.counters import TransportCounters
+from walrusmq.protocol.errors import error_for
 from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.runtime.address import Address, HostPort, is_loopback
 from walrusmq.runtime.sockets import bound_socket, naming_setting
@@ -25,7 +26,7 @@ from walrusmq.runtime.sockets import bound_socket, naming_setting
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.multi_node import MultiNode
     from walrusmq.broker.cluster.node_status import Described
-    from walrusmq.broker.cluster.peer_handlers import PeerHandler, StreamHandler
+    from walrusmq.broker.cluster.peer_handlers import AnswerHere, PeerHandler, StreamHandler
     from walrusmq.broker.cluster.removal import Outcome
     from walrusmq.protocol.messages.internal.describe_members import DescribeMembersResponse
 
@@ -231,8 +232,23 @@ class Cluster:
         """Translate a listen address into one that other machines can reach."""
         return listen if self._multi_node is None else self._multi_node.peers.reached_at(listen)
 
+    async def call(self, node_id: int, request: Any, timeout_ms: float, here: AnswerHere | None = None) -> Any:
+        """Ask a node, and return its response unless that is an error.
+
+        If the node is this one, ``here`` answers, without a time limit: a single node has no transport.
+        Raises the node's KafkaError if it refuses, NotSent if the request certainly had no effect, and OutcomeUnknown
+        if it may have had one.
+        """
+        if here is not None and node_id == self._parts.me.node_id:
+            response = await here(request)
+        else:
+            response = await self.request(node_id, request, timeout_ms)
+        if response.error_code:
+            raise error_for(response.error_code, response.error_message or "")
+        return response
+
     async def request(self, node_id: int, request: Any, timeout_ms: float) -> Any:
-        """Send a request to another node. Raises NotSent, OutcomeUnknown."""
+        """Like `call`, for a caller that needs the response even if it is an error. Raises NotSent, OutcomeUnknown."""
         if self._multi_node is None:
             from walrusmq.consensus.transport.errors import PeerUnreachable
 

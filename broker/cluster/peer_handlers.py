@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any
+from typing import Any, Protocol
 
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import InvalidRequest, KafkaError
@@ -18,6 +18,14 @@ PeerHandler = Callable[[Any, Peer], Awaitable[Any]]
 
 StreamHandler = Callable[[Any, Peer, Callable[[Any], None]], None]
 """See `Receiver.streamed`."""
+AnswerHere = Callable[[Any], Awaitable[Any]]
+"""Returns this node's response to its own request, or raises a KafkaError."""
+
+
+class CallPeer(Protocol):
+    """`Cluster.call`, for the parts that need nothing else of the cluster."""
+
+    async def __call__(self, node_id: int, request: Any, timeout_ms: float, here: AnswerHere | None = None) -> Any: ...
 
 
 class PeerHandlers:

@@ -13,6 +13,7 @@ from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from walrusmq.broker.cluster.peer_handlers import AnswerHere
 from walrusmq.broker.coordination.state_log import state_partition
 from walrusmq.broker.groups.share.share_state import Claim, ShareKey, ShareState, Update, pack_runs
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
@@ -34,7 +35,7 @@ from walrusmq.protocol.messages.internal.change_share_states import (
 from walrusmq.protocol.messages.internal.describe_ends import DescribeEndsRequest, DescribeEndsResponse
 from walrusmq.protocol.messages.internal.void_share_states import VoidShareStatesRequest, VoidShareStatesResponse
 from walrusmq.runtime.backoff import doubling_pauses_s
-from walrusmq.runtime.batcher import Batcher
+from walrusmq.runtime.batcher import NodeBatcher
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import batches
 
@@ -93,7 +94,7 @@ class ShareStore:
         self._sequences = count(1)
         self._gathered: dict[str, list[tuple[PartitionId, Claim | Update, Changed]]] = defaultdict(list)
         """By group: the changes that will be passed on in the next turn of the loop."""
-        self._batchers: dict[int, Batcher[ShareStateChange, ShareStateAnswer]] = {}
+        self._batcher = NodeBatcher(self._request, MAX_CHANGES, MAX_REQUESTS)
         self._tasks = Tasks(logger)
         self._is_stopped = False
 
@@ -143,7 +144,7 @@ class ShareStore:
                 indexes=[index for _, index in partitions],
                 state_epochs=[states[partition].state_epoch for partition in partitions],
             )
-            await (self.void(request) if node_id == self._me.node_id else self._ask_leader(node_id, request))
+            await self._ask_leader(node_id, request, self.void)
 
         await asyncio.gather(*(tell(*each) for each in self._by_leader(states).items()))
 
@@ -155,8 +156,7 @@ class ShareStore:
         async def ask(node_id: int, some: list[PartitionId]) -> None:
             request = DescribeEndsRequest(topic_ids=[each[0] for each in some], indexes=[each[1] for each in some])
             request.group_id = group_id
-            is_here = node_id == self._me.node_id
-            response = await (self.describe_ends(request) if is_here else self._ask_leader(node_id, request))
+            response = await self._ask_leader(node_id, request, self.describe_ends)
             if response is None:
                 silent.add(node_id)
                 return
@@ -236,12 +236,10 @@ class ShareStore:
         return image.open.leader
 
     async def _send(self, node_id: int, change: ShareStateChange, changed: Changed) -> None:
-        if node_id not in self._batchers:
-            self._batchers[node_id] = Batcher(partial(self._request, node_id), MAX_CHANGES, MAX_REQUESTS)
         outcome: ShareState | KafkaError = CoordinatorNotAvailable(f"the request to node {node_id} was given up")
         try:
             async with asyncio.timeout(CHANGE_TIMEOUT_MS / 1000):
-                outcome = _outcome(change, await self._batchers[node_id].call(change))
+                outcome = _outcome(change, await self._batcher.call(node_id, change))
         except (TransportError, KafkaError, TimeoutError) as error:
             outcome = CoordinatorNotAvailable(f"node {node_id} didn't answer: {error}")
         finally:
@@ -249,9 +247,7 @@ class ShareStore:
 
     async def _request(self, node_id: int, changes: list[ShareStateChange]) -> list[ShareStateAnswer]:
         request = ChangeShareStatesRequest(applied_index=self._image.applied_index, changes=changes)
-        response: ChangeShareStatesResponse = await self._cluster.request(node_id, request, CHANGE_TIMEOUT_MS)
-        if response.error_code:
-            raise error_for(response.error_code, response.error_message or "")
+        response: ChangeShareStatesResponse = await self._cluster.call(node_id, request, CHANGE_TIMEOUT_MS)
         return response.answers
 
     def _by_leader(self, partitions: Iterable[PartitionId]) -> dict[int, list[PartitionId]]:
@@ -262,14 +258,13 @@ class ShareStore:
                 by_leader[topic.partitions[index].open.leader].append((topic_id, index))
         return by_leader
 
-    async def _ask_leader(self, node_id: int, request: Any) -> Any:
+    async def _ask_leader(self, node_id: int, request: Any, here: AnswerHere) -> Any:
         """The response, or None if there is none."""
         try:
-            response = await self._cluster.request(node_id, request, LEADER_TIMEOUT_MS)
-        except TransportError as error:
+            return await self._cluster.call(node_id, request, LEADER_TIMEOUT_MS, here)
+        except (TransportError, KafkaError) as error:
             logger.info("node %d didn't answer a share group's coordinator: %s", node_id, error)
             return None
-        return None if response.error_code else response
 
 
 def _settle(future: asyncio.Future[ShareState | KafkaError], outcome: ShareState | KafkaError) -> None:

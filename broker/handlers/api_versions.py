@@ -12,7 +12,7 @@ from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
 from walrusmq.broker.security.gateway_tokens import TOKEN_BYTES, Client
 from walrusmq.broker.server.handling import EncodedResponse, handles
 from walrusmq.protocol.codec import codec
-from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.api_versions import (
     ApiVersion,
@@ -99,10 +99,10 @@ async def _client_of(gateway_id: int, token: bytes, context: Context) -> Client 
     try:
         request = IdentifyClientRequest(token=token, binding=binding)
         async with node.gateway_tokens.checks:
-            response = await node.cluster.request(gateway_id, request, IDENTIFY_TIMEOUT_MS)
-    except TransportError:
+            response = await node.cluster.call(gateway_id, request, IDENTIFY_TIMEOUT_MS)
+    except (TransportError, KafkaError):
         return None
-    return None if response.error_code else Client(response.principal, response.host)
+    return Client(response.principal, response.host)
 
 
 def _encoded(context: Context) -> EncodedResponse:

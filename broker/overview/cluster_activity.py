@@ -7,11 +7,12 @@ from collections.abc import Iterable, Iterator
 from copy import copy
 from typing import TYPE_CHECKING, NamedTuple
 
-from walrusmq.broker.cluster.peer_handlers import SendRequest
+from walrusmq.broker.cluster.peer_handlers import CallPeer
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.overview.record_times import sealed_at
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.acls import Operation, ResourceType
+from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.internal.describe_activity import (
     DescribeActivityRequest,
     DescribeActivityResponse,
@@ -26,7 +27,6 @@ from walrusmq.protocol.messages.internal.describe_record_times import (
 )
 
 if TYPE_CHECKING:
-    from walrusmq.broker.data_folder import NodeIdentity
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.image_parts import TopicImage
     from walrusmq.broker.overview.own_activity import OwnActivity
@@ -58,16 +58,14 @@ class ClusterActivity:
 
     def __init__(
         self,
-        me: NodeIdentity,
         image: ClusterImage,
         own: OwnActivity,
-        send_request: SendRequest,
+        call_peer: CallPeer,
     ) -> None:
-        """``own`` answers for this node, ``send_request`` sends a request to another one."""
-        self._me = me
+        """``own`` answers for this node."""
         self._image = image
         self._own = own
-        self._send_request = send_request
+        self._call_peer = call_peer
         self._ends: dict[bytes, dict[int, OpenEnd]] = {}
         """By topic id and partition. Partitions that nobody has used aren't there."""
         self.nodes: dict[int, DescribeActivityResponse] = {}
@@ -187,23 +185,19 @@ class ClusterActivity:
     async def _ask_times(self, holder: int, places: list[RecordPlace]) -> list[int]:
         topic_ids, indexes, offsets = map(list, zip(*places, strict=True))
         request = DescribeRecordTimesRequest(topic_ids=topic_ids, indexes=indexes, offsets=offsets)
-        response: DescribeRecordTimesResponse
-        if holder == self._me.node_id:
-            response = await self._own.record_times(request)
-        else:
-            try:
-                response = await self._send_request(holder, request, TIMEOUT_MS)
-            except TransportError:
-                return []
+        try:
+            response: DescribeRecordTimesResponse = await self._call_peer(
+                holder, request, TIMEOUT_MS, self._own.record_times
+            )
+        except (TransportError, KafkaError):
+            return []
         return response.timestamps
 
     async def _describe(self, node_id: int) -> DescribeActivityResponse | str:
-        if node_id == self._me.node_id:
-            return await self._own.describe()
         try:
-            response: DescribeActivityResponse = await self._send_request(
-                node_id, DescribeActivityRequest(), TIMEOUT_MS
+            response: DescribeActivityResponse = await self._call_peer(
+                node_id, DescribeActivityRequest(), TIMEOUT_MS, lambda _: self._own.describe()
             )
-        except TransportError as error:
+        except (TransportError, KafkaError) as error:
             return str(error)
-        return response if not response.error_code else str(response.error_message)
+        return response

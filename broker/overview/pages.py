@@ -81,7 +81,7 @@ class OverviewPages:
         """How many clients wait for each page, by path."""
 
     def _new_activity(self) -> ClusterActivity:
-        return ClusterActivity(self._node.me, self._image, self._own, self._node.cluster.request)
+        return ClusterActivity(self._image, self._own, self._node.cluster.call)
 
     async def answer(self, request: HttpRequest) -> HttpResponse:
         """The file or the stream that is asked for."""

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from walrusmq.consensus.transport.errors import TransportError
-from walrusmq.protocol.errors import KafkaStorageError
+from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.protocol.messages.internal.find_timestamp import FindTimestampRequest, FindTimestampResponse
 from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest, ReadSegmentResponse
 from walrusmq.runtime.tasks import Tasks
@@ -22,7 +22,7 @@ from walrusmq.segments.reads.committed_reads import RecordsWithAborts
 from walrusmq.segments.segment import Abort, SealedSegment
 
 if TYPE_CHECKING:
-    from walrusmq.broker.cluster.peer_handlers import SendRequest
+    from walrusmq.broker.cluster.peer_handlers import CallPeer
     from walrusmq.protocol.frames import FileRegion
     from walrusmq.segments.resources import RemoteReader
 
@@ -65,11 +65,11 @@ class _Kept(NamedTuple):
 class RemoteReads:
     """The `RemoteReader` of a node's store. Used on the event loop."""
 
-    def __init__(self, send_request: SendRequest, is_live: Callable[[int], bool] = lambda node_id: True) -> None:
+    def __init__(self, call_peer: CallPeer, is_live: Callable[[int], bool] = lambda node_id: True) -> None:
         self._is_live = is_live
         self._slow: set[int] = set()
         """The nodes that weren't the first to answer the last request that they got."""
-        self._send_request = send_request
+        self._call_peer = call_peer
         self._kept: OrderedDict[Key, _Kept] = OrderedDict()
         self._kept_bytes = 0
         self._in_flight: dict[Key, set[Partition]] = {}
@@ -222,12 +222,11 @@ class RemoteReads:
     async def _ask(self, holder: int, request: Any) -> Any:
         """A holder's response, or else a KafkaStorageError."""
         try:
-            response = await self._send_request(holder, request, READ_TIMEOUT_MS)
+            return await self._call_peer(holder, request, READ_TIMEOUT_MS)
         except TransportError as error:
             return HolderUnreachable(f"node {holder}, which holds it, can't be reached: {error}")
-        if response.error_code:
-            return KafkaStorageError(f"node {holder}, which holds it, says: {response.error_message}")
-        return response
+        except KafkaError as error:
+            return KafkaStorageError(f"node {holder}, which holds it, says: {error}")
 
     def _keep(self, key: Key, kept: _Kept) -> None:
         self._kept[key] = kept

@@ -14,12 +14,11 @@ from walrusmq.protocol.errors import (
     PolicyViolation,
     ReplicaNotAvailable,
     RequestTimedOut,
-    error_for,
 )
 from walrusmq.protocol.messages.internal.roll_over import ANY_NODE, RollOverRequest, RollOverResponse
 
 if TYPE_CHECKING:
-    from walrusmq.broker.cluster.peer_handlers import PeerHandler, SendRequest
+    from walrusmq.broker.cluster.peer_handlers import CallPeer, PeerHandler
     from walrusmq.broker.data_folder import NodeIdentity
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.proposer import Proposer
@@ -56,14 +55,14 @@ class RequestedRollovers:
         proposer: Proposer,
         led: LedPartitions,
         rollovers: Rollovers,
-        send_request: SendRequest,
+        call_peer: CallPeer,
     ) -> None:
         self._me = me
         self._image = image
         self._proposer = proposer
         self._led = led
         self._rollovers = rollovers
-        self._send_request = send_request
+        self._call_peer = call_peer
 
     def peer_handlers(self) -> Mapping[type, PeerHandler]:
         """The handlers for requests from other nodes."""
@@ -89,30 +88,26 @@ class RequestedRollovers:
         await self._ask(closer, "should take over", request)
 
     async def _ask(self, node_id: int, role: str, request: RollOverRequest) -> None:
-        if node_id == self._me.node_id:
-            await self._do(request)
-            return
         try:
-            response: RollOverResponse = await self._send_request(node_id, request, ASK_TIMEOUT_MS)
+            await self._call_peer(node_id, request, ASK_TIMEOUT_MS, self._do)
         except NotSent as error:
             raise NotLeaderOrFollower(f"node {node_id} {role} and can't be reached: {error}") from None
         except TransportError as error:
             raise RequestTimedOut(f"node {node_id} {role} and didn't answer: {error}") from None
-        if response.error_code:
-            raise error_for(response.error_code, response.error_message or "")
 
     async def _answer(self, request: RollOverRequest, peer: Peer) -> RollOverResponse:
-        await self._do(request)
+        response = await self._do(request)
         await self._proposer.others_have_applied()  # the node that asked may not have heard of the rollover yet
-        return RollOverResponse()
+        return response
 
-    async def _do(self, request: RollOverRequest) -> None:
+    async def _do(self, request: RollOverRequest) -> RollOverResponse:
         if request.reason == RolloverReason.LEADER_LOST:
             await self._close_here(request.topic_id, request.partition)
-            return
-        is_named = request.reason in (RolloverReason.REBALANCE, RolloverReason.AGE)
-        reason = RolloverReason(request.reason) if is_named else RolloverReason.MANUAL
-        await self._roll_over_here(request.topic_id, request.partition, request.next_leader, reason)
+        else:
+            is_named = request.reason in (RolloverReason.REBALANCE, RolloverReason.AGE)
+            reason = RolloverReason(request.reason) if is_named else RolloverReason.MANUAL
+            await self._roll_over_here(request.topic_id, request.partition, request.next_leader, reason)
+        return RollOverResponse()
 
     async def _close_here(self, topic_id: bytes, index: int) -> None:
         """The permission to lose records covers one segment, and ends with the request."""

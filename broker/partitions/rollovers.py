@@ -20,14 +20,14 @@ from walrusmq.broker.metadata.placement import next_in_ring, spread_over_others
 from walrusmq.broker.metadata.transaction_facts import command_aborts, command_transactions
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError, NotEnoughReplicas, NotEnoughReplicasAfterAppend
-from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentRequest, OfferSegmentResponse
+from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentRequest
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.ranked_slots import RankedSlots
 from walrusmq.segments.leader.sealing import SegmentGone, seal
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
 
 if TYPE_CHECKING:
-    from walrusmq.broker.cluster.peer_handlers import SendRequest
+    from walrusmq.broker.cluster.peer_handlers import CallPeer
     from walrusmq.broker.data_folder import NodeIdentity
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.proposer import Proposer
@@ -84,14 +84,14 @@ class Rollovers:
         proposer: Proposer,
         metrics: Metrics,
         appends: AppendQueue,
-        send_request: SendRequest,
+        call_peer: CallPeer,
     ) -> None:
         self._me = me
         self._image = image
         self._proposer = proposer
         self._metrics = metrics
         self._appends = appends
-        self._send_request = send_request
+        self._call_peer = call_peer
         self._running: dict[tuple[Partition, int], asyncio.Task[None]] = {}
         self._began_s: dict[tuple[Partition, int], float] = {}
         self._is_finishing = False
@@ -225,13 +225,13 @@ class Rollovers:
                 producers=encode_snapshot(partition.producers.snapshot(partition.shared.clock.now_ms())),
             )
             try:
-                response: OfferSegmentResponse = await self._send_request(node_id, offer, OFFER_TIMEOUT_MS)
+                await self._call_peer(node_id, offer, OFFER_TIMEOUT_MS)
             except TransportError as error:
                 logger.info("node %d can't lead the next segment of %s: %s", node_id, partition, error)
+            except KafkaError as error:
+                logger.info("node %d won't lead the next segment of %s: %s", node_id, partition, error)
             else:
-                if not response.error_code:
-                    return node_id
-                logger.info("node %d won't lead the next segment of %s: %s", node_id, partition, response.error_message)
+                return node_id
         return self._me.node_id
 
 

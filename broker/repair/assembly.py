@@ -17,7 +17,7 @@ from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from walrusmq.broker.cluster.peer_handlers import PeerHandler, SendRequest
+    from walrusmq.broker.cluster.peer_handlers import CallPeer, PeerHandler
     from walrusmq.broker.metadata.image import TopicImage
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.segments.log_config import LogConfig
@@ -28,14 +28,14 @@ class SealedCopies:
     """Used on the event loop."""
 
     def __init__(
-        self, parts: NodeParts, store: SegmentStore, send_request: SendRequest,
+        self, parts: NodeParts, store: SegmentStore, call_peer: CallPeer,
         log_config: Callable[[TopicImage], LogConfig],
     ) -> None:  # fmt: skip
         self._image = parts.image
         self._store = store
-        copy_reads = CopyReads(store, send_request)
+        copy_reads = CopyReads(store, call_peer)
         self.transfers = Transfers(parts, store, copy_reads, RepairRoom(parts, store, log_config).check)
-        self.changes = HolderChanges(parts, self.transfers, send_request)
+        self.changes = HolderChanges(parts, self.transfers, call_peer)
         self.reconciler = Reconciler(parts, self.changes, log_config)
         self.inventory = Inventory(parts, store, self.changes, copy_reads, log_config)
         self._scrubber = Scrubber(parts, store, self.transfers)

@@ -8,9 +8,9 @@ from __future__ import annotations
 from functools import partial
 from typing import NamedTuple
 
-from walrusmq.broker.cluster.peer_handlers import SendRequest
+from walrusmq.broker.cluster.peer_handlers import CallPeer
 from walrusmq.consensus.transport.hello import Peer
-from walrusmq.protocol.errors import InvalidRequest, KafkaStorageError, error_for
+from walrusmq.protocol.errors import InvalidRequest, KafkaError, KafkaStorageError
 from walrusmq.protocol.messages.internal.read_copy import ReadCopyRequest, ReadCopyResponse
 from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.sealed.copied_files import COPIED, copied_path, read_part
@@ -31,9 +31,9 @@ class LogName(NamedTuple):
 class CopyReads:
     """Used on the event loop."""
 
-    def __init__(self, store: SegmentStore, send_request: SendRequest) -> None:
+    def __init__(self, store: SegmentStore, call_peer: CallPeer) -> None:
         self._store = store
-        self._send_request = send_request
+        self._call_peer = call_peer
 
     async def read(self, node_id: int, log: LogName, file: str, position: int, end: int = -1) -> bytes:
         """The next part of a file on that node, or nothing at its end. Raises KafkaError, TransportError."""
@@ -48,9 +48,10 @@ class CopyReads:
         return (await self._ask(node_id, ReadCopyRequest(**log._asdict(), file=LOG, end=0))).written_ms
 
     async def _ask(self, node_id: int, request: ReadCopyRequest) -> ReadCopyResponse:
-        response: ReadCopyResponse = await self._send_request(node_id, request, TIMEOUT_MS)
-        if response.error_code:
-            raise error_for(response.error_code, f"node {node_id} says: {response.error_message}")
+        try:
+            response: ReadCopyResponse = await self._call_peer(node_id, request, TIMEOUT_MS)
+        except KafkaError as error:
+            raise type(error)(f"node {node_id} says: {error}") from None
         return response
 
     async def answer(self, request: ReadCopyRequest, peer: Peer) -> ReadCopyResponse:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.metadata.commands import COPIES_LEVEL, CompactSegment, Confirmation, MoveSegment, SetHolders
@@ -15,12 +16,12 @@ from walrusmq.broker.metadata.image import StaleMove
 from walrusmq.broker.metadata.transaction_facts import command_aborts
 from walrusmq.broker.repair.transfers import ANSWER_S, find_sealed, name_of
 from walrusmq.consensus.transport.errors import TransportError
-from walrusmq.protocol.errors import KafkaError, RequestTimedOut, error_for
-from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest, CopySegmentResponse
+from walrusmq.protocol.errors import KafkaError, RequestTimedOut
+from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest
 from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest
 
 if TYPE_CHECKING:
-    from walrusmq.broker.cluster.peer_handlers import SendRequest
+    from walrusmq.broker.cluster.peer_handlers import CallPeer
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.repair.transfers import Transfers
     from walrusmq.segments.sealed.local_segments import LocalSegment
@@ -35,11 +36,11 @@ Answers = dict[int, "Confirmation | KafkaError"]
 class HolderChanges:
     """``current`` is always the segment as the change found it. Used on the event loop."""
 
-    def __init__(self, parts: NodeParts, transfers: Transfers, send_request: SendRequest) -> None:
+    def __init__(self, parts: NodeParts, transfers: Transfers, call_peer: CallPeer) -> None:
         self._me = parts.me
         self._image = parts.image
         self._proposer = parts.proposer
-        self._send_request = send_request
+        self._call_peer = call_peer
         self._can_transfer: dict[int, tuple[int, bool]] = {}
         """By node, with its incarnation."""
         self.transfers = transfers
@@ -59,10 +60,13 @@ class HolderChanges:
             return True
         if self._can_transfer.get(node_id, (None, False))[0] != node.incarnation:
             try:
-                response: CopySegmentResponse = await self._send_request(node_id, CopySegmentRequest(), ASK_TIMEOUT_MS)
+                await self._call_peer(node_id, CopySegmentRequest(), ASK_TIMEOUT_MS)
             except TransportError as error:
                 raise RequestTimedOut(f"node {node_id} can't be reached: {error}") from error
-            self._can_transfer[node_id] = node.incarnation, not response.error_code
+            except KafkaError:
+                self._can_transfer[node_id] = node.incarnation, False
+            else:
+                self._can_transfer[node_id] = node.incarnation, True
         return self._can_transfer[node_id][1]
 
     async def ask(
@@ -85,20 +89,16 @@ class HolderChanges:
     async def _ask(self, node_id: int, request: HoldSegmentRequest) -> Confirmation | KafkaError:
         node = self._image.nodes.get(node_id)
         confirmation = Confirmation(node_id=node_id, incarnation=-1 if node is None else node.incarnation)
+        here = partial(self.transfers.hold, asker=node_id)
         while self._image.is_current(node_id, confirmation.incarnation):
             if not request.size_bytes:
                 return confirmation
             try:
-                if node_id == self._me.node_id:  # a single node has no transport
-                    response = await self.transfers.hold(request, node_id)
-                else:
-                    response = await self._send_request(node_id, request, ASK_TIMEOUT_MS)
+                response = await self._call_peer(node_id, request, ASK_TIMEOUT_MS, here)
             except TransportError as error:
                 return RequestTimedOut(f"it can't be reached: {error}")
             except KafkaError as error:
                 return error
-            if response.error_code:
-                return error_for(response.error_code, response.error_message or "")
             if response.is_held:
                 return confirmation
         return RequestTimedOut("it has stopped")

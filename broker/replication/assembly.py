@@ -63,8 +63,8 @@ class SharedSegments:
             on_failed_sync=self._report_loss,
         )  # fmt: skip
         self._followers = Followers(parts, store, led.log_config, has_opened)
-        self._answers = Answers(parts, store, CopyReads(store, cluster.request), led.log_config, has_opened)
-        questions = Questions(parts, cluster.request, self._answers, lambda: self.stream.max_lag_ms)
+        self._answers = Answers(parts, store, CopyReads(store, cluster.call), led.log_config, has_opened)
+        questions = Questions(parts, cluster.call, self._answers, lambda: self.stream.max_lag_ms)
         self.seals = Seals(parts, questions, self._rejoins)
         self.failover = Failover(parts, store, led, questions, self._answers, self.seals, rollovers.slots)
         self._member_changes = MemberChanges(parts, led, rollovers, self._rejoins)

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from functools import partial
 
-from walrusmq.broker.cluster.peer_handlers import SendRequest
+from walrusmq.broker.cluster.peer_handlers import CallPeer
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.replication.answers import LONGEST_MS, Answers
 from walrusmq.consensus.transport.errors import TransportError
@@ -16,8 +16,9 @@ from walrusmq.protocol.messages.internal.close_segments import (
     CloseSegmentsRequest,
     CloseSegmentsResponse,
     Question,
+    Step,
 )
-from walrusmq.runtime.batcher import Batcher
+from walrusmq.runtime.batcher import NodeBatcher
 
 MAX_QUESTIONS = 50
 """The limit for one request. Each may carry the state of thousands of producers."""
@@ -32,29 +33,24 @@ ASK_AGAIN_S = 0.005
 class Questions:
     """Waits for an answer as long as the node makes progress, so a long queue at its disk is no failure."""
 
-    def __init__(
-        self, parts: NodeParts, send_request: SendRequest, answers: Answers, max_lag_ms: Callable[[], int]
-    ) -> None:
-        self._me = parts.me
+    def __init__(self, parts: NodeParts, call_peer: CallPeer, answers: Answers, max_lag_ms: Callable[[], int]) -> None:
         self._image = parts.image
-        self._send_request = send_request
+        self._call_peer = call_peer
         self._answers = answers
         self._max_lag_ms = max_lag_ms
-        self._batchers: dict[tuple[int, int], Batcher[Question, Answer]] = {}
-        """By node and step, so that a slow step doesn't hold up a quick one."""
+        self._batchers = {int(step): NodeBatcher(self._send, MAX_QUESTIONS) for step in Step}
+        """By step, so that a slow step doesn't hold up a quick one."""
         self._advanced_s: dict[int, float] = {}
         """When each node last reported that its disk gets work done."""
 
     async def ask(self, node_id: int, question: Question) -> Answer:
         """Ask any node, even this one. If it makes no progress for the time that a follower has, that is the error."""
-        key, loop = (node_id, question.step), asyncio.get_running_loop()
-        if key not in self._batchers:
-            self._batchers[key] = Batcher(partial(self._send, node_id), MAX_QUESTIONS)
+        loop = asyncio.get_running_loop()
         asked_s = loop.time()
         while loop.time() < (until_s := self._deadline_s(node_id, asked_s)):
             try:
                 async with asyncio.timeout_at(until_s):
-                    answer = await self._batchers[key].call(question)
+                    answer = await self._batchers[question.step].call(node_id, question)
             except TimeoutError:
                 continue  # the deadline may have moved
             except TransportError as error:
@@ -76,16 +72,11 @@ class Questions:
         request = CloseSegmentsRequest(
             applied_index=self._image.applied_index, timeout_ms=self._patience_ms // REPORTS, questions=questions
         )
-        response: CloseSegmentsResponse
+        here = partial(self._answers.answer_in_time, closer=node_id)
         try:
-            if node_id == self._me.node_id:
-                response = await self._answers.answer_in_time(request, node_id)
-            else:
-                response = await self._send_request(node_id, request, self._patience_ms)
+            response: CloseSegmentsResponse = await self._call_peer(node_id, request, self._patience_ms, here)
         except KafkaError as error:
-            response = CloseSegmentsResponse(error_code=error.code, error_message=str(error))
-        if response.error_code:
-            return [Answer(error_code=response.error_code, error_message=response.error_message)] * len(questions)
+            return [Answer(error_code=error.code, error_message=str(error))] * len(questions)
         if response.has_advanced:
             self._advanced_s[node_id] = asyncio.get_running_loop().time()
         return response.answers

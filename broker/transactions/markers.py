@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 from walrusmq.broker.metadata.commands import DeleteTopic, RolloverSegment
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.consensus.transport.errors import TransportError
-from walrusmq.protocol.errors import ErrorCode, KafkaError, error_for
+from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.internal.write_markers import (
     MarkedPartition,
     MarkerToWrite,
@@ -26,7 +26,7 @@ from walrusmq.protocol.messages.internal.write_markers import (
 )
 from walrusmq.protocol.records.markers import Marker, encode_marker
 from walrusmq.runtime.backoff import Backoff
-from walrusmq.runtime.batcher import Batcher
+from walrusmq.runtime.batcher import NodeBatcher
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import batches
 from walrusmq.segments.leader.partition import Appended, Partition
@@ -92,7 +92,7 @@ class Markers:
         self._cluster = cluster
         self._append_to_offsets = append_to_offsets
         self._paused: dict[Sending, None] = {}
-        self._batchers: dict[int, Batcher[MarkerToWrite, list[int]]] = {}
+        self._batcher = NodeBatcher(self._request, MAX_MARKERS, MAX_REQUESTS)
         self._tasks = Tasks(logger)
         self._is_stopped = False
         self._image.subscribe(self._follow)
@@ -206,10 +206,8 @@ class Markers:
             is_commit=is_commit,
             partitions=[place for _, place in places],
         )
-        if node_id not in self._batchers:
-            self._batchers[node_id] = Batcher(partial(self._request, node_id), MAX_MARKERS, MAX_REQUESTS)
         try:
-            codes = await self._batchers[node_id].call(marker)
+            codes = await self._batcher.call(node_id, marker)
         except (TransportError, KafkaError) as error:
             logger.debug("node %d didn't take the markers of producer %d: %s", node_id, producer_id, error)
             codes = [int(ErrorCode.NETWORK_EXCEPTION)] * len(places)
@@ -221,9 +219,7 @@ class Markers:
 
     async def _request(self, node_id: int, markers: list[MarkerToWrite]) -> list[list[int]]:
         request = WriteMarkersRequest(applied_index=self._image.applied_index, markers=markers)
-        response: WriteMarkersResponse = await self._cluster.request(node_id, request, TIMEOUT_MS)
-        if response.error_code:
-            raise error_for(response.error_code, response.error_message or "")
+        response: WriteMarkersResponse = await self._cluster.call(node_id, request, TIMEOUT_MS)
         codes = iter(response.error_codes)
         return [list(islice(codes, len(marker.partitions))) for marker in markers]
 

@@ -20,7 +20,6 @@ from walrusmq.protocol.errors import (
     InvalidProducerEpoch,
     KafkaError,
     RequestTimedOut,
-    error_for,
 )
 from walrusmq.protocol.messages.internal.claim_transactions import (
     ClaimTransactionsRequest,
@@ -163,14 +162,12 @@ class Overdue:
 
     async def _ask(self, node_id: int, request: ClaimTransactionsRequest) -> ClaimTransactionsResponse | KafkaError:
         try:
-            if node_id == self._led.node_id:
-                return await self.claim(request)
-            response: ClaimTransactionsResponse = await self._cluster.request(node_id, request, TIMEOUT_MS)
+            response: ClaimTransactionsResponse = await self._cluster.call(node_id, request, TIMEOUT_MS, self.claim)
         except TransportError as error:
             return CoordinatorNotAvailable(str(error))
         except KafkaError as error:
             return error
-        return error_for(response.error_code, response.error_message or "") if response.error_code else response
+        return response
 
     async def _abort_hanging(self, found: _Open) -> None:
         """Write an abort marker with the next epoch, which fences the producer here. Raises a KafkaError."""

@@ -9,7 +9,6 @@ import asyncio
 import contextlib
 import logging
 from collections.abc import Callable, Sequence
-from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -36,7 +35,7 @@ from walrusmq.protocol.messages.internal.issue_tickets import (
     TicketQuestion,
 )
 from walrusmq.runtime.backoff import doubling_pauses_s
-from walrusmq.runtime.batcher import Batcher
+from walrusmq.runtime.batcher import NodeBatcher
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.leader.tickets import TICKET_MS, Origin, Ticket
 
@@ -90,7 +89,7 @@ class Tickets:
         self._coordinator = coordinator
         self._gathering: dict[Question, list[tuple[Key, Done]]] = {}
         """The partitions of the questions that will be asked in the next turn of the loop."""
-        self._batchers: dict[int, Batcher[TicketQuestion, Answers]] = {}
+        self._batcher = NodeBatcher(self._request, MAX_QUESTIONS, MAX_REQUESTS)
         self._tasks = Tasks(logger)
         self._is_stopped = False
 
@@ -191,11 +190,9 @@ class Tickets:
             adds_partitions=question.adds_partitions,
             partitions=[TicketPartition(topic=topic, partition=index) for topic, index in keys],
         )
-        if node_id not in self._batchers:
-            self._batchers[node_id] = Batcher(partial(self._request, node_id), MAX_QUESTIONS, MAX_REQUESTS)
         try:
             async with asyncio.timeout(GIVE_UP_S):
-                return await self._batchers[node_id].call(asked)
+                return await self._batcher.call(node_id, asked)
         except (TransportError, KafkaError, TimeoutError) as error:
             return [CoordinatorNotAvailable(f"node {node_id} didn't answer: {error}")] * len(keys)
 
@@ -217,9 +214,7 @@ class Tickets:
 
     async def _request(self, node_id: int, questions: list[TicketQuestion]) -> list[Answers]:
         request = IssueTicketsRequest(applied_index=self._image.applied_index, questions=questions)
-        response: IssueTicketsResponse = await self._cluster.request(node_id, request, TIMEOUT_MS)
-        if response.error_code:
-            raise error_for(response.error_code, response.error_message or "")
+        response: IssueTicketsResponse = await self._cluster.call(node_id, request, TIMEOUT_MS)
         answers = map(_answer, response.answers)
         return [list(islice(answers, len(question.partitions))) for question in questions]
 

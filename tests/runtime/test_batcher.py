@@ -5,7 +5,8 @@ import asyncio
 import pytest
 from support.waiting import until
 
-from walrusmq.runtime.batcher import MAX_IN_FLIGHT, Batcher
+from walrusmq.runtime.batcher import MAX_IN_FLIGHT, Batcher, NodeBatcher
+from walrusmq.runtime.tasks import end_task
 
 
 class Receiver:
@@ -56,3 +57,19 @@ async def test_a_batch_ends_only_when_its_last_caller_has_left() -> None:
         with pytest.raises(asyncio.CancelledError):
             await call
     await until(lambda: receiver.cancelled)
+
+
+async def test_each_node_gets_its_own_batches_and_a_silent_one_holds_up_no_other() -> None:
+    sent: list[tuple[int, list[str]]] = []
+
+    async def send(node_id: int, items: list[str]) -> list[str]:
+        sent.append((node_id, items))
+        if node_id == 1:
+            await asyncio.Event().wait()
+        return [item.upper() for item in items]
+
+    batcher = NodeBatcher(send, max_items=10, max_in_flight=1)
+    silent = asyncio.create_task(batcher.call(1, "a"))
+    assert await asyncio.gather(batcher.call(2, "b"), batcher.call(2, "c")) == ["B", "C"]
+    assert sent == [(1, ["a"]), (2, ["b", "c"])]
+    await end_task(silent)

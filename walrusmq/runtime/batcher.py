@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import Generic, TypeVar
 
 Item = TypeVar("Item")
@@ -76,3 +77,24 @@ class Batcher(Generic[Item, Outcome]):
         for (_, waiting), outcome in answered:
             if not waiting.done():
                 waiting.set_result(outcome)
+
+
+class NodeBatcher(Generic[Item, Outcome]):
+    """A `Batcher` for each node. The limits apply to each by itself, so a slow node holds up no other."""
+
+    def __init__(
+        self,
+        send: Callable[[int, list[Item]], Awaitable[Sequence[Outcome]]],
+        max_items: int,
+        max_in_flight: int | None = None,
+    ) -> None:
+        """``send`` gets a node's id and its items."""
+        self._send = send
+        self._limits = max_items, max_in_flight
+        self._batchers: dict[int, Batcher[Item, Outcome]] = {}
+
+    async def call(self, node_id: int, item: Item) -> Outcome:
+        """Send the item with the node's next batch, and return its outcome."""
+        if node_id not in self._batchers:
+            self._batchers[node_id] = Batcher(partial(self._send, node_id), *self._limits)
+        return await self._batchers[node_id].call(item)
