@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import logging
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator
@@ -18,6 +17,7 @@ from walrusmq.broker.metadata.topic_ids import new_topic_id
 from walrusmq.broker.metadata.topics import DEFAULT_COUNT, TopicPlanner
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
+from walrusmq.broker.partitions.pending_reads import wait_for_change
 from walrusmq.protocol.errors import (
     CoordinatorNotAvailable,
     CorruptMessage,
@@ -39,8 +39,6 @@ from walrusmq.segments.sync.commit import settles
 
 #: How much is read at a time while loading.
 LOAD_BYTES = 1 << 16
-#: The longest wait between two reads, while an index is rebuilt or another node sends the records.
-LOAD_RETRY_S = 0.1
 #: The least that a topic allows.
 MIN_SEGMENT_BYTES = 1 << 20
 
@@ -252,7 +250,7 @@ class StateLog:
                 return
             data = _read_piece(partition, offset) if offset < partition.high_watermark else None
             if data is None:
-                await _changed(partition)
+                await wait_for_change(partition)
                 continue
             async for batch in self._parts.slicer.each(_batches(partition, offset, data)):
                 if end_offset is not None and batch.header.base_offset >= end_offset:
@@ -293,22 +291,6 @@ async def _durable(partition: Partition) -> None:
     partition.when_durable(partition.log_end_offset, settles(outcome))
     if (error := await outcome) is not None:
         raise error
-
-
-async def _changed(partition: Partition) -> None:
-    """Wait until an empty read is worth retrying."""
-    changed = asyncio.Event()
-
-    def wake(_: Partition) -> None:
-        changed.set()
-
-    partition.watch(wake)
-    try:
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(LOAD_RETRY_S):
-                await changed.wait()
-    finally:
-        partition.unwatch(wake)
 
 
 def coordinator_error(error: KafkaError) -> KafkaError:

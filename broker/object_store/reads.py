@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import Counter
 from functools import partial
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.broker.object_store.objects import BLOCK_BYTES, Block, Table
+from walrusmq.broker.partitions.pending_reads import PendingReads
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.runtime.tasks import SharedWork, Tasks
@@ -37,10 +37,6 @@ MAX_AHEAD_BYTES = 32 << 20
 MAX_AHEAD = 16
 MAX_AWAITED = 32
 """How many blocks are downloaded at once: ahead of consumers, and for those that wait. Each is in memory meanwhile."""
-MAX_READS_PER_PARTITION = 16
-"""The limit on a partition's unfinished reads. When one ends, its waiting fetches try again."""
-RETRY_S = 0.5
-"""How long an error is the answer before the store is asked again."""
 ROOM_POLL_S = 0.02
 WHAT = "be read"
 
@@ -56,18 +52,16 @@ class StoredReads:
         self._downloads = downloads
         self._cache = cache
         self._health = health
-        self._waiting: dict[Place, set[Partition]] = {}
-        self._unfinished: Counter[Partition] = Counter()
-        self._errors: dict[Place, str] = {}
+        self._pending: PendingReads[Place] = PendingReads(logger)
         self._slots = asyncio.Semaphore(MAX_AWAITED)
         self._work = SharedWork()
-        self._tasks = Tasks(logger)
         self._ahead = Tasks(logger)
         self._tables_ahead = Tasks(logger)
 
     async def stop(self) -> None:
         """Cancel the downloads in progress."""
-        for work in (self._tasks, self._tables_ahead, self._ahead, self._work):
+        await self._pending.stop()
+        for work in (self._tables_ahead, self._ahead, self._work):
             await work.end()
 
     def read(
@@ -90,9 +84,10 @@ class StoredReads:
                 if is_first_read:
                     self._read_ahead(partition, segment, table, number, cached.ahead_bytes)
                 return records
-        if (error := self._errors.get((segment.stored_key, offset))) is not None:
+        place = segment.stored_key, offset
+        if (error := self._pending.error(place)) is not None:
             raise KafkaStorageError(f"{partition} can't be read at offset {offset}: {error}")
-        self._begin(partition, segment, offset)
+        self._pending.begin(partition, place, partial(self._load, segment, offset))
         return None
 
     async def first_since(
@@ -158,33 +153,16 @@ class StoredReads:
         records.aborts = cut.aborts
         return records
 
-    def _begin(self, partition: Partition, segment: SealedSegment, offset: int) -> None:
-        place = segment.stored_key, offset
-        if place in self._waiting:
-            self._waiting[place].add(partition)
-        elif self._unfinished[partition] < MAX_READS_PER_PARTITION:
-            self._unfinished[partition] += 1
-            self._waiting[place] = {partition}
-            self._tasks.run(self._load(partition, segment, offset), f"reading {partition}:{segment.id}")
-
-    async def _load(self, reader: Partition, segment: SealedSegment, offset: int) -> None:
-        place = segment.stored_key, offset
+    async def _load(self, segment: SealedSegment, offset: int) -> None:
+        """Get the block with this offset into the cache. Raises StoreError."""
         try:
             table = await self._downloads.table(segment)
             if (number := table.block_at(offset)) < len(table.blocks):
                 await self._await_block(segment, table, number)
-            self._health.worked(WHAT)
         except StoreError as error:
             self._health.failed(WHAT, error)
-            self._errors[place] = str(error)
-            asyncio.get_running_loop().call_later(RETRY_S, self._errors.pop, place, None)
-        finally:
-            self._unfinished[reader] -= 1
-            if not self._unfinished[reader]:
-                del self._unfinished[reader]
-            waiting = self._waiting.pop(place)
-        for partition in waiting:
-            partition.notify()
+            raise
+        self._health.worked(WHAT)
 
     async def _await_block(self, segment: SealedSegment, table: Table, number: int) -> CachedBlock:
         """Raises StoreError."""

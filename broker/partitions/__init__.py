@@ -7,6 +7,7 @@
   ``moves`` remembers what this node has led, and which leader epochs only rotations have outdated.
 - ``retention`` deletes old segments. ``epoch_ends`` tells consumers where a leader epoch ended.
 - ``remote_reads`` reads other nodes' segments, and ``peer_requests`` answers.
+  ``pending_reads`` keeps track of such reads, and lets a caller wait for one.
 - For operators: ``partition_sizes``, ``topic_traffic``, and the ``inspection`` of a segment's files.
 
 Copies and failovers are in `walrusmq.broker.replication` and `walrusmq.broker.repair`, which build on this package.

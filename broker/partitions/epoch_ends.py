@@ -7,12 +7,13 @@ epochs higher numbers when it replayed the metadata log. But consumers commit th
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from bisect import bisect_right
 from operator import attrgetter
 
 from walrusmq.broker.metadata.image_parts import PartitionImage
+from walrusmq.broker.partitions.pending_reads import read_when_ready
 from walrusmq.protocol.errors import KafkaStorageError
+from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.segments.leader.partition import Partition
 
@@ -37,28 +38,19 @@ async def end_of_epoch(partition: Partition, chain: PartitionImage, epoch: int) 
 
 async def _epoch_at(partition: Partition, offset: int) -> int | None:
     """The epoch of the first batch from this offset on, or None if that can't be read now."""
-    changed = asyncio.Event()
-
-    def wake(_: Partition) -> None:
-        changed.set()
-
-    partition.watch(wake)
+    if offset >= partition.high_watermark:
+        return None
     try:
-        with contextlib.suppress(TimeoutError, KafkaStorageError, OSError):
-            async with asyncio.timeout(READ_TIMEOUT_S):
-                while not partition.is_gone and offset < partition.high_watermark:
-                    if (header := _header_at(partition, offset)) is not None:
-                        return parse_header(header).partition_leader_epoch if len(header) >= HEADER_BYTES else None
-                    changed.clear()
-                    await changed.wait()
-    finally:
-        partition.unwatch(wake)
-    return None
+        async with asyncio.timeout(READ_TIMEOUT_S):
+            found = await read_when_ready(partition, offset, max_bytes=1)
+        header = b"" if found is None else _header_in(partition, found)
+    except (TimeoutError, KafkaStorageError, OSError):
+        return None
+    return parse_header(header).partition_leader_epoch if len(header) >= HEADER_BYTES else None
 
 
-def _header_at(partition: Partition, offset: int) -> bytes | None:
-    found = partition.read(offset, 1, minimum_one=True)
-    if found is None or isinstance(found, bytes):
+def _header_in(partition: Partition, found: FileRegion | bytes) -> bytes:
+    if isinstance(found, bytes):
         return found
     try:
         return partition.shared.files.pread(found.handle.fd, HEADER_BYTES, found.position)

@@ -8,15 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import Counter, OrderedDict, defaultdict
+from collections import OrderedDict, defaultdict
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from walrusmq.broker.partitions.pending_reads import PendingReads
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.protocol.messages.internal.find_timestamp import FindTimestampRequest, FindTimestampResponse
 from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest, ReadSegmentResponse
-from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.reads.committed_reads import RecordsWithAborts
 from walrusmq.segments.segment import Abort, SealedSegment
@@ -34,8 +35,6 @@ MAX_KEPT_BYTES = 1 << 26
 """The total limit on prefetched data."""
 MAX_READS_PER_HOLDER = 16
 """How many reads a node is asked for at a time. It keeps each answer in memory until it is sent."""
-MAX_READS_PER_PARTITION = 16
-"""The limit on a partition's unfinished reads. When one ends, its waiting fetches try again."""
 KEEP_S = 10.0
 """How long prefetched data waits. Its consumer may have left, or followed the partition to another node."""
 READ_TIMEOUT_MS = 5_000
@@ -43,8 +42,6 @@ PATIENCE_S = 0.3
 """How long a holder has before the next one is asked too."""
 END_OF_TIME = 2**63 - 1
 """A search for this time reads nothing."""
-RETRY_S = 0.5
-"""How long an error is cached before the holder is asked again."""
 
 Key = tuple[bytes, int, int, int, int]
 """Topic id, partition, segment, generation and offset."""
@@ -55,11 +52,10 @@ class HolderUnreachable(KafkaStorageError):
 
 
 class _Kept(NamedTuple):
-    """The outcome of a read."""
+    """Records that wait for their consumer."""
 
     records: bytes
     next_offset: int
-    error: str | None = None
 
 
 class RemoteReads:
@@ -72,18 +68,16 @@ class RemoteReads:
         self._call_peer = call_peer
         self._kept: OrderedDict[Key, _Kept] = OrderedDict()
         self._kept_bytes = 0
-        self._in_flight: dict[Key, set[Partition]] = {}
-        self._unfinished: Counter[Partition] = Counter()
+        self._pending: PendingReads[Key] = PendingReads(logger)
         self._slots: dict[tuple[int, ...], asyncio.Semaphore] = defaultdict(
             lambda: asyncio.Semaphore(MAX_READS_PER_HOLDER)
         )
-        self._tasks = Tasks(logger)
         self.stored: RemoteReader | None = None
         """Reads from the object store, if this node has one."""
 
     async def stop(self) -> None:
         """Cancel the reads in progress."""
-        await self._tasks.end()
+        await self._pending.stop()
 
     def read(
         self, partition: Partition, segment: SealedSegment, offset: int, max_bytes: int, minimum_one: bool
@@ -92,14 +86,14 @@ class RemoteReads:
         if self._is_only_stored(segment):
             return self._store().read(partition, segment, offset, max_bytes, minimum_one)
         key = partition.topic_id, partition.index, segment.id, segment.generation, offset
+        if (error := self._pending.error(key)) is not None:
+            if segment.stored_key:
+                return self._store().read(partition, segment, offset, max_bytes, minimum_one)
+            raise KafkaStorageError(f"{partition} can't be read at offset {offset}: {error}")
         kept = self._kept.get(key)
         if kept is None:
             self._begin(partition, segment, offset, max_bytes)
             return None
-        if kept.error is not None:
-            if segment.stored_key:
-                return self._store().read(partition, segment, offset, max_bytes, minimum_one)
-            raise KafkaStorageError(f"{partition} can't be read at offset {offset}: {kept.error}")
         if len(kept.records) > max_bytes and not minimum_one:
             return None
         self._forget(key)
@@ -156,36 +150,22 @@ class RemoteReads:
 
     def _begin(self, partition: Partition, segment: SealedSegment, offset: int, max_bytes: int) -> None:
         key = partition.topic_id, partition.index, segment.id, segment.generation, offset
-        waiting = self._in_flight.get(key)
-        if waiting is not None:
-            waiting.add(partition)
-        elif key not in self._kept and self._unfinished[partition] < MAX_READS_PER_PARTITION:
-            self._unfinished[partition] += 1
-            self._in_flight[key] = {partition}
-            request = ReadSegmentRequest(
-                topic_id=partition.topic_id,
-                partition=partition.index,
-                segment_id=segment.id,
-                offset=offset,
-                max_bytes=min(max_bytes, MAX_RANGE_BYTES),
-                generation=segment.generation,
-            )
-            self._tasks.run(self._read(partition, key, segment.members, request), f"reading {partition}:{segment.id}")
+        if key not in self._kept:
+            self._pending.begin(partition, key, partial(self._load, key, segment.members, max_bytes))
 
-    async def _read(self, reader: Partition, key: Key, holders: tuple[int, ...], request: ReadSegmentRequest) -> None:
-        try:
-            async with self._slots[holders]:
-                response: ReadSegmentResponse = await self._ask_holders(holders, request)
-            kept = _Kept(_records_of(response), response.next_offset)
-        except KafkaStorageError as error:
-            kept = _Kept(b"", -1, str(error))
-        finally:
-            self._unfinished[reader] -= 1
-            if not self._unfinished[reader]:
-                del self._unfinished[reader]
-        self._keep(key, kept)
-        for partition in self._in_flight.pop(key):
-            partition.notify()
+    async def _load(self, key: Key, holders: tuple[int, ...], max_bytes: int) -> None:
+        topic_id, index, segment_id, generation, offset = key
+        request = ReadSegmentRequest(
+            topic_id=topic_id,
+            partition=index,
+            segment_id=segment_id,
+            offset=offset,
+            max_bytes=min(max_bytes, MAX_RANGE_BYTES),
+            generation=generation,
+        )
+        async with self._slots[holders]:
+            response: ReadSegmentResponse = await self._ask_holders(holders, request)
+        self._keep(key, _Kept(_records_of(response), response.next_offset))
 
     async def _ask_holders(self, holders: tuple[int, ...], request: Any) -> Any:
         """Return the first successful response from a holder. Raises KafkaStorageError with the last one's error.
@@ -233,7 +213,7 @@ class RemoteReads:
         self._kept_bytes += len(kept.records)
         while self._kept_bytes > MAX_KEPT_BYTES and len(self._kept) > 1:
             self._forget(next(iter(self._kept)))
-        asyncio.get_running_loop().call_later(KEEP_S if kept.error is None else RETRY_S, self._forget, key)
+        asyncio.get_running_loop().call_later(KEEP_S, self._forget, key)
 
     def _forget(self, key: Key) -> None:
         kept = self._kept.pop(key, None)

@@ -13,6 +13,7 @@ from walrusmq.broker.metadata.topics import DEFAULT_COUNT, TopicPlanner
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.peer_requests import append_handed_over
+from walrusmq.broker.partitions.pending_reads import read_when_ready
 from walrusmq.broker.security.dead_letter_rights import would_gain_copies
 from walrusmq.broker.security.denials import new_authorizer
 from walrusmq.broker.settings.group_configs import takes_dead_letters
@@ -44,8 +45,7 @@ MAX_LETTERS_AT_ONCE = 200
 MAX_BATCH_BYTES = 1 << 20
 """The limit on a batch of letters, not counting its first."""
 READ_BYTES = 1 << 18
-READ_PAUSE_S = 0.02
-READ_TRIES = 500
+READ_TIMEOUT_S = 10.0
 """How long another node, or the object store, has to send the records."""
 RECORD_BYTES = 80
 """More than a letter needs besides its key, its value and the text of its headers."""
@@ -153,23 +153,22 @@ class DeadLetters:
 
 async def _read(source: Partition, offsets: list[int]) -> tuple[Contents, int]:
     """The first of these records, and the offset up to which the log was searched. Raises KafkaError."""
-    for _ in range(READ_TRIES):
-        if source.is_gone:
-            raise source.gone()
-        if offsets[0] < source.log_start_offset:
-            return {}, source.log_start_offset
-        records = source.read(offsets[0], READ_BYTES, True)
-        if records is None:
-            await asyncio.sleep(READ_PAUSE_S)
-            continue
-        try:
-            return await source.shared.searches.run(partial(_find, source, records, offsets))
-        except (OSError, DamagedLog) as error:
-            raise KafkaStorageError(f"{source} can't be read at offset {offsets[0]}: {error}") from error
-        finally:
-            if isinstance(records, FileRegion):
-                records.handle.unpin()
-    raise RequestTimedOut(f"{source} can't be read at offset {offsets[0]} now")
+    if offsets[0] < source.log_start_offset and not source.is_gone:
+        return {}, source.log_start_offset
+    try:
+        async with asyncio.timeout(READ_TIMEOUT_S):
+            records = await read_when_ready(source, offsets[0], READ_BYTES)
+    except TimeoutError:
+        raise RequestTimedOut(f"{source} can't be read at offset {offsets[0]} now") from None
+    if records is None:
+        raise source.gone()
+    try:
+        return await source.shared.searches.run(partial(_find, source, records, offsets))
+    except (OSError, DamagedLog) as error:
+        raise KafkaStorageError(f"{source} can't be read at offset {offsets[0]}: {error}") from error
+    finally:
+        if isinstance(records, FileRegion):
+            records.handle.unpin()
 
 
 def _find(source: Partition, records: FileRegion | bytes, offsets: list[int]) -> tuple[Contents, int]:

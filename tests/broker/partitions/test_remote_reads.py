@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from support.waiting import until
 
-from walrusmq.broker.partitions import remote_reads
+from walrusmq.broker.partitions import pending_reads, remote_reads
 
 
 async def test_data_that_no_consumer_comes_back_for_is_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -38,8 +38,8 @@ async def test_reads_are_limited_for_each_holder_and_each_partition() -> None:
     await until(lambda: 3 in asked)
     assert asked.count(2) == remote_reads.MAX_READS_PER_HOLDER
     answers.set()
-    await until(lambda: not reads._unfinished)
-    assert len(asked) == 3 * remote_reads.MAX_READS_PER_PARTITION
+    await until(lambda: not reads._pending)
+    assert len(asked) == 3 * pending_reads.MAX_READS_PER_PARTITION
 
 
 async def test_a_dead_holder_is_asked_last_and_a_silent_one_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:

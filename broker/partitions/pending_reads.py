@@ -1,0 +1,107 @@
+"""Reads that can't be served at once, because their records are on another node or in the object store.
+
+`Partition.read` never waits. It returns None, and the partition's watchers are told when it is worth another try.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+from collections import Counter
+from collections.abc import Awaitable, Callable, Hashable
+from typing import TYPE_CHECKING, Generic, TypeVar
+
+from walrusmq.protocol.errors import KafkaStorageError
+from walrusmq.runtime.tasks import Tasks
+
+if TYPE_CHECKING:
+    from walrusmq.protocol.frames import FileRegion
+    from walrusmq.segments.leader.partition import Partition
+
+Key = TypeVar("Key", bound=Hashable)
+
+MAX_READS_PER_PARTITION = 16
+"""The limit on a partition's unfinished reads. When one ends, its waiting fetches try again."""
+RETRY_S = 0.5
+"""How long an error is the answer before the read is tried again."""
+LOOK_AGAIN_S = 0.1
+"""The longest wait for a partition's change. Watchers aren't told of everything, such as an index that was rebuilt."""
+
+
+class PendingReads(Generic[Key]):
+    """The reads that one remote reader has under way, and those that have just failed.
+
+    A key is read only once at a time, and all partitions that wait for it are notified when that ends.
+    """
+
+    def __init__(self, logger: logging.Logger) -> None:
+        self._waiting: dict[Key, set[Partition]] = {}
+        self._unfinished: Counter[Partition] = Counter()
+        self._errors: dict[Key, str] = {}
+        self._tasks = Tasks(logger)
+
+    def __len__(self) -> int:
+        return len(self._waiting)
+
+    async def stop(self) -> None:
+        """Cancel the reads."""
+        await self._tasks.end()
+
+    def error(self, key: Key) -> str | None:
+        """Why this key's read has failed, if that was within `RETRY_S`."""
+        return self._errors.get(key)
+
+    def begin(self, partition: Partition, key: Key, load: Callable[[], Awaitable[None]]) -> None:
+        """Start a read or join it, unless it has just failed or the partition is at its limit.
+
+        ``load`` puts the records where the reader will find them, or raises KafkaStorageError.
+        """
+        if key in self._waiting:
+            self._waiting[key].add(partition)
+        elif key not in self._errors and self._unfinished[partition] < MAX_READS_PER_PARTITION:
+            self._unfinished[partition] += 1
+            self._waiting[key] = {partition}
+            self._tasks.run(self._read(partition, key, load), f"reading {partition}")
+
+    async def _read(self, reader: Partition, key: Key, load: Callable[[], Awaitable[None]]) -> None:
+        try:
+            await load()
+        except KafkaStorageError as error:
+            self._errors[key] = str(error)
+            asyncio.get_running_loop().call_later(RETRY_S, self._errors.pop, key, None)
+        finally:
+            self._unfinished[reader] -= 1
+            if not self._unfinished[reader]:
+                del self._unfinished[reader]
+            waiting = self._waiting.pop(key)
+        for partition in waiting:
+            partition.notify()
+
+
+async def read_when_ready(partition: Partition, offset: int, max_bytes: int) -> FileRegion | bytes | None:
+    """Like `Partition.read`, but wait for at least one batch. None if the partition goes away meanwhile.
+
+    The caller limits the time.
+    """
+    while not partition.is_gone:
+        if (records := partition.read(offset, max_bytes, minimum_one=True)) is not None:
+            return records
+        await wait_for_change(partition)
+    return None
+
+
+async def wait_for_change(partition: Partition) -> None:
+    """Wait until a read that has found nothing is worth another try."""
+    changed = asyncio.Event()
+
+    def wake(_: Partition) -> None:
+        changed.set()
+
+    partition.watch(wake)
+    try:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(LOOK_AGAIN_S):
+                await changed.wait()
+    finally:
+        partition.unwatch(wake)

@@ -1,0 +1,60 @@
+"""Reads that have to wait for another node or the object store."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from unittest.mock import AsyncMock, Mock
+
+from support.waiting import until
+
+from walrusmq.broker.partitions import pending_reads
+from walrusmq.broker.partitions.pending_reads import PendingReads, read_when_ready
+from walrusmq.protocol.errors import KafkaStorageError
+
+LOGGER = logging.getLogger("walrusmq.partitions")
+
+
+async def test_partitions_that_want_the_same_key_share_a_read_and_are_all_told():
+    reads, load, partitions = PendingReads(LOGGER), AsyncMock(), [Mock(), Mock()]
+    for partition in partitions:
+        reads.begin(partition, "key", load)
+    await until(lambda: not reads)
+    assert (load.await_count, [each.notify.call_count for each in partitions]) == (1, [1, 1])
+
+
+async def test_a_read_that_has_just_failed_is_not_repeated(monkeypatch):
+    monkeypatch.setattr(pending_reads, "RETRY_S", 3600)
+    reads, load, partition = PendingReads(LOGGER), AsyncMock(side_effect=KafkaStorageError("it is down")), Mock()
+    reads.begin(partition, "key", load)
+    await until(lambda: partition.notify.called)
+    reads.begin(partition, "key", load)
+    assert (reads.error("key"), len(reads)) == ("it is down", 0)
+
+
+async def test_an_error_is_forgotten_after_a_while(monkeypatch):
+    monkeypatch.setattr(pending_reads, "RETRY_S", 0)
+    reads, partition = PendingReads(LOGGER), Mock()
+    reads.begin(partition, "key", AsyncMock(side_effect=KafkaStorageError("it is down")))
+    await until(lambda: partition.notify.called and reads.error("key") is None)
+
+
+async def test_an_unexpected_error_does_not_block_its_key_for_good(caplog):
+    reads, load, partition = PendingReads(LOGGER), AsyncMock(side_effect=[ValueError("a bug"), None]), Mock()
+    reads.begin(partition, "key", load)
+    await until(lambda: "a bug" in caplog.text)
+    reads.begin(partition, "key", load)
+    await until(lambda: partition.notify.called)
+
+
+async def test_an_awaited_read_goes_on_when_the_partition_changes_and_ends_when_it_has_gone(monkeypatch):
+    monkeypatch.setattr(pending_reads, "LOOK_AGAIN_S", 3600)
+    for is_gone, expected in ((False, b"batch"), (True, None)):
+        partition = Mock(is_gone=False, read=Mock(side_effect=[None, b"batch"]))
+        reading = asyncio.create_task(read_when_ready(partition, 0, 100))
+        await asyncio.sleep(0)
+        (wake,) = partition.watch.call_args.args
+        partition.is_gone = is_gone
+        wake(partition)
+        assert await reading == expected
+        partition.unwatch.assert_called_once_with(wake)
