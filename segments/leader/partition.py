@@ -248,8 +248,6 @@ class Partition(AcknowledgedLog):
         if has_sequence:
             producers.check_after_marker(producer_id, epoch, sequence)
         if not (is_open and has_sequence and epoch == producers.epoch_of(producer_id)):
-            if has_sequence and (original := producers.original(producer_id, epoch, sequence, last_sequence)):
-                return original
             check_ticket(producers, producer_id, epoch, origin.ticket, now_ms)
             if not is_open and len(self.log.transactions.open) >= MAX_OPEN_TRANSACTIONS:
                 error = NotEnoughReplicas(f"{self} has {MAX_OPEN_TRANSACTIONS} open transactions: nothing was written")

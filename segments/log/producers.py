@@ -281,12 +281,6 @@ class Producers:
         state = self._states.get(producer_id)
         return -1 if state is None else state.transactions.marker_end_offset
 
-    def original(self, producer_id: int, epoch: int, base_sequence: int, last_sequence: int) -> ProducerBatch | None:
-        """The earlier batch that this one duplicates, if any. Unlike `check`, it refuses nothing."""
-        state = self._states.get(producer_id)
-        batches = state.batches if state is not None and state.epoch == epoch else ()
-        return next((batch for batch in batches if batch[:2] == (base_sequence, last_sequence)), None)
-
     def admit(self, producer_id: int, epoch: int, base_sequence: int) -> None:
         """Let an unknown producer begin with this batch during a handover, because no earlier one is on its way."""
         self._admitted = (*self._admitted[1 - MAX_ADMITTED :], (producer_id, epoch, base_sequence))

@@ -28,6 +28,7 @@ from walrusmq.protocol.records.markers import Marker, encode_marker, read_marker
 from walrusmq.segments.leader.append_queue import MAX_TICKETS
 from walrusmq.segments.leader.partition import Appended, Partition
 from walrusmq.segments.leader.tickets import MARKER, TICKET_MS, Origin, Ticket
+from walrusmq.segments.log.producers import REMEMBERED_BATCHES
 from walrusmq.segments.log_config import Compaction, Durability, LogConfig
 from walrusmq.segments.store import SegmentStore
 
@@ -170,6 +171,29 @@ async def test_a_batch_is_no_duplicate_of_one_whose_transaction_has_ended(leader
     original = await offset(leader.send(1, given=ticket(1)))
     assert (await refusal(leader.send(0))).code == ErrorCode.UNKNOWN_PRODUCER_ID
     assert await offset(leader.send(1)) == original
+
+
+async def test_a_repeated_batch_is_a_duplicate_only_while_its_transaction_is_open(leader: Leader, chance) -> None:
+    epoch = number = sequence = 0
+    sent: list[tuple[int, int, int, int]] = []
+    for _ in range(200):
+        if chance.random() < 0.6:
+            sent.append((sequence, epoch, number, await offset(leader.send(sequence, epoch, ticket(number, epoch)))))
+            sequence += 1
+        else:
+            if chance.random() < 0.3:
+                epoch, sequence = epoch + 1, 0
+            await offset(leader.mark(number, epoch))
+            number += 1
+        end_offset = leader.partition.log.end_offset
+        for its_sequence, its_epoch, its_number, its_offset in sent[-REMEMBERED_BATCHES:]:
+            repeated = leader.send(its_sequence, its_epoch)
+            if its_number == number:
+                assert await offset(repeated) == its_offset
+            else:
+                code = ErrorCode.UNKNOWN_PRODUCER_ID if its_epoch == epoch else ErrorCode.INVALID_PRODUCER_EPOCH
+                assert (await refusal(repeated)).code == code
+        assert (leader.partition.log.end_offset, leader.questions) == (end_offset, [])
 
 
 @pytest.mark.parametrize(("last", "following"), [(0, 1), (MAX_SEQUENCE, 0)])
