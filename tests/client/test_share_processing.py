@@ -114,6 +114,51 @@ async def test_a_job_on_its_last_delivery_runs_alone(walrus, has_own_fields, mon
         assert caplog.text.count(f"share group g has given up jobs-0 at offset {offset} in delivery 3") == 1
 
 
+async def test_a_hung_handler_holds_up_a_last_delivery_only_for_a_while(walrus, has_own_fields, monkeypatch, caplog):
+    monkeypatch.setattr(share_processing, "HUNG_S", 0.05)
+    await configure(walrus, "share.delivery.count.limit", "2")
+    fill(walrus, "hung", "bad", "bad")
+    may_end = asyncio.Event()
+
+    async def handle(job):
+        if job.value == b"hung":
+            await may_end.wait()
+        elif job.value == b"bad":
+            raise ValueError
+
+    async with worker(walrus) as consumer:
+        processing = asyncio.create_task(consumer.process(handle, concurrency=2, retry_delay_ms=0))
+        await until(lambda: caplog.text.count("has given up") == 2)
+        fill(walrus, "later")
+        await until(lambda: walrus.lag("g") == 1)
+        consumer.stop_processing()
+        asyncio.get_running_loop().call_later(0.1, may_end.set)
+        await processing
+    assert caplog.text.count("the handler of jobs-0 at offset 0 seems to hang") == 1
+    assert walrus.lag("g") == 0, "the stop didn't wait for it"
+
+
+async def test_a_last_delivery_stays_alone_however_long_it_takes(walrus, has_own_fields, monkeypatch):
+    monkeypatch.setattr(share_processing, "HUNG_S", 0)
+    await configure(walrus, "share.delivery.count.limit", "2")
+    walrus.create_topic("jobs", partitions=2)
+    for partition in range(2):
+        walrus.send("jobs", "slow", partition=partition)
+    steps = []
+
+    async def handle(_):
+        steps.append("begin")
+        await asyncio.sleep(0.1)
+        steps.append("end")
+
+    async with worker(walrus) as consumer:
+        for job in [await consumer.getone(), await consumer.getone()]:
+            consumer.release(job)
+        await consumer.commit()
+        await consumer.process(handle, concurrency=2, **QUICK)
+    assert steps == ["begin", "end"] * 2
+
+
 @pytest.mark.parametrize("way", ["release", "reject", "close", "lose"])
 async def test_each_way_of_giving_a_job_up_is_logged(walrus, has_own_fields, way, caplog):
     await configure(walrus, "share.delivery.count.limit", "2")
@@ -189,6 +234,26 @@ async def test_a_graceful_stop_lets_the_handlers_finish_and_takes_no_more(walrus
         may_end.set()
         await processing
         assert (begun, walrus.lag("g"), walrus.delivery_counts("g", "jobs")) == ([0, 1], 3, {})
+
+
+@pytest.mark.parametrize("stops", ["before the failure", "after it"])
+async def test_a_failure_counts_despite_a_stop_but_only_a_whole_wait_leads_to_the_last_delivery(walrus, stops):
+    await configure(walrus, "share.delivery.count.limit", "4")
+    fill(walrus, "bad")
+    counts = []
+
+    async def handle(job):
+        counts.append(job.delivery_count)
+        if stops == "before the failure":
+            consumer.stop_processing()
+        else:
+            asyncio.get_running_loop().call_later(0.01, consumer.stop_processing)
+        raise ValueError
+
+    async with worker(walrus) as consumer:
+        for _ in range(5):
+            await consumer.process(handle, retry_delay_ms=3_600_000)
+    assert counts == [1, 2, 3, 3, 3]
 
 
 async def test_a_job_that_arrives_after_the_stop_is_put_back(walrus, monkeypatch):

@@ -314,7 +314,8 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
 
         A record is accepted when ``handle`` returns, unless it has answered itself, for example with `reject`. Locks
         are renewed for as long as it runs, with a warning every five minutes. An answer that fails is logged, and its
-        record may come again. A record on its last delivery runs alone.
+        record may come again. A record on its last delivery runs alone, unless another handler hasn't finished after
+        five minutes of waiting.
 
         If ``handle`` raises an Exception, that is logged, and the record is released after ``retry_delay_ms``, which
         doubles with each delivery. The delays also grow to ``outage_ms`` before the last delivery, so a shorter outage

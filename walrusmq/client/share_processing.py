@@ -3,7 +3,8 @@
 Each delivery of a job counts, and the group gives the job up after the last. So:
 
 - A job that failed waits before it is released, and the waits together outlast an outage of its handler.
-- A job on its last delivery runs alone. If the worker dies then, that job has killed it.
+- A job on its last delivery runs alone. If the worker dies then, that job has killed it. Only a handler that
+  seems to hang may stay beside it.
 - A job that ends unfinished through no fault of its own is put back.
 """
 
@@ -36,6 +37,8 @@ MAX_WAITING = 1000
 """How many failed jobs may wait for their release. No more are fetched then."""
 PROBE_S = 1.0
 """While all jobs fail, a worker takes one this often. The others keep their deliveries."""
+HUNG_S = 300.0
+"""How long a last delivery waits for the other handlers. The worker takes no jobs meanwhile."""
 CANCEL_S = 1.0
 """How long handlers get to react to their cancellation, once the time for stopping is over."""
 
@@ -86,6 +89,8 @@ class Worker:
         self._queued: list[Job] = []
         """Jobs that wait for the running ones. Kafka would count their delivery if they were put back."""
         self._running: dict[asyncio.Task[None], Hold] = {}
+        self._hung: set[asyncio.Task[None]] = set()
+        """The running handlers that a last delivery no longer waits for. A stop still does."""
         self._waiting: dict[Hold, asyncio.TimerHandle] = {}
         self._is_alone = False
         """Whether the running job is on its last delivery."""
@@ -103,6 +108,7 @@ class Worker:
     def stop(self) -> None:
         """Take no more jobs, and let `run` return once the handlers have finished."""
         self._stop_at = min(self._stop_at, perf_counter() + self._rules.stop_timeout_s)
+        self._hung.clear()
         self._changed()
 
     async def run(self, idle_s: float, closing: asyncio.Lock) -> None:
@@ -124,6 +130,11 @@ class Worker:
     def _is_stopping(self) -> bool:
         return self._stop_at < math.inf
 
+    @property
+    def _is_busy(self) -> bool:
+        """Whether there is a handler to wait for."""
+        return len(self._running) > len(self._hung)
+
     def _changed(self) -> None:
         self._changes += 1
         self._fetcher.idle_s = 0
@@ -132,15 +143,16 @@ class Worker:
     async def _work(self, idle_s: float) -> None:
         while self._fatal is None and perf_counter() < self._stop_at:
             if self._is_stopping:
-                self._put_back(list(self._waiting))
-            if self._running and (self._is_stopping or self._queued or self._due):
-                why = "the worker is stopping" if self._is_stopping else "a job on its last delivery must run alone"
-                await self._wait_for_handlers(why, self._fetcher.change)
+                self._end_waits()
+            if self._is_busy and self._is_stopping:
+                await self._wait_for_handlers("the worker is stopping", self._fetcher.change)
+            elif self._is_busy and (self._queued or self._due):
+                await self._make_way()
             elif self._queued:
                 await self._start_queued()
             elif self._is_stopping:
                 return
-            elif self._is_alone and not self._running:
+            elif self._is_alone and not self._is_busy:
                 await self._fetcher.flush()  # the next job may kill the worker
                 self._is_alone = False
             elif (room := self._room()) <= 0:
@@ -181,7 +193,7 @@ class Worker:
             self._probe_at = perf_counter() + PROBE_S
         for record, hold in sorted(jobs, key=lambda job: not job[1].is_last):
             hold.is_kept = True
-            is_first = not self._running and not self._queued
+            is_first = not self._is_busy and not self._queued
             if self._is_stopping and hold.limit.can_put_back:
                 self._put_back([hold])
             elif not (hold.is_last or self._queued or self._fatal):
@@ -192,6 +204,14 @@ class Worker:
                 self._put_back([hold])
                 if hold.is_last:
                     self._due = hold.assigned
+
+    async def _make_way(self) -> None:
+        """Wait until a job can run alone. One that is running alone is never disturbed."""
+        hung_at = math.inf if self._is_alone else perf_counter() + HUNG_S
+        await self._wait_for_handlers("a job on its last delivery must run alone", self._fetcher.change, hung_at)
+        if self._is_busy and not self._is_stopping and perf_counter() >= hung_at:
+            log.error("the handler of %s seems to hang, so last deliveries no longer wait for it", self._names())
+            self._hung.update(self._running)
 
     async def _start_queued(self) -> None:
         await self._fetcher.flush()  # the next job may kill the worker
@@ -232,7 +252,7 @@ class Worker:
             return
         is_retried = hold.answer is None and not hold.is_last
         delay_s = self._rules.delay_s(hold.delivery_count, hold.limit.deliveries) if is_retried else 0
-        then = f"; it is tried again in {delay_s:.2g} s" if delay_s else ""
+        then = f"; it is tried again in {delay_s:.2g} s" if delay_s and not self._is_stopping else ""
         log.warning(
             "handling %s failed in delivery %d: %r%s", hold, hold.delivery_count, described(error), then, exc_info=error
         )
@@ -249,28 +269,41 @@ class Worker:
 
     def _end(self, task: asyncio.Task[None]) -> None:
         hold = self._running.pop(task)
-        if self._is_stopping or hold not in self._waiting:
+        self._hung.discard(task)
+        if hold not in self._waiting:
             self._put_back([hold])  # unless it has its answer
+        elif self._is_stopping:
+            self._end_waits()
         self._changed()
+
+    def _end_waits(self) -> None:
+        """Release the failed jobs early. The wait before a last delivery must be whole, so those are put back."""
+        while self._waiting:
+            hold, timer = self._waiting.popitem()
+            timer.cancel()
+            is_last_next = hold.delivery_count + 1 >= hold.limit.deliveries
+            self._fetcher.answer(hold, Answer.PUT_BACK if is_last_next else Answer.RELEASE)
 
     def _put_back(self, holds: list[Hold]) -> None:
         for hold in holds:
-            if (timer := self._waiting.pop(hold, None)) is not None:
-                timer.cancel()
             self._fetcher.answer(hold, Answer.PUT_BACK)
 
-    async def _wait_for_handlers(self, why: str, change: Callable[[], Awaitable[object]]) -> None:
-        """Return when none runs, when the worker has failed, or when its time for stopping is over."""
+    async def _wait_for_handlers(
+        self, why: str, change: Callable[[], Awaitable[object]], end_at: float = math.inf
+    ) -> None:
+        """Return when they have ended, when the worker has failed or is told to stop, or when the time is over."""
         warn_at, fatal, stop_at = perf_counter() + SILENCE_S, self._fatal, self._stop_at
-        while self._running and (fatal, stop_at) == (self._fatal, self._stop_at) and (now := perf_counter()) < stop_at:
+        end_at = min(end_at, stop_at)
+        while self._is_busy and (fatal, stop_at) == (self._fatal, self._stop_at) and (now := perf_counter()) < end_at:
             if now >= warn_at:
                 warn_at = math.inf
                 log.warning("%s, and waits for the handler of %s", why, self._names())
-            left_s = min(warn_at, stop_at) - now
+            left_s = min(warn_at, end_at) - now
             await _at_most(None if left_s == math.inf else left_s, change)
 
     async def _wind_down(self) -> None:
-        self._put_back([*self._waiting, *(hold for _, hold in self._queued)])
+        self._end_waits()
+        self._put_back([hold for _, hold in self._queued])
         self._has_cancelled = True
         for task in self._running:
             task.cancel()
@@ -287,8 +320,8 @@ class Worker:
                 task.cancel()
 
     def _names(self) -> str:
-        more = f" (and {len(self._running) - 1} more)" if len(self._running) > 1 else ""
-        return f"{next(iter(self._running.values()))}{more}"
+        first, *others = (hold for task, hold in self._running.items() if task not in self._hung)
+        return f"{first} (and {len(others)} more)" if others else str(first)
 
 
 async def _at_most(timeout_s: float | None, wait: Callable[[], Awaitable[object]]) -> None:
