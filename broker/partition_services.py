@@ -203,13 +203,7 @@ class PartitionManager:
         from walrusmq.broker.repair.copy_reads import CopyReads
         from walrusmq.protocol.messages.internal.read_copy import ReadCopyRequest
 
-        parts = self._parts
-
-        def is_leaving() -> bool:
-            own = parts.image.nodes.get(parts.me.node_id)
-            return own is None or own.is_leaving or parts.lifecycle.is_stopping
-
-        reads = PeerRequests(parts.image, parts.settings, self._store, self.led, self._cluster.has_applied, is_leaving)
+        reads = PeerRequests(self._parts, self._store, self.led, self._cluster.has_applied)
         handlers = {**reads.peer_handlers(), **self.requested_rollovers.peer_handlers(), **self.sealed.peer_handlers()}
         handlers |= self._shared_segments().peer_handlers()
         copy_reads = CopyReads(self._store, self._cluster.call)

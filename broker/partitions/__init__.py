@@ -5,6 +5,7 @@
   The ``monitor``, ``requested_rollovers``, ``rebalancing`` and ``controlled_shutdown`` start them.
   ``earlier_batches`` tells the new leader whether an unknown producer's batch has overtaken others.
   ``moves`` remembers what this node has led, and which leader epochs only rotations have outdated.
+  ``segment_offers`` decides whether this node takes a next segment that another offers.
 - ``retention`` deletes old segments. ``epoch_ends`` tells consumers where a leader epoch ended.
 - ``remote_reads`` reads other nodes' segments, and ``peer_requests`` answers.
   ``pending_reads`` keeps track of such reads, and lets a caller wait for one.

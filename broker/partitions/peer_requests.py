@@ -8,12 +8,12 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 
 from walrusmq.broker.cluster.peer_handlers import PeerHandler
-from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.hand_overs import origin_of
 from walrusmq.broker.partitions.led_partitions import NO_EPOCH, LedPartitions
-from walrusmq.broker.settings import Settings
+from walrusmq.broker.partitions.segment_offers import Offer, take_offer
 from walrusmq.consensus.transport.hello import Peer
-from walrusmq.protocol.errors import InvalidRequest, KafkaError, KafkaStorageError, NotLeaderOrFollower
+from walrusmq.protocol.errors import KafkaError, KafkaStorageError, NotLeaderOrFollower
 from walrusmq.protocol.messages.internal.find_timestamp import FindTimestampRequest, FindTimestampResponse
 from walrusmq.protocol.messages.internal.hand_over_batches import (
     BatchOutcome,
@@ -25,7 +25,6 @@ from walrusmq.protocol.messages.internal.hand_over_batches import (
 from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentRequest, OfferSegmentResponse
 from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest, ReadSegmentResponse, SegmentAbort
 from walrusmq.protocol.records.scan import DamagedLog
-from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.segments.leader.append_queue import AppendQueue
 from walrusmq.segments.leader.partition import Appended, Partition
 from walrusmq.segments.leader.preparation import RecordsRefused
@@ -36,25 +35,15 @@ from walrusmq.segments.store import SegmentStore
 
 
 class PeerRequests:
-    """Answers other nodes. Used on the event loop."""
+    """Answers the leaders on other nodes. A batch that they hand over is answered only once it is acknowledged."""
 
     def __init__(
-        self,
-        image: ClusterImage,
-        settings: Settings,
-        store: SegmentStore,
-        led: LedPartitions,
-        has_applied: Callable[[int], Awaitable[None]],
-        is_leaving: Callable[[], bool],
+        self, parts: NodeParts, store: SegmentStore, led: LedPartitions, has_applied: Callable[[int], Awaitable[None]]
     ) -> None:
-        """``has_applied`` waits until this node has applied an entry of the metadata log, or lags too far behind.
-
-        While ``is_leaving`` returns True, this node accepts nothing new.
-        """
-        self._is_leaving = is_leaving
+        """``has_applied`` waits until this node has applied an entry of the metadata log, or lags too far behind."""
+        self._parts = parts
         self._has_applied = has_applied
-        self._image = image
-        self._settings = settings
+        self._image = parts.image
         self._store = store
         self._led = led
 
@@ -71,29 +60,17 @@ class PeerRequests:
         """Get ready to lead a partition's next segment, or say why not."""
         if self._led.is_starting:  # a log of that segment may be left from before a restore
             return _refused_offer(NotLeaderOrFollower("it is starting"))
-        if self._settings.node_draining:
-            return _refused_offer(NotLeaderOrFollower("it is draining"))
+        offer = Offer(
+            request.topic_id, request.partition, request.segment_id, request.first_offset, request.producers,
+            must_lead=True,
+        )  # fmt: skip
         try:
-            known = self._image.partition(request.topic_id, request.partition).open
-            if request.segment_id <= known.id:
-                raise InvalidRequest(f"segment {request.segment_id} is already open or sealed")
-            self._check_room()
-            await self._store.take_offer(
-                self._image.topics[request.topic_id].name, request.topic_id, request.partition, request.segment_id,
-                request.first_offset, request.producers,
-            )  # fmt: skip
+            await take_offer(self._parts, self._store, offer)
         except KafkaError as error:
             return _refused_offer(error)
         except (OSError, struct.error) as error:
             return _refused_offer(NotLeaderOrFollower(str(error)))
         return OfferSegmentResponse()
-
-    def _check_room(self) -> None:
-        """Raise NotLeaderOrFollower if this node can't accept another segment."""
-        if self._is_leaving():
-            raise NotLeaderOrFollower("it is stopping, or about to leave the cluster")
-        if (space := DiskSpace.of(self._store.files, self._store.folder)).is_full:
-            raise NotLeaderOrFollower(str(space))
 
     async def take_over(self, request: HandOverBatchesRequest, peer: Peer) -> HandOverBatchesResponse:
         """Append the batches that another node forwards, in order. Each is answered once it is acknowledged."""

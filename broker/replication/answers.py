@@ -10,6 +10,7 @@ from functools import partial
 
 from walrusmq.broker.metadata.image import PartitionImage, TopicImage
 from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.partitions.segment_offers import Offer, take_offer
 from walrusmq.broker.repair.copy_reads import CopyReads, LogName
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.consensus.transport.hello import Peer
@@ -18,7 +19,6 @@ from walrusmq.protocol.errors import (
     InvalidRequest,
     KafkaError,
     KafkaStorageError,
-    NotLeaderOrFollower,
     RequestTimedOut,
 )
 from walrusmq.protocol.messages.internal.close_segments import (
@@ -29,7 +29,6 @@ from walrusmq.protocol.messages.internal.close_segments import (
     Step,
 )
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
-from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.tasks import SharedWork
 from walrusmq.segments.follower.follower_log import FollowerLog, GotBadBytes
 from walrusmq.segments.log.partition_folder import LOG, PRODUCERS
@@ -124,22 +123,13 @@ class Answers:
         return self._image.topics[question.topic_id], partition
 
     async def _take_offer(self, question: Question) -> Answer:
-        topic, partition = self._open(question)
-        store = self._store
-        if question.next_first_offset < partition.open.first_offset:
-            raise InvalidRequest(f"the next segment can't begin at offset {question.next_first_offset}")
-        if self._parts.lifecycle.is_stopping:
-            raise NotLeaderOrFollower("it is stopping")
-        if (space := DiskSpace.of(store.files, store.folder)).is_exhausted:
-            raise KafkaStorageError(str(space))
-        await store.take_offer(
-            topic.name, topic.id, question.partition, question.segment_id + 1, question.next_first_offset,
-            question.producers,
+        topic, _ = self._open(question)
+        offer = Offer(
+            topic.id, question.partition, question.segment_id + 1, question.next_first_offset, question.producers,
+            must_lead=False,
         )  # fmt: skip
-        return Answer(
-            may_lead=not space.is_full and not self._parts.settings.node_draining,
-            is_synced=self._log_config(topic).effective_durability is Durability.BATCH,
-        )
+        may_lead = await take_offer(self._parts, self._store, offer)
+        return Answer(may_lead=may_lead, is_synced=self._log_config(topic).effective_durability is Durability.BATCH)
 
     async def stopped_copy(self, question: Question, closer: int) -> FollowerLog:
         """This node's copy, once it takes nothing more from the leader. Raises KafkaError.

@@ -1,0 +1,61 @@
+"""Whether this node takes part in a partition's next segment, and whether it may lead it.
+
+An offer comes as OfferSegment if the partition has one copy, and as a step of CloseSegments if it has several. Both end
+here, so that they go by the same rules.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from walrusmq.protocol.errors import InvalidRequest, KafkaStorageError, NotLeaderOrFollower
+from walrusmq.runtime.disk_space import DiskSpace
+
+if TYPE_CHECKING:
+    from walrusmq.broker.node_parts import NodeParts
+    from walrusmq.segments.store import SegmentStore
+
+
+class Offer(NamedTuple):
+    """A segment that isn't open yet, with the producer state at its first offset."""
+
+    topic_id: bytes
+    partition: int
+    segment_id: int
+    first_offset: int
+    producers: bytes
+    must_lead: bool
+    """Whether the node would be its only member. Otherwise it may follow."""
+
+
+async def take_offer(parts: NodeParts, store: SegmentStore, offer: Offer) -> bool:
+    """Store an offer, and return whether this node may lead the segment. Raises KafkaError, OSError, struct.error.
+
+    This node's metadata may lag, so the offered segment needn't be the very next one.
+    """
+    image = parts.image
+    known = image.partition(offer.topic_id, offer.partition).open
+    if offer.segment_id <= known.id:
+        raise InvalidRequest(f"segment {offer.segment_id} is already open or sealed")
+    if offer.first_offset < known.first_offset:
+        raise InvalidRequest(f"the next segment can't begin at offset {offer.first_offset}")
+    if parts.lifecycle.is_stopping:
+        raise NotLeaderOrFollower("it is stopping")
+    space = DiskSpace.of(store.files, store.folder)
+    if offer.must_lead:
+        own = image.nodes.get(parts.me.node_id)
+        if own is None or own.is_leaving:
+            raise NotLeaderOrFollower("it is about to leave the cluster")
+        if (why := _why_not_lead(parts, space)) is not None:
+            raise NotLeaderOrFollower(why)
+    if space.is_exhausted:
+        raise KafkaStorageError(str(space))
+    name = image.topics[offer.topic_id].name
+    await store.take_offer(name, offer.topic_id, offer.partition, offer.segment_id, offer.first_offset, offer.producers)
+    return _why_not_lead(parts, space) is None
+
+
+def _why_not_lead(parts: NodeParts, space: DiskSpace) -> str | None:
+    if parts.settings.node_draining:
+        return "it is draining"
+    return str(space) if space.is_full else None
