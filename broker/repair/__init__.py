@@ -4,4 +4,5 @@
 - On each holder: the ``inventory``, the ``scrubber`` and ``read_errors`` find damage, and ``mending`` deals with it.
 - Moving bytes: ``transfers`` completes this node's copy, within the ``repair_room``. ``copy_reads`` reads the files
   of another node's copy.
+- ``before_copies`` has what only a cluster needs that is being upgraded from a release without copies.
 """

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from walrusmq.broker.repair.before_copies import BeforeCopies
 from walrusmq.broker.repair.copy_reads import CopyReads
 from walrusmq.broker.repair.holder_changes import HolderChanges
 from walrusmq.broker.repair.inventory import Inventory
@@ -35,7 +36,8 @@ class SealedCopies:
         self._store = store
         copy_reads = CopyReads(store, call_peer)
         self.transfers = Transfers(parts, store, copy_reads, RepairRoom(parts, store, log_config).check)
-        self.changes = HolderChanges(parts, self.transfers, call_peer)
+        self._before_copies = BeforeCopies(parts, store, self.transfers, call_peer)
+        self.changes = HolderChanges(parts, self.transfers, self._before_copies, call_peer)
         self.reconciler = Reconciler(parts, self.changes, log_config)
         self.inventory = Inventory(parts, store, self.changes, copy_reads, log_config)
         self._scrubber = Scrubber(parts, store, self.transfers)
@@ -43,7 +45,7 @@ class SealedCopies:
 
     def peer_handlers(self) -> dict[type, PeerHandler]:
         """The handlers, by request type."""
-        return {HoldSegmentRequest: self.transfers.answer, CopySegmentRequest: self.transfers.take_pushed}
+        return {HoldSegmentRequest: self.transfers.answer, CopySegmentRequest: self._before_copies.take_pushed}
 
     def start(self) -> None:
         """Start once the node has registered, and has put its files in order. A second call does nothing."""

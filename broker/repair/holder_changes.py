@@ -9,25 +9,23 @@ import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.commands import COPIES_LEVEL, CompactSegment, Confirmation, MoveSegment, SetHolders
+from walrusmq.broker.metadata.commands import COPIES_LEVEL, Confirmation, SetHolders
 from walrusmq.broker.metadata.image import StaleMove
 from walrusmq.broker.metadata.transaction_facts import command_aborts
-from walrusmq.broker.repair.transfers import ANSWER_S, find_sealed, name_of
+from walrusmq.broker.repair.transfers import ASK_TIMEOUT_MS, find_sealed, name_of
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError, RequestTimedOut
-from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest
 from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import CallPeer
     from walrusmq.broker.node_parts import NodeParts
+    from walrusmq.broker.repair.before_copies import BeforeCopies
     from walrusmq.broker.repair.transfers import Transfers
     from walrusmq.segments.sealed.local_segments import LocalSegment
     from walrusmq.segments.segment import SealedSegment
-
-ASK_TIMEOUT_MS = 2 * ANSWER_S * 1000 + 3000
 
 Answers = dict[int, "Confirmation | KafkaError"]
 """By node."""
@@ -36,38 +34,19 @@ Answers = dict[int, "Confirmation | KafkaError"]
 class HolderChanges:
     """``current`` is always the segment as the change found it. Used on the event loop."""
 
-    def __init__(self, parts: NodeParts, transfers: Transfers, call_peer: CallPeer) -> None:
+    def __init__(
+        self, parts: NodeParts, transfers: Transfers, before_copies: BeforeCopies, call_peer: CallPeer
+    ) -> None:
         self._me = parts.me
         self._image = parts.image
         self._proposer = parts.proposer
         self._call_peer = call_peer
-        self._can_transfer: dict[int, tuple[int, bool]] = {}
-        """By node, with its incarnation."""
+        self.before_copies = before_copies
         self.transfers = transfers
 
     def own_confirmation(self) -> Answers:
         """For a log that this node has synced and keeps."""
         return {self._me.node_id: Confirmation(node_id=self._me.node_id, incarnation=self._me.incarnation)}
-
-    async def can_transfer(self, node_id: int) -> bool:
-        """Whether a live node knows the requests of a transfer. Raises RequestTimedOut.
-
-        An earlier release would close the connection. It registers like a node that holds the feature level back, so
-        such a node is asked, with a request that both know.
-        """
-        node = self._image.nodes[node_id]
-        if node.highest_feature_level >= COPIES_LEVEL:
-            return True
-        if self._can_transfer.get(node_id, (None, False))[0] != node.incarnation:
-            try:
-                await self._call_peer(node_id, CopySegmentRequest(), ASK_TIMEOUT_MS)
-            except TransportError as error:
-                raise RequestTimedOut(f"node {node_id} can't be reached: {error}") from error
-            except KafkaError:
-                self._can_transfer[node_id] = node.incarnation, False
-            else:
-                self._can_transfer[node_id] = node.incarnation, True
-        return self._can_transfer[node_id][1]
 
     async def ask(
         self, current: LocalSegment, nodes: Sequence[int], new: SealedSegment | None = None, *,
@@ -129,27 +108,28 @@ class HolderChanges:
         Raises StaleMove or StaleCompaction if the segment has changed, and other KafkaErrors. The command may still
         take effect after those.
         """
-        name, segment, holders = name_of(current)._asdict(), new or current.segment, list(holders)
+        segment, holders = new or current.segment, list(holders)
         confirmed = [answer for each in holders if isinstance(answer := answers.get(each), Confirmation)]
-        log: dict[str, Any] = {
-            "generation": segment.generation,
-            "size_bytes": segment.size_bytes,
-            "max_timestamp": segment.max_timestamp,
-            "max_timestamp_offset": segment.max_timestamp_offset,
-            "abort_count": segment.abort_count,
-            "crossing_aborts": command_aborts(segment.crossing_aborts),
-        }
-        if self._image.feature_level >= COPIES_LEVEL:
-            command = SetHolders(**name, **log, version=current.segment.version, holders=holders)
-            command.confirmed_by, command.stored_key = confirmed, stored_key
-            await self._proposer.propose_batched(command)
-        elif new is not None:
-            written_by = self._me.node_id if current.segment.size_bytes else -1
-            await self._proposer.propose(CompactSegment(**name, **log, written_by=written_by))
-        else:  # each segment has one holder
-            move = MoveSegment(**name, generation=segment.generation, source=segment.members[0])
-            move.target, move.target_incarnation = confirmed[0].node_id, confirmed[0].incarnation
-            await self._proposer.propose(move)
+        if self._image.feature_level < COPIES_LEVEL:
+            if new is None:
+                await self.before_copies.record_move(current, confirmed[0])
+            else:
+                await self.before_copies.record_compaction(current, new)
+            return
+        command = SetHolders(
+            **name_of(current)._asdict(),
+            version=current.segment.version,
+            holders=holders,
+            confirmed_by=confirmed,
+            stored_key=stored_key,
+            generation=segment.generation,
+            size_bytes=segment.size_bytes,
+            max_timestamp=segment.max_timestamp,
+            max_timestamp_offset=segment.max_timestamp_offset,
+            abort_count=segment.abort_count,
+            crossing_aborts=command_aborts(segment.crossing_aborts),
+        )
+        await self._proposer.propose_batched(command)
 
 
 def refusals(answers: Answers) -> str:

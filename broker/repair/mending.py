@@ -66,7 +66,7 @@ class Mending:
         for holder in live_holders(self._image, current.segment):
             if holder == self._parts.me.node_id:
                 continue
-            if self._image.feature_level < COPIES_LEVEL and not await self._changes.can_transfer(holder):
+            if self._image.feature_level < COPIES_LEVEL and not await self._changes.before_copies.can_transfer(holder):
                 return not self._store.is_restored
             try:
                 if await self._copy_reads.read(holder, LogName(*current.key), LOG, size - 1, size):

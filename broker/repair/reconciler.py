@@ -214,7 +214,7 @@ class Reconciler:
         """Ask the wanted nodes, and others in place of those that refuse. Then record them. Raises KafkaError."""
         image, present = self._image, current.segment.members
         for node_id in (*present, *self._wanted(current)) if image.feature_level < COPIES_LEVEL else ():
-            if image.is_live(node_id) and not await self._changes.can_transfer(node_id):
+            if image.is_live(node_id) and not await self._changes.before_copies.can_transfer(node_id):
                 return  # until it has been upgraded
         answers: Answers = {}
         refusing: list[int] = []

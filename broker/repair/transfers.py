@@ -25,7 +25,6 @@ from walrusmq.protocol.errors import (
     NotLeaderOrFollower,
     ReplicaNotAvailable,
 )
-from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest, CopySegmentResponse
 from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest, HoldSegmentResponse
 from walrusmq.runtime.background import BackgroundPool
 from walrusmq.runtime.disk_space import DiskSpace
@@ -53,6 +52,8 @@ MAX_LARGE_PULLS = 4
 """How many segments are pulled at once. A large one has more than one part."""
 ANSWER_S = 2.0
 """How long a request waits for the metadata, and then for its transfer."""
+ASK_TIMEOUT_MS = 2 * ANSWER_S * 1000 + 3000
+"""How long the node that asks waits: for both of those, and for the network."""
 
 
 class StoredLogs(Protocol):
@@ -178,7 +179,7 @@ class Transfers:
     async def hold(self, request: HoldSegmentRequest, asker: int) -> HoldSegmentResponse:
         """Begin or continue the work that a partition's leader asks for. Raises KafkaError."""
         name = SegmentName(request.topic_id, request.partition, request.segment_id)
-        current = await self._caught_up(name, request.applied_index)
+        current = await self.caught_up(name, request.applied_index)
         segment = current.segment
         if segment.version != request.version or request.generation < segment.generation:
             raise StaleMove(f"segment {segment.id} has changed since version {request.version}")
@@ -217,34 +218,12 @@ class Transfers:
         """Verify this node's copy. Returns whether it is damaged, and will be mended. Raises OSError."""
         try:
             if self.is_serving:
-                await self._verified(held)
+                await self.verified(held)
         except CorruptMessage as damage:
             return self._store.shared.report_damage(self.folder_of(held), held.segment, str(damage))
         return False
 
-    async def take_pushed(self, request: CopySegmentRequest, peer: Peer) -> CopySegmentResponse:
-        """Store a part that a node of an earlier release sends. Its indexes aren't needed. Raises KafkaError."""
-        if not any(request.topic_id):
-            return CopySegmentResponse()
-        name = SegmentName(request.topic_id, request.partition, request.segment_id)
-        current = await self._caught_up(name, request.applied_index)
-        segment, end = current.segment, request.position + len(request.data)
-        if segment.generation != request.generation or self._store.holds(segment):
-            raise InvalidRequest(f"segment {segment.id} was compacted, or is already here")
-        self.keep(current, segment.generation)
-        try:
-            if request.is_complete:
-                copy = await self._verified(current)
-                await self.run(name, partial(copy.finish, request.written_ms))
-            elif request.file == LOG and 0 <= request.position <= end <= segment.size_bytes:
-                copy = await self._begun(current)
-                await self.run(name, partial(copy.write_unverified, request.position, request.data))
-                self._note_folder(current)
-        except OSError as error:
-            raise KafkaStorageError(str(error)) from error
-        return CopySegmentResponse()
-
-    async def _caught_up(self, name: SegmentName, applied_index: int) -> LocalSegment:
+    async def caught_up(self, name: SegmentName, applied_index: int) -> LocalSegment:
         """The segment, once this node knows as much as the one that asks. Raises NotLeaderOrFollower, StaleMove."""
         image = self._image
         if self.is_serving:
@@ -307,13 +286,13 @@ class Transfers:
 
     async def _verify(self, held: LocalSegment) -> None:
         try:
-            await self._verified(held)
+            await self.verified(held)
         except CorruptMessage as damage:
             self._store.shared.report_damage(self.folder_of(held), held.segment, str(damage))
             raise
 
-    async def _verified(self, held: LocalSegment) -> LogCopy:
-        """Raises CorruptMessage, OSError."""
+    async def verified(self, held: LocalSegment) -> LogCopy:
+        """Read all of this node's copy. Raises CorruptMessage, OSError."""
         copy = LogCopy(self._store.files, self.folder_of(held), held.segment)
         while not copy.is_whole:
             if (damage := await self.run(name_of(held), copy.check)) is not None:
@@ -325,7 +304,7 @@ class Transfers:
         async with self._slots[segment.size_bytes > PART_BYTES]:
             transfer = self.in_progress[log] = Transfer(held)
             try:
-                copy = await self._begun(held)
+                copy = await self.begin_copy(held)
                 while not copy.is_whole:
                     self._check_wanted(held)
                     if await self.run(name_of(held), copy.check) is not None:
@@ -337,7 +316,7 @@ class Transfers:
             finally:
                 del self.in_progress[log]
                 if transfer.source != -1:
-                    self._note_folder(held)
+                    self.note_folder(held)
         self._parts.metrics.repaired_segments += 1
 
     async def set_aside_surplus(self, name: SegmentName) -> None:
@@ -353,8 +332,8 @@ class Transfers:
         if size and (current is None or current.segment.generation or size > current.segment.size_bytes):
             await self.run(name, partial(set_aside_surplus, files, folder, name.segment_id, end_offset))
 
-    async def _begun(self, held: LocalSegment) -> LogCopy:
-        """Raises StaleMove, NotLeaderOrFollower, OSError."""
+    async def begin_copy(self, held: LocalSegment) -> LogCopy:
+        """Get ready to write a copy, if there is room for it. Raises StaleMove, NotLeaderOrFollower, OSError."""
         store = self._store
         # this node may have followed the segment, and still be writing
         await store.shared.file_thread(self.folder_of(held)).drained()
@@ -370,7 +349,7 @@ class Transfers:
         await self.run(name_of(held), copy.begin)
         return copy
 
-    def _note_folder(self, held: LocalSegment) -> None:
+    def note_folder(self, held: LocalSegment) -> None:
         """A write may have made the partition's folder, even after its topic was deleted."""
         self._store.note_folder(held.topic_id, held.index)
         if held.topic_id in self._image.deleted_topics:

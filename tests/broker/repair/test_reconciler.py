@@ -29,8 +29,8 @@ from support.waiting import until
 from walrusmq.broker.metadata.commands import ALL_NODES, MarkLeaving, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.partitions.partition_sizes import Held
 from walrusmq.broker.repair import repair_room
+from walrusmq.broker.repair.before_copies import BeforeCopies
 from walrusmq.broker.repair.holder_changes import HolderChanges
-from walrusmq.broker.repair.transfers import Transfers
 from walrusmq.protocol.errors import CorruptMessage, UnknownTopicId
 from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest
 from walrusmq.protocol.records.batch import Record, encode_batch
@@ -199,14 +199,14 @@ async def test_an_earlier_release_is_sent_no_request_that_it_does_not_know(tmp_p
     async def refuse(*_):
         raise UnknownTopicId("there is no such topic")
 
-    monkeypatch.setattr(Transfers, "take_pushed", refuse)
+    monkeypatch.setattr(BeforeCopies, "take_pushed", refuse)
     async with three_nodes(tmp_path, feature_level_max=1, **SETTINGS) as nodes:
         copies = nodes[0].partitions.sealed
         await create(nodes, leader=2, cleanup_policy="compact")
         async with await Wire.to(nodes[1]) as wire:
             await wire.ask(produce("t", encode_batch([Record(0, 5, b"k", b"value")])), 9)
         await roll(nodes, "t", 1)
-        await until(lambda: copies.changes._can_transfer and not any(copies.reconciler._repairs))
+        await until(lambda: copies.changes.before_copies._can_transfer and not any(copies.reconciler._repairs))
         assert (holders(nodes[0]), copies.transfers.kept_segments()) == ([{2}], [])
 
 

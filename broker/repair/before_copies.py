@@ -1,0 +1,105 @@
+"""What only a cluster below `COPIES_LEVEL` needs: one that is being upgraded from a release without copies.
+
+There each segment has one holder. A node of such a release *pushes* a segment with CopySegment, where later ones ask
+the new holder to pull it. Its controller also sends EmptyNode, which has no handler here, and so is refused.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+from walrusmq.broker.metadata.commands import COPIES_LEVEL, CompactSegment, Confirmation, MoveSegment
+from walrusmq.broker.metadata.transaction_facts import command_aborts
+from walrusmq.broker.repair.transfers import ASK_TIMEOUT_MS, SegmentName, Transfers, name_of
+from walrusmq.consensus.transport.errors import TransportError
+from walrusmq.protocol.errors import InvalidRequest, KafkaError, KafkaStorageError, RequestTimedOut
+from walrusmq.protocol.messages.internal.copy_segment import CopySegmentRequest, CopySegmentResponse
+from walrusmq.segments.log.partition_folder import LOG
+
+if TYPE_CHECKING:
+    from walrusmq.broker.cluster.peer_handlers import CallPeer
+    from walrusmq.broker.node_parts import NodeParts
+    from walrusmq.consensus.transport.hello import Peer
+    from walrusmq.segments.sealed.local_segments import LocalSegment
+    from walrusmq.segments.segment import SealedSegment
+    from walrusmq.segments.store import SegmentStore
+
+
+class BeforeCopies:
+    """Works with nodes and commands of the releases without copies. Callers ask `can_transfer` before they pull."""
+
+    def __init__(self, parts: NodeParts, store: SegmentStore, transfers: Transfers, call_peer: CallPeer) -> None:
+        self._parts = parts
+        self._store = store
+        self._transfers = transfers
+        self._call_peer = call_peer
+        self._can_transfer: dict[int, tuple[int, bool]] = {}
+        """By node, with its incarnation."""
+
+    async def can_transfer(self, node_id: int) -> bool:
+        """Whether a live node knows HoldSegment and ReadCopy. Raises RequestTimedOut.
+
+        An earlier release would close the connection at those. Its registration looks like that of a newer node with
+        ``feature.level.max``, so such a node gets an empty CopySegment: only a newer one accepts that.
+        """
+        node = self._parts.image.nodes[node_id]
+        if node.highest_feature_level >= COPIES_LEVEL:
+            return True
+        if self._can_transfer.get(node_id, (None, False))[0] != node.incarnation:
+            try:
+                await self._call_peer(node_id, CopySegmentRequest(), ASK_TIMEOUT_MS)
+            except TransportError as error:
+                raise RequestTimedOut(f"node {node_id} can't be reached: {error}") from error
+            except KafkaError:
+                self._can_transfer[node_id] = node.incarnation, False
+            else:
+                self._can_transfer[node_id] = node.incarnation, True
+        return self._can_transfer[node_id][1]
+
+    async def take_pushed(self, request: CopySegmentRequest, peer: Peer) -> CopySegmentResponse:
+        """Store a part of a segment that another node sends. Its indexes aren't needed. Raises KafkaError."""
+        if not any(request.topic_id):  # the question of `can_transfer`
+            return CopySegmentResponse()
+        transfers, name = self._transfers, SegmentName(request.topic_id, request.partition, request.segment_id)
+        current = await transfers.caught_up(name, request.applied_index)
+        segment, end = current.segment, request.position + len(request.data)
+        if segment.generation != request.generation or self._store.holds(segment):
+            raise InvalidRequest(f"segment {segment.id} was compacted, or is already here")
+        transfers.keep(current, segment.generation)
+        try:
+            if request.is_complete:
+                copy = await transfers.verified(current)
+                await transfers.run(name, partial(copy.finish, request.written_ms))
+            elif request.file == LOG and 0 <= request.position <= end <= segment.size_bytes:
+                copy = await transfers.begin_copy(current)
+                await transfers.run(name, partial(copy.write_unverified, request.position, request.data))
+                transfers.note_folder(current)
+        except OSError as error:
+            raise KafkaStorageError(str(error)) from error
+        return CopySegmentResponse()
+
+    async def record_compaction(self, current: LocalSegment, new: SealedSegment) -> None:
+        """Record a generation that this node has written. Raises KafkaError."""
+        command = CompactSegment(
+            **name_of(current)._asdict(),
+            generation=new.generation,
+            size_bytes=new.size_bytes,
+            max_timestamp=new.max_timestamp,
+            max_timestamp_offset=new.max_timestamp_offset,
+            abort_count=new.abort_count,
+            crossing_aborts=command_aborts(new.crossing_aborts),
+            written_by=self._parts.me.node_id if current.segment.size_bytes else -1,
+        )
+        await self._parts.proposer.propose(command)
+
+    async def record_move(self, current: LocalSegment, target: Confirmation) -> None:
+        """Record that another node is the segment's one holder. Raises KafkaError."""
+        command = MoveSegment(
+            **name_of(current)._asdict(),
+            generation=current.segment.generation,
+            source=current.segment.members[0],
+            target=target.node_id,
+            target_incarnation=target.incarnation,
+        )
+        await self._parts.proposer.propose(command)
