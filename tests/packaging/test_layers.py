@@ -34,7 +34,7 @@ MODULES = {
     "client": "errors",
     "broker": "data_folder",
     "consensus": "errors",
-    "segments": "facts",
+    "segments": "lease",
     "metrics": "catalogue",
     "protocol": "error_codes",
     "runtime": "fair_share",
@@ -71,8 +71,8 @@ def test_the_code_satisfies_the_contracts(tree: Path) -> None:
 def test_each_upward_or_sideways_import_is_caught(tree: Path) -> None:
     arrows = [(folder, other) for folder in MODULES for other in MODULES if other not in {folder, *MAY_IMPORT[folder]}]
     for folder, other in arrows:
-        with (tree / PLACES.get(folder, folder) / f"{MODULES[folder]}.py").open("a") as source:
-            source.write(f"\nimport walrusmq.{other}.{MODULES[other]}\n")
+        source = tree / PLACES.get(folder, folder) / f"{MODULES[folder]}.py"
+        source.write_text(f"{source.read_text()}\nimport walrusmq.{other}.{MODULES[other]}\n")
     done = lint(tree)
     assert done.returncode == 1
     for folder, other in arrows:
