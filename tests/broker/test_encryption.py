@@ -16,9 +16,10 @@ from support.embedded import Wire, batch_of, create_topic, fetch, produce, runni
 from support.embedded_clusters import put, roll, three_nodes
 from support.reading import found_in, only_partition
 from support.tls import issue, tls_wire, trusting
-from support.waiting import until
+from support.waiting import PATIENCE_S, until
 
 from walrusmq import Admin
+from walrusmq.broker.cluster import founding
 from walrusmq.broker.cluster.errors import JoinRefused
 from walrusmq.broker.node import Node
 from walrusmq.broker.server import encryption
@@ -289,11 +290,12 @@ async def test_nor_can_a_link_of_the_gateway(tmp_path, made, caplog):
 
 
 @pytest.mark.slow
-async def test_a_founder_that_has_lost_its_folder_hears_of_its_cluster_through_tls(tmp_path, made):
-    given = made.settings() | BETWEEN_NODES | {"lease_ms": 500, "fsync": "never"}
+async def test_a_founder_that_has_lost_its_folder_hears_of_its_cluster_through_tls(tmp_path, made, monkeypatch):
+    given = made.settings() | BETWEEN_NODES | {"fsync": "never"}
     del given["cluster_secret"]
     async with three_nodes(tmp_path, **given) as (one, two, _):
         await one.stop()
+        monkeypatch.setattr(founding, "TLS_WAIT_S", PATIENCE_S)  # the wait ends with the first call
         address = "{}:{}".format(*one.internal_address)
         async with running_node(tmp_path / "empty", internal_listen=address, **given) as new:
             assert new.cluster_id == two.cluster_id

@@ -9,7 +9,6 @@ import signal
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -213,10 +212,8 @@ def test_ctrl_c_commits_what_was_printed_and_ends_with_code_0(run: Run, broker: 
         assert process.stdout is not None
         assert [process.stdout.readline() for _ in range(2)] == [b"one\n", b"two\n"]
         process.send_signal(signal.SIGINT)
-        began = time.monotonic()
         assert process.communicate(timeout=PROCESS_PATIENCE_S) == (b"", b"")
         assert process.returncode == 0
-        assert time.monotonic() - began < 10
     finally:
         process.kill()
     assert run("consume", "followed", "--group", "followers") == b""

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 from support.broker_process import BrokerProcess, free_address
 from support.embedded import running_node
+from support.waiting import PATIENCE_S
 
 from walrusmq.client import Admin, ConnectError, Consumer, Producer, cluster
 from walrusmq.protocol.codec import codec
@@ -170,7 +171,7 @@ async def test_a_consumer_resumes_when_the_broker_is_back(
         await producer.send("t", b"before")
         assert (await consumer.getone()).value == b"before"
         await asyncio.to_thread(broker.kill)
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(PATIENCE_S):
             while "the consumer has to wait" not in caplog.text:  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
         await asyncio.sleep(outage_s)

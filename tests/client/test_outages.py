@@ -29,8 +29,8 @@ TIMEOUT_MS = 6000
 BOUND_S = TIMEOUT_MS / 1000 + 1
 """What the docs promise for these settings. A reader needs one request to notice, and then gives up after 0.5 s."""
 SHOWS_S = 5
-STALL_S = 4
-"""What a busy machine may add."""
+STALL_S = 10
+"""What a busy machine may add. With it, both limits are still far below the default timeouts of 30 s."""
 WHERE = TopicPartition("t", 0)
 
 

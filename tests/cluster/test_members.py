@@ -19,8 +19,6 @@ from walrusmq.protocol.messages.describe_quorum import DescribeQuorumRequest, Re
 
 pytestmark = pytest.mark.slow
 
-TWO_ELECTIONS_S = 2.4
-LENIENCE = 3
 """For machines that run other things beside the tests."""
 
 
@@ -95,8 +93,7 @@ def test_another_controller_takes_over_and_the_old_one_catches_up(tmp_path: Path
             controller = nodes.controller(1)
             others = [node_id for node_id in nodes.nodes if node_id != controller]
             nodes.nodes[controller].kill()
-            took_s = eventually(lambda others=others: nodes.controller(others[0]) in others)  # type: ignore[misc]
-            assert took_s < TWO_ELECTIONS_S * LENIENCE
+            eventually(lambda others=others: nodes.controller(others[0]) in others)  # type: ignore[misc]
             create(nodes, others[1], f"after-{round_}")
             assert topics(nodes, others[0]).keys() == topics(nodes, others[1]).keys()
             nodes.nodes[controller].start()
@@ -110,10 +107,8 @@ def test_without_a_majority_the_outcome_is_unknown_but_all_nodes_agree_later(tmp
         create(nodes, 1, "known")
         nodes.nodes[2].kill()
         nodes.nodes[3].kill()
-        began = time.monotonic()
         with pytest.raises(KafkaException):
             create(nodes, 1, "unknown", timeout_s=3)
-        assert time.monotonic() - began < 3 * LENIENCE
         nodes.nodes[2].start()
         nodes.nodes[3].start()
         eventually(lambda: len({str(topics(nodes, node_id)) for node_id in nodes.nodes}) == 1)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
 
 import pytest
@@ -13,14 +12,11 @@ from support.waiting import PATIENCE_S, eventually
 pytestmark = pytest.mark.slow
 
 SHORTEST_ELECTION_S = 0.6
-STOP_S = 5.0
-"""Well above the two seconds that a node may spend announcing its shutdown when no peer responds."""
 
 
 def stop_in_time(nodes: ClusterOfProcesses, node_id: int) -> None:
-    began_s = time.monotonic()
+    """A stop that runs into its time limit ends with code 1."""
     assert nodes.nodes[node_id].stop() == 0, nodes.nodes[node_id].log_text()
-    assert time.monotonic() - began_s < STOP_S
 
 
 def no_complaints(nodes: ClusterOfProcesses) -> None:

@@ -6,6 +6,7 @@ import asyncio
 import logging
 
 import pytest
+from support.waiting import PATIENCE_S, until
 
 from walrusmq.runtime.tasks import SharedWork, Tasks
 
@@ -31,8 +32,7 @@ async def test_concurrent_callers_share_a_result_and_a_later_one_gets_a_new_one(
     asking = [asyncio.create_task(shared.outcome("a", work)) for _ in range(5)]
     await asyncio.sleep(0)
     other = asyncio.create_task(shared.outcome("b", work))
-    await asyncio.sleep(0.001)
-    assert work.begun == 2
+    await until(lambda: work.begun == 2)
     work.may_end.set()
     assert len(set(await asyncio.gather(*asking))) == 1
     await other
@@ -85,7 +85,7 @@ async def test_periodic_work_is_repeated_after_a_failure_until_it_is_ended(caplo
 
     tasks.every(lambda: 0, work, "the check")
     for _ in range(3):
-        await asyncio.wait_for(runs.get(), 5)
+        await asyncio.wait_for(runs.get(), PATIENCE_S)
     await tasks.end()
     assert len(tasks) == 0
     assert caplog.messages[:3] == ["the check failed; retrying at the next interval"] * 3

@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import Generator
 from itertools import count
 
+from support.waiting import PATIENCE_S
+
 from walrusmq.runtime.time_slicer import SLICE_S, TimeSlicer
 
 
@@ -33,7 +35,7 @@ async def test_cancelled_work_does_not_block_other_work() -> None:
     given_up, other = (asyncio.create_task(shared.next()) for _ in range(2))
     await asyncio.sleep(0)
     given_up.cancel()
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(PATIENCE_S):
         await other
 
 

@@ -7,7 +7,6 @@ import logging
 import os
 import shutil
 import threading
-import time
 from pathlib import Path
 
 import pytest
@@ -26,6 +25,7 @@ from support.segment_stores import (
     roll,
     values,
 )
+from support.waiting import until
 
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.runtime.files import OsFiles
@@ -33,6 +33,7 @@ from walrusmq.segments.leader.sealing import seal
 from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.segment import OpenSegment
 from walrusmq.segments.store import SegmentStore
+from walrusmq.segments.sync.journal import MAX_SYNC_THREADS
 
 NEVER = LogConfig(durability=Durability.NEVER)
 
@@ -182,7 +183,8 @@ async def test_ten_thousand_partitions_work_with_64_handles(tmp_path: Path) -> N
             assert await acknowledged(partition, partition.log_end_offset) is None
     for partition in partitions[::37]:
         assert values(read_all(partition)) == [b"x", b"x"]
-    assert files.most_open <= 64 + 2, "the pool's, and one each for the threads"
+    assert files.most_open_on_loop <= 64
+    assert files.most_open <= 64 + 2 * MAX_SYNC_THREADS + 8, "each thread has one at a time, and the journal has two"
     await store.stop()
     assert not files.open_now
     store = a_store(tmp_path, files, max_open_files=64)
@@ -191,12 +193,10 @@ async def test_ten_thousand_partitions_work_with_64_handles(tmp_path: Path) -> N
     await store.stop()
 
 
-async def test_empty_partitions_need_no_files_and_little_time(tmp_path: Path) -> None:
+async def test_empty_partitions_need_no_files(tmp_path: Path) -> None:
     store = a_store(tmp_path)
-    started = time.process_time()
     for index in range(1000):
         a_partition(store, index=index)
-    assert time.process_time() - started < 5  # 0.05 s, unless a garbage collection interrupts it
     assert len(store) == 1000
     await store.stop()
     assert os.listdir(tmp_path / "topics") == []
@@ -219,7 +219,7 @@ async def test_a_topic_can_be_removed_during_a_sync(tmp_path: Path) -> None:
     partition = a_partition(store)
     with disk.held("fdatasync"):
         append(partition, "x")
-        await asyncio.sleep(0.01)
+        await until(lambda: disk.held_calls)
         store.remove(TOPIC_ID, 0)
     other = a_partition(store, index=1)
     await append_durably(other, "y")

@@ -58,6 +58,8 @@ class CrashDisk(OsFiles):
         self._lock = threading.RLock()
         self._was_off = False
         self._gates: dict[str, threading.Event] = {}
+        self.held_calls: list[str] = []
+        """The calls that `held` has blocked so far."""
         self._live: dict[str, Sectors] = {}
         self._stable: dict[str, Sectors] = {}
         self._inodes: dict[int, Sectors] = {}
@@ -263,6 +265,7 @@ class CrashDisk(OsFiles):
     def _wait(self, call: str) -> None:
         gate = self._gates.get(call)
         if gate is not None:
+            self.held_calls.append(call)
             gate.wait()
 
     def _write(self, fd: int, inode: Sectors, data: Buffer, position: int) -> int:

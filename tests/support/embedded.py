@@ -43,7 +43,7 @@ async def running_node(
         yield node
     finally:
         await node.stop()
-        if node.is_stuck:  # a busy machine: the folder must be free for the next node
+        while node.is_stuck:  # a busy machine: the folder must be free for the next node
             await node.stop()
 
 

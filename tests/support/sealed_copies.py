@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -90,10 +91,11 @@ async def copied(nodes: Sequence[Node], copies: int) -> None:
 async def consume(node: Node, count: int) -> list[bytes | None]:
     """The first values. Like a consumer, ask again after an error or a batch that fails its checksum."""
     values: list[bytes | None] = []
-    offset = 0
+    offset, errors = 0, Counter[int]()
     async with await Wire.to(node) as wire:
         for _ in range(500):
             data = only_partition(await wire.ask(fetch("t", offset, max_wait_ms=30), 12))
+            errors[data.error_code] += 1
             try:
                 found = [each for each in found_in(data) if each[0] >= offset]
             except CorruptMessage:
@@ -102,4 +104,5 @@ async def consume(node: Node, count: int) -> list[bytes | None]:
             offset = found[-1][0] + 1 if found else offset
             if len(values) >= count:
                 break
+    print(f"node {node.node_id} answered with these error codes: {dict(errors)}")
     return values

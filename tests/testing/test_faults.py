@@ -13,7 +13,7 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from kafka import KafkaProducer
-from support.waiting import PATIENCE_S
+from support.waiting import PATIENCE_S, PROCESS_PATIENCE_S
 
 from walrusmq.testing import Broker
 
@@ -92,7 +92,7 @@ def test_a_stop_does_not_wait_for_delayed_answers() -> None:
         producer.produce("orders", "hello")
         broker.wait_for(lambda: producer.poll(0.01) or fault.used)
         began_s = time.monotonic()
-    assert time.monotonic() - began_s < 5
+    assert time.monotonic() - began_s < PROCESS_PATIENCE_S
     producer.purge()
 
 
@@ -210,10 +210,10 @@ def test_a_killed_broker_keeps_its_acknowledged_records(walrus: Broker) -> None:
 
 def test_a_fault_can_last_until_it_is_cancelled(walrus: Broker) -> None:
     with walrus.fail("Produce", error="NOT_ENOUGH_REPLICAS", times=None) as fault:
-        error = delivered(walrus, **{"message.timeout.ms": 300})
+        error = delivered(walrus, retries=3, **{"retry.backoff.ms": 1})
         assert error is not None
-        assert error.code() == KafkaError._MSG_TIMED_OUT
-    assert fault.used > 1
+        assert error.code() == KafkaError.NOT_ENOUGH_REPLICAS
+    assert fault.used == 4
     assert delivered(walrus) is None
 
 

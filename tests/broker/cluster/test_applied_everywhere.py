@@ -6,12 +6,18 @@ import asyncio
 import logging
 
 import pytest
+from support.waiting import PATIENCE_S
 
 from walrusmq.broker.cluster import applied_everywhere
 from walrusmq.broker.cluster.applied_everywhere import AppliedElsewhere, AppliedHere
 from walrusmq.consensus.transport.errors import ConnectionLost, PeerUnreachable
 from walrusmq.protocol.messages.internal.await_applied import AwaitAppliedRequest, AwaitAppliedResponse
 from walrusmq.runtime.tasks import Tasks
+
+
+@pytest.fixture(autouse=True)
+def _no_wait_ends_by_itself(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(applied_everywhere, "TIMEOUT_MS", 60_000)
 
 
 class Others:
@@ -49,8 +55,8 @@ async def test_an_entry_is_awaited_on_every_node() -> None:
     await turns()
     assert not wait.done()
     others.is_at(9)
-    await asyncio.wait_for(wait, 1)
-    await asyncio.wait_for(others.waiting(9, 3), 1)
+    await asyncio.wait_for(wait, PATIENCE_S)
+    await asyncio.wait_for(others.waiting(9, 3), PATIENCE_S)
     assert len(others.asked) == 2, "a known index needs no request"
 
 
@@ -66,7 +72,7 @@ async def test_waiters_share_one_request_per_node() -> None:
     assert first.done()
     assert others.asked == [(2, 1), (2, 99)]
     others.is_at(99)
-    await asyncio.wait_for(asyncio.gather(*later), 1)
+    await asyncio.wait_for(asyncio.gather(*later), PATIENCE_S)
 
 
 @pytest.mark.parametrize("error", [PeerUnreachable("gone"), ConnectionLost("gone")])
@@ -75,11 +81,11 @@ async def test_an_unreachable_node_is_skipped_and_asked_again_next_time(error: E
     known = others.waiting(1, 2)
     await turns()
     others.is_at(1)
-    await asyncio.wait_for(known, 1)
+    await asyncio.wait_for(known, PATIENCE_S)
     waits = [others.waiting(5, 2), others.waiting(6, 2)]
     await turns()
     others.answers.pop().set_exception(error)
-    await asyncio.wait_for(asyncio.gather(*waits), 1)
+    await asyncio.wait_for(asyncio.gather(*waits), PATIENCE_S)
     others.waiting(1, 2)
     await turns()
     assert others.asked[-1] == (2, 1), "it may have restarted"
@@ -95,11 +101,11 @@ async def test_the_wait_for_a_lagging_or_silent_node_times_out(monkeypatch: pyte
     await turns()
     assert lagging.done()
     assert not silent.done()
-    await asyncio.wait_for(silent, 5)
+    await asyncio.wait_for(silent, PATIENCE_S)
     again = others.waiting(6, 3)
     await turns()
     assert others.asked == [(2, 5), (3, 5)], "one request at a time"
-    await asyncio.wait_for(again, 5)
+    await asyncio.wait_for(again, PATIENCE_S)
 
 
 async def test_others_are_answered_once_the_entry_is_applied() -> None:
@@ -109,16 +115,16 @@ async def test_others_are_answered_once_the_entry_is_applied() -> None:
     waits = [asyncio.create_task(here.answer(AwaitAppliedRequest(index=index, timeout_ms=60_000))) for index in (6, 4)]
     await turns()
     here.on_change(5)
-    assert (await asyncio.wait_for(waits[1], 1)).applied_index == 5
+    assert (await asyncio.wait_for(waits[1], PATIENCE_S)).applied_index == 5
     assert not waits[0].done()
     here.on_change(6)
-    assert (await asyncio.wait_for(waits[0], 1)).applied_index == 6
+    assert (await asyncio.wait_for(waits[0], PATIENCE_S)).applied_index == 6
 
 
 @pytest.mark.parametrize("timeout_ms", [20, 0, -1])
 async def test_other_nodes_get_a_response_when_their_timeout_expires(timeout_ms: int) -> None:
     here = AppliedHere()
-    answer = await asyncio.wait_for(here.answer(AwaitAppliedRequest(index=1, timeout_ms=timeout_ms)), 5)
+    answer = await asyncio.wait_for(here.answer(AwaitAppliedRequest(index=1, timeout_ms=timeout_ms)), PATIENCE_S)
     assert answer.applied_index == 0
     here.on_change(1)
 

@@ -49,6 +49,10 @@ def has_just_the_chain(node):
     return len(sealed(node)) == 2 and logs_of(node) == {log_of(node, each) for each in sealed(node)}
 
 
+def continues_after_the_gap(node):
+    return node.image.topics_by_name["t"].partitions[0].open.first_offset > sealed(node)[-1].end_offset
+
+
 async def test_all_holders_get_the_new_generation_and_remove_the_old_even_one_that_was_down(tmp_path):
     async with three_nodes(tmp_path, **BY_HAND) as nodes:
         one, two, three = nodes
@@ -117,6 +121,7 @@ async def test_a_backup_whose_files_were_compacted_after_its_metadata_was_copied
     async with AsyncExitStack() as stack:
         nodes = await asyncio.gather(*(stack.enter_async_context(again(node, **BY_HAND)) for node in nodes))
         await until(lambda: all(holders(node)[1:3] == [{1, 2, 3}] * 2 and sealed(node)[1].generation for node in nodes))
+        await until(lambda: all(map(continues_after_the_gap, nodes)))  # that failover may choose any leader
         assert await consume(leading(nodes, "t"), 3) == KEPT
 
 

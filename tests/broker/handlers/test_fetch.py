@@ -98,8 +98,8 @@ async def test_fetching_many_partitions_stays_within_the_open_file_limit(tmp_pat
         await create_topic(wire, "t", partitions)
         for index in range(partitions):
             await fill(wire, 1, partition=index, size=100_000)
-        besides = len(files.open_now) - len(node.store.shared.handles)
-        files.most_open = 0
+        files.open_on_loop.clear()  # such as the metadata log
+        files.most_open_on_loop = 0
         deaf.writer.transport.pause_reading()  # type: ignore[attr-defined]
         deaf.send(wanting(*((index, 0) for index in range(partitions)), max_bytes=1 << 25), 11)
         left = set(range(partitions))
@@ -109,7 +109,7 @@ async def test_fetching_many_partitions_stays_within_the_open_file_limit(tmp_pat
                 assert part.error_code == 0
                 if part.records:
                     left.discard(part.partition_index)
-        assert 0 < files.most_open <= most_files + besides
+        assert files.most_open_on_loop == most_files
 
 
 async def test_a_fetch_is_empty_at_the_end_and_out_of_range_beyond_it(tmp_path: Path) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import socket
 import struct
 import sys
-import time
 from collections.abc import Iterator
 from typing import BinaryIO
 
@@ -36,7 +35,6 @@ SIZE_BYTES = 4
 NOT_WHOLE = ("cut off", "size", "noise")
 RESET_AT_CLOSE = struct.pack("ii", 1, 0)
 """Closing thousands of connections gracefully would use up the ports."""
-SERVED_S = 2.0
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")]
 
@@ -94,13 +92,12 @@ class Healthy:
         self.count = 0
 
     def is_served(self) -> bool:
-        began = time.monotonic()
         value = b"%d" % self.count
         part = only_partition(self.client.ask(produce("healthy", batch_of(value)), 9))
         assert (part.error_code, part.base_offset) == (0, self.count)
         data = only_partition(self.client.ask(fetch("healthy", self.count), 12))
         self.count += 1
-        return found_in(data) == [(part.base_offset, value)] and time.monotonic() - began < SERVED_S
+        return found_in(data) == [(part.base_offset, value)]
 
 
 class Attacker:

@@ -10,7 +10,7 @@ import pytest
 from support.crash_disk import CrashDisk
 from support.embedded import Wire, batch_of, create_topic, produce, running_node, settings
 from support.reading import only_partition
-from support.waiting import until
+from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.monitoring.readiness import MAX_REASONS
@@ -59,7 +59,7 @@ async def test_a_node_that_cannot_apply_its_metadata_fails_with_the_reason(
         topic = CreatableTopic(name="t", num_partitions=1, replication_factor=1)
         answer = await wire.ask(CreateTopicsRequest(topics=[topic], timeout_ms=10_000), 7)
         assert answer.topics[0].error_code != 0
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(PATIENCE_S):
         await node.has_failed.wait()
     assert node.monitoring.readiness.reasons() == ["the metadata log can't be applied: a command from the future"]
     await node.stop()

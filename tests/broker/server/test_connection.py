@@ -15,7 +15,7 @@ import pytest
 from support.crash_disk import CrashDisk
 from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.reading import only_partition, read_all
-from support.waiting import until
+from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.server.handling import PRODUCE_KEY
 from walrusmq.broker.server.response_writer import HAS_SENDFILE
@@ -338,7 +338,7 @@ async def test_a_reset_during_a_large_response_does_not_affect_other_clients(
                 leaving.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
                 leaving.sendall(wire.frame(fetch("t", 0), 12) * in_flight)
                 leaving.close()
-                async with asyncio.timeout(5):
+                async with asyncio.timeout(PATIENCE_S):
                     assert await is_served(node)
             await until(lambda: len(node.listener.connections) == 1)
 
@@ -373,7 +373,7 @@ async def test_a_send_failure_only_closes_its_own_connection(
             await wire.ask(produce("t", batch_of(os.urandom(record_bytes))), 9)
             is_failing = True
             victim.writer.write(victim.frame(fetch("t", 0), 12) * 3)
-            async with asyncio.timeout(5):
+            async with asyncio.timeout(PATIENCE_S):
                 with contextlib.suppress(ConnectionResetError):
                     await victim.reader.read()
             is_failing = False

@@ -119,7 +119,7 @@ async def test_a_stop_uses_real_time_even_if_the_nodes_clock_is_stopped(tmp_path
         deaf.writer.transport.pause_reading()  # type: ignore[attr-defined]
         deaf.send(fetch("t", 0, partition_max_bytes=1 << 25, max_bytes=1 << 25), 12)
         await until(lambda: any(connection.outgoing.is_sending for connection in node.listener.connections))
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(PATIENCE_S):
             await node.listener.stop(0.1)
         assert not node.listener.connections
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 from typing import Any
 
 import pytest
@@ -10,7 +11,7 @@ from support.hellos import SECRET
 from support.leftovers import Belongings
 from support.raft_samples import answer, piece
 from support.transports import QUICK, Node, acquaint, are_linked, cluster, stop_all
-from support.waiting import until
+from support.waiting import PATIENCE_S, until
 
 from walrusmq.consensus.entry import MAX_COMMAND_BYTES, Entry
 from walrusmq.consensus.raft.types import AppendRequest
@@ -198,16 +199,14 @@ async def test_a_stop_at_any_moment_of_a_dial_leaves_nothing_behind(turns: int) 
     member = await Node(2).start()
     member.answer = lambda request, peer: asyncio.sleep(60)
     before = Belongings.now()
-    one = await Node(1).start()
+    one = await Node(1, times=dataclasses.replace(QUICK, connect_ms=60_000, handshake_ms=60_000)).start()
     one.meet({2: member.address})
-    asking = asyncio.create_task(one.transport.ask(member.address, JOIN, TIMEOUT_MS))
+    asking = asyncio.create_task(one.transport.ask(member.address, JOIN, 60_000))
     for _ in range(turns):
         await asyncio.sleep(0)
     await one.stop()
-    began_s = asyncio.get_running_loop().time()
     with pytest.raises(TransportError):
-        await asking
-    assert asyncio.get_running_loop().time() - began_s < QUICK.handshake_ms / 2000
+        await asyncio.wait_for(asking, PATIENCE_S)
     await until(lambda: not member.transport._acceptor.connections)
     assert Belongings.now() == before
     await member.stop()

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 from support.crash_disk import CrashDisk
 from support.segment_stores import TOPIC_ID, batch
+from support.waiting import until
 
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.runtime.time_slicer import TimeSlicer
@@ -79,9 +80,9 @@ async def test_a_sync_covers_what_was_written_before_it_began_and_no_more(tmp_pa
     bench = Bench(tmp_path)
     log = bench.log("a")
     bench.write(log)
-    bench.commit.request(log, bench.report)
     with bench.disk.held("fdatasync"):
-        await asyncio.sleep(0.01)
+        bench.commit.request(log, bench.report)
+        await until(lambda: bench.disk.held_calls)
         bench.write(log)
         bench.write(log)
     await bench.until(1)
@@ -102,7 +103,7 @@ async def test_urgent_syncs_run_before_interval_syncs(tmp_path: Path) -> None:
     with bench.disk.held("fdatasync"):
         for log in dirty:
             bench.commit.request_later(log, bench.report)
-        await asyncio.sleep(0.02)
+        await until(lambda: bench.disk.held_calls)
         bench.commit.request(urgent, bench.report)
         await asyncio.sleep(0.02)
     await bench.until(6)
@@ -163,7 +164,7 @@ async def test_a_file_closed_during_its_sync_stays_open_until_it_ends(tmp_path: 
     bench.write(log)
     with bench.disk.held("fdatasync"):
         bench.commit.request(log, bench.report)
-        await asyncio.sleep(0.01)
+        await until(lambda: bench.disk.held_calls)
         handle = log.file.handle
         assert handle is not None
         log.file.close()
