@@ -19,6 +19,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from interop.compat.programs import Workshop
 from support import through_gateway
+from support.waiting import PATIENCE_S
 
 import walrusmq
 
@@ -73,6 +74,14 @@ def no_slow_writes_by_chance() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("walrusmq.segments.leader.slow_writes.SLOW_WRITE_S", math.inf)
         patch.setattr("walrusmq.segments.leader.partition.SLOW_WRITE_S", math.inf)
+        yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def no_stuck_stops_by_chance() -> Iterator[None]:
+    """On a busy machine, a stop can take longer than a node waits for it. Forked brokers get more time too."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("walrusmq.broker.node.MAX_STOP_S", PATIENCE_S)
         yield
 
 

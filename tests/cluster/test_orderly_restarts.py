@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from support.broker_process import installed_command
 from support.clusters import ClusterOfProcesses, cluster
 from support.metadata_callers import Callers
 from support.waiting import PATIENCE_S, eventually
@@ -66,8 +67,9 @@ def test_the_other_nodes_know_immediately_when_a_node_stops(tmp_path: Path) -> N
         no_complaints(nodes)
 
 
-def test_a_node_stops_in_time_when_all_its_peers_are_down(tmp_path: Path) -> None:
-    with cluster(tmp_path, 3) as nodes:
+@pytest.mark.parametrize("has_real_limit", [False, pytest.param(True, marks=pytest.mark.soak)])
+def test_a_node_stops_in_time_when_all_its_peers_are_down(tmp_path: Path, has_real_limit: bool) -> None:
+    with cluster(tmp_path, 3, installed_command() if has_real_limit else None) as nodes:
         eventually(lambda: nodes.voters(1) == {1, 2, 3})
         controller = nodes.controller(1)
         for node_id in set(nodes.nodes) - {controller}:

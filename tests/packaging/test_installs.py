@@ -113,17 +113,19 @@ def test_the_test_script_installs_its_extra_once_and_passes_arguments_on(source:
     for name in ("python", "walrusmq"):
         (programs / name).symlink_to("python3")
 
-    def pip_and_pytest() -> list[str]:
-        run(clone / "run-tests", "-k", "a or b", cwd=tmp_path)
+    def pip_and_pytest(*more: str) -> list[str]:
+        run(clone / "run-tests", "-k", "a or b", *more, cwd=tmp_path)
         calls = (tmp_path / "calls").read_text()
         (tmp_path / "calls").unlink()
-        return re.findall(rf"^{re.escape(str(clone))} .*(\.\[test]|pytest -k a or b)$", calls, re.MULTILINE)
+        return re.findall(rf"^{re.escape(str(clone))} .*(\.\[test]|pytest -m .*)$", calls, re.MULTILINE)
 
-    assert pip_and_pytest() == [".[test]", "pytest -k a or b"]
-    assert pip_and_pytest() == ["pytest -k a or b"]
+    short = "pytest -m not slow and not soak and not containers -k a or b"
+    assert pip_and_pytest() == [".[test]", short]
+    assert pip_and_pytest() == [short]
+    assert pip_and_pytest("--all", "-x") == ["pytest -m not soak and not containers -k a or b -x"]
     with (clone / "pyproject.toml").open("a") as file:
         file.write("# changed\n")
-    assert pip_and_pytest() == [".[test]", "pytest -k a or b"]
+    assert pip_and_pytest() == [".[test]", short]
 
 
 @pytest.mark.parametrize("script", ["run", "run-tests"])

@@ -17,7 +17,10 @@ from contextlib import suppress
 from multiprocessing.connection import wait
 from pathlib import Path
 
-from walrusmq.cli import main
+from support.waiting import PATIENCE_S
+
+from walrusmq.broker import node
+from walrusmq.cli import main, serve
 
 _CONTEXT = multiprocessing.get_context("forkserver")
 _CONTEXT.set_forkserver_preload(
@@ -77,4 +80,5 @@ def _run(arguments: Sequence[str], environment: Mapping[str, str], folder: Path,
     os.chdir(folder)
     os.environ.clear()
     os.environ.update(environment)
+    node.MAX_STOP_S, serve.MAX_STOP_S = PATIENCE_S, PATIENCE_S + 1  # the machine may be busy
     sys.exit(main(arguments))
