@@ -18,7 +18,7 @@ from walrusmq.broker.cluster.errors import RemovedFromCluster
 from walrusmq.broker.cluster.founding import listening_time_s
 from walrusmq.broker.cluster.lost_metadata import rejoin_if_lost
 from walrusmq.broker.cluster.registration import end_draining
-from walrusmq.broker.cluster.runs import Run
+from walrusmq.broker.cluster.runs import NodeRun
 from walrusmq.broker.data_folder import DataFolder, MetadataMissing, NodeIdentity
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.context import Context, OnDemand, Services
@@ -35,7 +35,7 @@ from walrusmq.broker.monitoring.node_metrics import (
     new_metrics,
 )
 from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
-from walrusmq.broker.partition_services import PartitionManager
+from walrusmq.broker.partition_services import PartitionServices
 from walrusmq.broker.security.denials import new_authorizer
 from walrusmq.broker.server.dispatcher import Dispatcher, NewRoute
 from walrusmq.broker.server.encryption import Encryption
@@ -133,9 +133,9 @@ class Node:
             self.me, settings, self.clock, self.slicer, self.lifecycle, self.metrics, self.image, self.proposer,
             self.encryption, self.disk,
         )  # fmt: skip
-        self._run = Run(self.store)
+        self._run = NodeRun(self.store)
         self.cluster = Cluster(parts, self._run)
-        self.partitions = partitions = PartitionManager(parts, self.store, self.cluster)
+        self.partitions = partitions = PartitionServices(parts, self.store, self.cluster)
         self.led, self.rollovers = partitions.led, partitions.rollovers
         self.cluster.callbacks = ClusterCallbacks(
             partitions.holdings, partitions.leases.lasts_until, self._withdraw, self._expelled, self._turn_clients_away
@@ -165,7 +165,7 @@ class Node:
             requested_rollovers=partitions.requested_rollovers,
             groups=coordinators.groups,
             transactions=coordinators.transactions,
-            transaction_traffic=coordinators.traffic,
+            transaction_peers=coordinators.transaction_peers,
             share_store=coordinators.share_store,
             shares=OnDemand(coordinators.start_deliveries),
             reads=lambda: self._ports.reads(),

@@ -30,9 +30,9 @@ if TYPE_CHECKING:
 
     from walrusmq.broker.cluster.peer_handlers import PeerHandler
     from walrusmq.broker.node_parts import NodeParts
-    from walrusmq.broker.repair.assembly import SealedCopies
+    from walrusmq.broker.repair.assembly import RepairServices
     from walrusmq.broker.repair.transfers import StoredLogs
-    from walrusmq.broker.replication.assembly import SharedSegments
+    from walrusmq.broker.replication.assembly import ReplicationServices
     from walrusmq.segments.leader.partition import Partition
     from walrusmq.segments.resources import RemoteReader
     from walrusmq.segments.restarts.folder_use import Restored
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.node")
 
 
-class PartitionManager:
+class PartitionServices:
     """The parts that only a cluster needs are imported on first use."""
 
     def __init__(self, parts: NodeParts, store: SegmentStore, cluster: Cluster) -> None:
@@ -54,19 +54,19 @@ class PartitionManager:
         self.hand_overs = HandOvers(image, cluster.request, earlier)
         self.led = LedPartitions(me, image, settings, store, self.rollovers, slicer, self.hand_overs)
         self._remote_reads = store.shared.elsewhere = RemoteReads(cluster.call, image.is_live)
-        self._sealed: SealedCopies | None = None
+        self._sealed: RepairServices | None = None
         self.requested_rollovers = RequestedRollovers(me, image, proposer, self.led, self.rollovers, cluster.call)
         self.retention = Retention(clock, proposer, self.led, self.rollovers, metrics, slicer)
         self._monitor = Monitor(settings, clock, image, proposer, self.led, self.rollovers, self.retention)
         self._rebalancing = Rebalancing(settings, image, proposer, self.requested_rollovers, slicer)
         self.cleaner = Cleaner(settings, clock, image, lambda: self.sealed.changes, store, self.led, metrics)
-        self._shared: SharedSegments | None = None
+        self._replication: ReplicationServices | None = None
         self._follows_image = False
         self.lacks_store: list[str] = []
         """A line for operators, if the start has found stored segments, and no object store."""
         self.led.sharing = self
-        self.rollovers.seals = lambda: self._shared_segments().seals
-        self.requested_rollovers.failover = lambda: self._shared_segments().failover
+        self.rollovers.seals = lambda: self._replication_parts().seals
+        self.requested_rollovers.failover = lambda: self._replication_parts().failover
         cluster.register_handlers(self._peer_handlers)
 
     def use_object_store(self, reader: RemoteReader, logs: StoredLogs) -> None:
@@ -80,7 +80,7 @@ class PartitionManager:
         self._store.start(is_restored=any(restored))
         for stop in (self._store.stop, self._remote_reads.stop, self.hand_overs.finish):
             opened.push_async_callback(stop)
-        opened.push_async_callback(self._stop_shared_segments)
+        opened.push_async_callback(self._stop_replication_parts)
 
     async def open(self, restored: Restored, folder: DataFolder, opened: AsyncExitStack) -> None:
         """Repair and open the partitions that this node leads, once it has registered."""
@@ -104,31 +104,31 @@ class PartitionManager:
         self._parts.disk.on_unreadable = ReadErrors(self._parts, self._store).found
         self._follows_image = True
         image = self._parts.image
-        if self._shared is not None or len(image.nodes) > 1 or image.removed_nodes:
-            self._shared_segments().start()
+        if self._replication is not None or len(image.nodes) > 1 or image.removed_nodes:
+            self._replication_parts().start()
 
     def share(self, partition: Partition) -> None:
         """See `Sharing.share`."""
-        self._shared_segments().stream.share(partition)
+        self._replication_parts().stream.share(partition)
 
     def image_replaced(self) -> None:
         """See `Sharing.image_replaced`."""
-        if self._shared is not None:
-            self._shared.catch_up()
+        if self._replication is not None:
+            self._replication.catch_up()
 
-    def _shared_segments(self) -> SharedSegments:
-        if self._shared is None:
-            from walrusmq.broker.replication.assembly import SharedSegments
+    def _replication_parts(self) -> ReplicationServices:
+        if self._replication is None:
+            from walrusmq.broker.replication.assembly import ReplicationServices
 
-            self._shared = SharedSegments(self._parts, self._store, self._cluster, self.led, self.rollovers)
+            self._replication = ReplicationServices(self._parts, self._store, self._cluster, self.led, self.rollovers)
             if self._follows_image:
-                self._shared.start()
-        return self._shared
+                self._replication.start()
+        return self._replication
 
-    async def _stop_shared_segments(self) -> None:
+    async def _stop_replication_parts(self) -> None:
         self._follows_image = False
-        if self._shared is not None:
-            await self._shared.stop()
+        if self._replication is not None:
+            await self._replication.stop()
 
     def start_background_work(self, opened: AsyncExitStack) -> None:
         """Start the periodic checks, and the care of sealed segments once there are other holders."""
@@ -165,10 +165,10 @@ class PartitionManager:
 
     def follower_backlogs(self) -> dict[int, tuple[int, float]]:
         """See `Stream.backlogs`."""
-        return {} if self._shared is None else self._shared.stream.backlogs()
+        return {} if self._replication is None else self._replication.stream.backlogs()
 
     @property
-    def loaded_sealed(self) -> SealedCopies | None:
+    def loaded_sealed(self) -> RepairServices | None:
         """Like `sealed`, but None on a node that hasn't needed it."""
         return self._sealed
 
@@ -180,12 +180,12 @@ class PartitionManager:
             self._sealed.catch_up()
 
     @property
-    def sealed(self) -> SealedCopies:
+    def sealed(self) -> RepairServices:
         """The parts that look after sealed segments."""
         if self._sealed is None:
-            from walrusmq.broker.repair.assembly import SealedCopies
+            from walrusmq.broker.repair.assembly import RepairServices
 
-            self._sealed = SealedCopies(self._parts, self._store, self._cluster.call, self.led.log_config)
+            self._sealed = RepairServices(self._parts, self._store, self._cluster.call, self.led.log_config)
         return self._sealed
 
     def _start_sealed(self, *_: object) -> None:
@@ -205,6 +205,6 @@ class PartitionManager:
 
         reads = PeerRequests(self._parts, self._store, self.led, self._cluster.has_applied)
         handlers = {**reads.peer_handlers(), **self.requested_rollovers.peer_handlers(), **self.sealed.peer_handlers()}
-        handlers |= self._shared_segments().peer_handlers()
+        handlers |= self._replication_parts().peer_handlers()
         copy_reads = CopyReads(self._store, self._cluster.call)
         return {**handlers, ReadCopyRequest: copy_reads.answer}

@@ -71,7 +71,7 @@ class Source:
         return function
 
 
-class Run:
+class FieldRun:
     """Adjacent fields of fixed width for one ``struct`` call: a format character and an expression for each."""
 
     def __init__(self) -> None:

@@ -15,7 +15,7 @@ from typing import Any
 
 from construct import FormatField
 
-from walrusmq.protocol.compiler import UUID_FORMAT, Run, Source, format_character, min_bytes
+from walrusmq.protocol.compiler import UUID_FORMAT, FieldRun, Source, format_character, min_bytes
 from walrusmq.protocol.errors import MalformedMessage, TooManyElements
 from walrusmq.protocol.layout import MIN_TAGGED_FIELD_BYTES, Absent, StructAdapter, TaggedFields, max_elements
 from walrusmq.protocol.primitives import (
@@ -134,7 +134,7 @@ class _DecoderWriter:
         self.in_steps = in_steps
         self.source = Source()
         self.source.namespace.update(_SHARED_NAMES)
-        self.run = Run()
+        self.run = FieldRun()
         self.path: list[str] = []
         self.pending_functions: list[Callable[[], None]] = []
 

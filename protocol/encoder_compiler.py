@@ -13,7 +13,7 @@ from typing import Any
 
 from construct import FormatField
 
-from walrusmq.protocol.compiler import UUID_FORMAT, Run, Source, format_character
+from walrusmq.protocol.compiler import UUID_FORMAT, FieldRun, Source, format_character
 from walrusmq.protocol.errors import LongMessage, UnencodableMessage, ValueOutOfRange
 from walrusmq.protocol.layout import Absent, StructAdapter, TaggedFields, build
 from walrusmq.protocol.primitives import (
@@ -90,7 +90,7 @@ class _EncoderWriter:
         self.source.namespace.update(_SHARED_NAMES, LAYOUT=layout)
         self.is_tagged = False
         """Whether a tagged field is being written. Those are small, and each has its own function."""
-        self.run = Run()
+        self.run = FieldRun()
         self.pending_functions: list[Callable[[], None]] = []
 
     def write(self) -> Callable[..., Any]:

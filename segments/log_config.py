@@ -102,7 +102,7 @@ class LogConfig:
         return self.compaction is not None
 
     @property
-    def travels(self) -> bool:
+    def rotates_leader(self) -> bool:
         """Whether segments rotate across nodes. Compaction and coordinators need all of theirs on one node."""
         return self.rotates and self.compaction is None and not self.is_reserved
 

@@ -121,7 +121,7 @@ class StoreResources:
 
     def report_damage(self, folder: PartitionFolder, segment: SealedSegment, why: str) -> bool:
         """A sealed log is missing, short or damaged. Returns whether readers must wait, because it will be mended."""
-        return len(segment.members) > 1 if self.mender is None else self.mender(folder, segment, why)
+        return len(segment.holders) > 1 if self.mender is None else self.mender(folder, segment, why)
 
     async def stop(self) -> None:
         """Stop the threads once their work is done, and close all files. The commit thread has ended."""

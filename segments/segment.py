@@ -2,7 +2,7 @@
 
 Leader epochs here are the ones that clients see. An epoch is usually one less than the id of its first segment, so a
 new topic begins with epoch 0, as in Kafka. A topic whose name has been in use begins higher, and a restore skips many
-epochs. Segment ids begin at 1. `members` are the nodes that hold the segment.
+epochs. Segment ids begin at 1.
 """
 
 from __future__ import annotations
@@ -55,7 +55,8 @@ class SealedSegment:
     size_bytes: int
     max_timestamp: int
     max_timestamp_offset: int
-    members: tuple[int, ...]
+    holders: tuple[int, ...]
+    """The nodes that have a copy. Repair and moves change them."""
     generation: int = 0
     """0 for the log as it was sealed. Each compaction increases it, and writes a new file."""
     version: int = 0
@@ -65,7 +66,7 @@ class SealedSegment:
     crossing_aborts: tuple[Abort, ...] = ()
     """Those of them that began in an earlier segment. If later segments were lost, theirs follow."""
     stored_key: str = ""
-    """Its key in the object store, if that has this generation. Then `members` may be empty."""
+    """Its key in the object store, if that has this generation. Then `holders` may be empty."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,12 +80,12 @@ class OpenSegment:
     members: tuple[int, ...]
     """The nodes that write it, for all its life. The leader comes first."""
     is_synced: bool = False
-    """Whether the members of a shared segment sync before they acknowledge."""
+    """Whether the members of a replicated segment sync before they acknowledge."""
     transactions: tuple[OpenTransaction, ...] = ()
     """Those that are open at its first offset, the oldest first."""
 
     @property
-    def is_shared(self) -> bool:
+    def is_replicated(self) -> bool:
         """Whether it has several members."""
         return len(self.members) > 1
 
@@ -96,8 +97,8 @@ def is_taken_over(sealed: Sequence[SealedSegment], opened: OpenSegment) -> bool:
     leader may lack batches that it had written.
     """
     if sealed and sealed[-1].id == opened.id - 1:
-        was_shared = opened.is_shared or len(sealed[-1].members) > 1
-        return sealed[-1].leader != opened.leader or (was_shared and sealed[-1].leader_epoch != opened.leader_epoch)
+        was_replicated = opened.is_replicated or len(sealed[-1].holders) > 1
+        return sealed[-1].leader != opened.leader or (was_replicated and sealed[-1].leader_epoch != opened.leader_epoch)
     keeps_epoch = bool(sealed) and sealed[-1].leader_epoch == opened.leader_epoch
     return opened.id > 1 and opened.leader_epoch > 0 and not keeps_epoch
 

@@ -269,11 +269,11 @@ class SegmentStore:
 
     def holds(self, segment: SealedSegment) -> bool:
         """Whether the segment's files are here."""
-        return self.node_id is None or self.node_id in segment.members
+        return self.node_id is None or self.node_id in segment.holders
 
     def holds_alone(self, segment: SealedSegment) -> bool:
         """Whether no other node has them, nor the object store."""
-        return self.node_id is None or (segment.members == (self.node_id,) and not segment.stored_key)
+        return self.node_id is None or (segment.holders == (self.node_id,) and not segment.stored_key)
 
     def note_folder(self, topic_id: bytes, index: int) -> None:
         """The partition has a folder now."""
@@ -328,9 +328,9 @@ class SegmentStore:
         return max(at_stop, self._expected.synced_bytes(folder.file(segment.id, LOG)) or 0)
 
     def verify_copy(self, key: PartitionKey, segment_id: int) -> None:
-        """Another node doubts this node's copy of a shared segment, which it leads or follows."""
+        """Another node doubts this node's copy of a replicated segment, which it leads or follows."""
         copy = self._partitions.get(key) or self.followed.get(key)
-        if copy is not None and copy.log.segment.id == segment_id and copy.log.segment.is_shared:
+        if copy is not None and copy.log.segment.id == segment_id and copy.log.segment.is_replicated:
             self.followed.verify(key, copy.log)
 
     def step_down(self, partition: Partition) -> None:
@@ -343,7 +343,7 @@ class SegmentStore:
         self.followed.add(key, log, snapshot, partition.config).stop()
 
     def end_copy(self, topic: str, key: PartitionKey, segment_id: int) -> None:
-        """A shared segment was sealed, of which this node may have a copy."""
+        """A replicated segment was sealed, of which this node may have a copy."""
         follower = self.followed.get(key)
         is_tidy = follower is not None and follower.log.position > follower.log.checkpoint_position == 0
         self.followed.end(key)

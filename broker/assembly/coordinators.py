@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.shares.deliveries import Deliveries
     from walrusmq.broker.transactions.coordinator import TransactionCoordinator
-    from walrusmq.broker.transactions.traffic import Traffic
+    from walrusmq.broker.transactions.traffic import TransactionPeers
 
 
 class Coordinators:
@@ -27,7 +27,7 @@ class Coordinators:
     def __init__(self, parts: NodeParts, opened: AsyncExitStack) -> None:
         self.started_groups: GroupCoordinator | None = None
         self.started_transactions: TransactionCoordinator | None = None
-        self._traffic: Traffic | None = None
+        self._transaction_peers: TransactionPeers | None = None
         self._share_store: ShareStore | None = None
         self._parts = parts
         self._opened = opened
@@ -36,7 +36,7 @@ class Coordinators:
     def attach(self, services: Services) -> None:
         """Let the append queue and other nodes reach the coordinators. Called before the node starts."""
         self._services = services
-        services.appends.tickets = lambda: self.traffic().tickets
+        services.appends.tickets = lambda: self.transaction_peers().tickets
         services.cluster.register_handlers(self._peer_handlers)
 
     def start(self) -> None:
@@ -45,7 +45,7 @@ class Coordinators:
             self.groups()
         self.follow_transactions()
         if any(each.log.transactions.open for each in self._services.led):  # a restore may have lost their coordinator
-            self.traffic()
+            self.transaction_peers()
 
     def follow_transactions(self) -> None:
         """Start their coordinator once it has a topic: it must end transactions even if no client asks this node."""
@@ -83,23 +83,27 @@ class Coordinators:
 
             services = self._services
             self.started_transactions = TransactionCoordinator(
-                self._parts, services.led, services.deadlines, self.traffic().markers.send, services.new_producer_id
+                self._parts,
+                services.led,
+                services.deadlines,
+                self.transaction_peers().markers.send,
+                services.new_producer_id,
             )
             self.started_transactions.start()
             self._opened.push_async_callback(self.started_transactions.stop)
         return self.started_transactions
 
-    def traffic(self) -> Traffic:
+    def transaction_peers(self) -> TransactionPeers:
         """What carries tickets and markers."""
-        if self._traffic is None:
-            from walrusmq.broker.transactions.traffic import Traffic
+        if self._transaction_peers is None:
+            from walrusmq.broker.transactions.traffic import TransactionPeers
 
-            self._traffic = Traffic(
+            self._transaction_peers = TransactionPeers(
                 self._parts, self._services.led, self._services.cluster, self.transactions,
                 lambda partition, marker, done: self.groups().append_marker(partition, marker, done),
             )  # fmt: skip
-            self._opened.push_async_callback(self._traffic.stop)
-        return self._traffic
+            self._opened.push_async_callback(self._transaction_peers.stop)
+        return self._transaction_peers
 
     def share_store(self) -> ShareStore:
         """What connects partitions' leaders with the coordinators of share groups."""
@@ -130,7 +134,7 @@ class Coordinators:
         from walrusmq.protocol.messages.internal.void_share_states import VoidShareStatesRequest
 
         return {
-            **peer_handlers(self._parts.lifecycle, self.traffic),
+            **peer_handlers(self._parts.lifecycle, self.transaction_peers),
             ChangeShareStatesRequest: lambda request, _: self._serving_store().change(request),
             VoidShareStatesRequest: lambda request, _: self._serving_store().void(request),
             DescribeEndsRequest: lambda request, _: self._serving_store().describe_ends(request),

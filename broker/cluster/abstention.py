@@ -11,7 +11,7 @@ import logging
 
 from walrusmq.broker.cluster.errors import OutdatedMetadata
 from walrusmq.broker.cluster.peer_handlers import SendRequest
-from walrusmq.broker.cluster.runs import Run
+from walrusmq.broker.cluster.runs import NodeRun
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.raft.types import AppendRequest, Message, TimeoutNow, VoteRequest
 from walrusmq.consensus.transport.errors import TransportError
@@ -28,7 +28,7 @@ WARN_AFTER_S = 5.0
 class Abstention:
     """Decides which Raft messages a node drops. They may be lost anyway, so that is always safe."""
 
-    def __init__(self, parts: NodeParts, run: Run, send_request: SendRequest) -> None:
+    def __init__(self, parts: NodeParts, run: NodeRun, send_request: SendRequest) -> None:
         self._parts = parts
         self._run = run
         self._send_request = send_request

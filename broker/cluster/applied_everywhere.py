@@ -58,7 +58,7 @@ class AppliedElsewhere:
         self._send_request = send_request
         self._tasks = tasks
         self._known: dict[int, int] = {}
-        self._wanted: dict[int, list[tuple[int, asyncio.Future[None]]]] = {}
+        self._requested: dict[int, list[tuple[int, asyncio.Future[None]]]] = {}
 
     def forget(self, node_id: int) -> None:
         """Forget a node's progress: it may have restarted and fallen behind."""
@@ -72,17 +72,17 @@ class AppliedElsewhere:
 
     def _wait(self, node_id: int, index: int) -> asyncio.Future[None]:
         wait: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        requested = self._wanted.get(node_id)
+        requested = self._requested.get(node_id)
         if requested is not None:
             requested.append((index, wait))
         else:
-            self._wanted[node_id] = [(index, wait)]
+            self._requested[node_id] = [(index, wait)]
             self._tasks.run(self._ask_on(node_id), f"waiting for node {node_id} to catch up")
         return wait
 
     async def _ask_on(self, node_id: int) -> None:
         """Poll until nobody is waiting, or the node stops making progress."""
-        requested = self._wanted[node_id]
+        requested = self._requested[node_id]
         try:
             while requested:
                 index = max(index for index, _ in requested)
@@ -97,7 +97,7 @@ class AppliedElsewhere:
         except TransportError:
             self.forget(node_id)
         finally:
-            del self._wanted[node_id]
+            del self._requested[node_id]
             for _, wait in requested:
                 _end(wait)
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from walrusmq.broker.cluster.errors import NoClusterYet
 from walrusmq.broker.cluster.founding import listening_time_s, wait_for_cluster, wait_for_member
 from walrusmq.broker.cluster.registration import Registration
-from walrusmq.broker.cluster.runs import Run
+from walrusmq.broker.cluster.runs import NodeRun
 from walrusmq.broker.cluster.secrecy import Secrecy
 from walrusmq.broker.data_folder import MembersUnknown, NodeIdentity, OwnCluster, founder
 from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
@@ -49,7 +49,7 @@ class Cluster:
     streamed: StreamHandler
     """Set by one of the functions that load handlers."""
 
-    def __init__(self, parts: NodeParts, run: Run) -> None:
+    def __init__(self, parts: NodeParts, run: NodeRun) -> None:
         self.internal_address: HostPort | None = None
         """The address for other nodes."""
         self.registration = Registration(parts, run, self._reached_at)
@@ -153,7 +153,7 @@ class Cluster:
             await self._multi_node.wait_for_promotion()
 
     async def report_loss(self) -> None:
-        """Register again, as a node that may have lost records. This ends its part in all open, shared segments.
+        """Register again, as a node that may have lost records. This ends its part in all open, replicated segments.
 
         Returns once the image says so. If the node stops first, the caller is cancelled, and the next start reports it.
         """
@@ -283,7 +283,7 @@ class Cluster:
 
     async def describe_nodes(self, address_of: Callable[[int], HostPort | None]) -> Described:
         """Describe all nodes, live or not, with their own reports and the addresses from ``address_of``."""
-        return await (await self._ensure_multi_node()).segment.describe_nodes(address_of)
+        return await (await self._ensure_multi_node()).status.describe_nodes(address_of)
 
     def sick_disks(self) -> dict[int, str]:
         """What the nodes with sick disks say of them. Only the controller knows."""
@@ -291,7 +291,7 @@ class Cluster:
 
     async def describe_members(self) -> DescribeMembersResponse:
         """Each member's position in the metadata log, from the controller or, failing that, from this node."""
-        return await (await self._ensure_multi_node()).segment.describe_members()
+        return await (await self._ensure_multi_node()).status.describe_members()
 
     async def remove_node(self, node_id: int, *, loses_records: bool = False) -> Outcome:
         """Remove a node permanently, and wait until it is gone. ``loses_records`` gives up what only a dead one has."""

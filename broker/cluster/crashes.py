@@ -3,7 +3,7 @@
 If it was the controller, the others begin an election. The controller ends its session, once one more node has found
 the same. Silence proves nothing, and is left to the timeouts.
 
-A firewall that rejects packets makes a live node look crashed. That is safe, because only shared segments are taken
+A firewall that rejects packets makes a live node look crashed. That is safe, because only replicated segments are taken
 over, and they don't rely on leases. It is done once for each outage, so that such a node can stay, through relays.
 """
 

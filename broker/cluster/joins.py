@@ -35,7 +35,7 @@ MAX_HANDED_OUT = 1024
 MAX_NODE_ID = 2**31 - 1
 
 
-class Admission:
+class Joins:
     """Exists on every node, but is active only on the controller."""
 
     def __init__(self, parts: NodeParts) -> None:

@@ -44,7 +44,7 @@ def held_by(image: ClusterImage, node_id: int) -> Steps[Held]:
     for _, _, partition in list(image.partitions()):
         led += partition.open.leader == node_id
         followed += node_id in partition.open.members[1:]
-        sizes = [segment.size_bytes for segment in partition.sealed if node_id in segment.members]
+        sizes = [segment.size_bytes for segment in partition.sealed if node_id in segment.holders]
         sealed += len(sizes)
         size_bytes += sum(sizes)
         yield

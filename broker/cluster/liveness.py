@@ -101,7 +101,7 @@ class Waiting(NamedTuple):
     answer_to: Any
 
 
-class _Session:
+class _NodeSession:
     __slots__ = ("dies_s", "incarnation", "is_ending")
 
     def __init__(self, incarnation: int, dies_s: float) -> None:
@@ -122,7 +122,7 @@ class SessionWatch:
 
     def __init__(self, lease_s: float, margin_s: float) -> None:
         self._timeout_s = lease_s + margin_s
-        self._sessions: dict[int, _Session] = {}
+        self._sessions: dict[int, _NodeSession] = {}
         self._heard_s: dict[int, float] = {}
         self._waiting: deque[Waiting] = deque()
         self._elected_s: float | None = None
@@ -134,7 +134,7 @@ class SessionWatch:
 
     def registered(self, node_id: int, incarnation: int, now_s: float) -> None:
         """Track a new incarnation. It must send a heartbeat before its first session expires."""
-        self._sessions[node_id] = _Session(incarnation, now_s + self._timeout_s)
+        self._sessions[node_id] = _NodeSession(incarnation, now_s + self._timeout_s)
         if self.is_controlling:
             self._heard_s[node_id] = now_s
 
@@ -151,7 +151,7 @@ class SessionWatch:
 
     def restore(self, live: Iterable[tuple[int, int]], now_s: float) -> None:
         """Reset the live nodes and their incarnations, after a snapshot has replaced the image."""
-        self._sessions = {node_id: _Session(incarnation, now_s + self._timeout_s) for node_id, incarnation in live}
+        self._sessions = {node_id: _NodeSession(incarnation, now_s + self._timeout_s) for node_id, incarnation in live}
 
     def elected(self, now_s: float) -> None:
         """Become the controller. Call this once all entries from earlier terms are applied."""

@@ -2,8 +2,8 @@
 
 This works on the data folder of a stopped node. It writes entries straight into the metadata log: this node becomes the
 only voter, the lost nodes are removed, and other survivors become learners. Segments that only lost nodes held are
-dropped, and this node takes over the partitions that have no other member. Shared segments are closed by a failover,
-after the next start. Every topic and group then works again.
+dropped, and this node takes over the partitions that have no other member. Replicated segments are closed by a
+failover, after the next start. Every topic and group then works again.
 
 The lost nodes may have given out offsets, epochs and producer ids that this one never heard of. So its next start
 treats the metadata like a restored backup.
@@ -185,7 +185,7 @@ class StoppedMember:
         for topic, index, partition in list(self._image.partitions()):
             if partition.open.leader in lost:
                 yield self._begin_anew(topic.id, index, partition)
-            for segment in [each for each in partition.sealed if set(each.members) <= set(lost)]:
+            for segment in [each for each in partition.sealed if set(each.holders) <= set(lost)]:
                 # as if compaction had emptied it: consumers skip it
                 yield CompactSegment(
                     topic_id=topic.id, partition=index, segment_id=segment.id, generation=segment.generation + 1

@@ -13,7 +13,7 @@ from walrusmq.broker.cluster.controller import Controller
 from walrusmq.broker.cluster.crashes import Crashes
 from walrusmq.broker.cluster.errors import DuplicateBrokerRegistration
 from walrusmq.broker.cluster.heartbeats import Heartbeats
-from walrusmq.broker.cluster.joins import Admission
+from walrusmq.broker.cluster.joins import Joins
 from walrusmq.broker.cluster.membership import Membership
 from walrusmq.broker.cluster.node_status import NodeStatus
 from walrusmq.broker.cluster.peer_calls import Peers
@@ -21,7 +21,7 @@ from walrusmq.broker.cluster.peer_handlers import PeerHandlers
 from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.cluster.removal import Removal
 from walrusmq.broker.cluster.replacement import remove_predecessor
-from walrusmq.broker.cluster.runs import Run
+from walrusmq.broker.cluster.runs import NodeRun
 from walrusmq.broker.cluster.secrecy import Secrecy
 from walrusmq.broker.cluster.stepping_aside import SteppingAside
 from walrusmq.broker.cluster.voters import next_change
@@ -58,7 +58,7 @@ class MultiNode:
     """Assembles the components that talk to other nodes."""
 
     def __init__(
-        self, parts: NodeParts, callbacks: ClusterCallbacks, registration: Registration, run: Run,
+        self, parts: NodeParts, callbacks: ClusterCallbacks, registration: Registration, run: NodeRun,
         counters: TransportCounters, secrecy: Secrecy,
     ) -> None:  # fmt: skip
         self._parts = parts
@@ -79,13 +79,13 @@ class MultiNode:
         )  # fmt: skip
         self.controller = Controller(parts)
         self._crashes = Crashes(parts, self.peers.transport, self.controller)
-        self.admission = Admission(parts)
+        self.admission = Joins(parts)
         self.removal = Removal(parts, self.request, self.controller.has_no_lease)
         self.membership = Membership(
             parts, self.peers.transport, request=self.peers.own_request, admit=self._answer_join,
             introduce=self.peers.introduce, withdraw=callbacks.withdraw, expelled=callbacks.expelled,
         )  # fmt: skip
-        self.segment = NodeStatus(
+        self.status = NodeStatus(
             parts, send_request=self.request, holdings=callbacks.holdings, heard_ms_ago=self.controller.heard_ms_ago,
             is_copy=lambda: abstention.is_behind, disk_problem=lambda: self._aside.problem,
         )  # fmt: skip
@@ -94,8 +94,8 @@ class MultiNode:
         self.handlers.add(
             {
                 AwaitAppliedRequest: lambda request, _: self.applied_here.answer(request),
-                DescribeMembersRequest: self.segment.answer_members,
-                DescribeNodeRequest: self.segment.answer_node,
+                DescribeMembersRequest: self.status.answer_members,
+                DescribeNodeRequest: self.status.answer_node,
                 ForwardProposeRequest: self._take,
                 JoinClusterRequest: self._admit,
                 NodeHeartbeatRequest: self.controller.heartbeat,
@@ -109,8 +109,8 @@ class MultiNode:
 
         Raises OSError, SecretNeeded.
         """
-        self.segment.internal_address = await self.peers.listen(listening)
-        return self.segment.internal_address
+        self.status.internal_address = await self.peers.listen(listening)
+        return self.status.internal_address
 
     def start(self) -> None:
         """Start following the open metadata log, and connect to its members."""

@@ -11,7 +11,7 @@ from typing import Any
 import walrusmq
 from walrusmq.broker.cluster.errors import FeatureLevelTooLow
 from walrusmq.broker.cluster.liveness import NodeSession
-from walrusmq.broker.cluster.runs import Run
+from walrusmq.broker.cluster.runs import NodeRun
 from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.metadata.commands import (
     CommandListener,
@@ -45,7 +45,7 @@ REGISTER_RETRY_S = 0.2
 class Registration:
     """Created at startup, renewed whenever the cluster has declared the node dead, and ended by a graceful shutdown."""
 
-    def __init__(self, parts: NodeParts, run: Run, reached_at: Callable[[HostPort], HostPort]) -> None:
+    def __init__(self, parts: NodeParts, run: NodeRun, reached_at: Callable[[HostPort], HostPort]) -> None:
         """``reached_at`` translates a listen address into one that other machines can reach."""
         self.session = NodeSession(parts.settings.lease_ms / 1000)
         self.when_session_changes: Callable[[], None] = lambda: None

@@ -27,7 +27,7 @@ UNSYNCED_MARK = b" unsynced"
 """Follows the id until a power loss is reported. Otherwise a clean stop before that would hide it."""
 
 
-class Run:
+class NodeRun:
     """This run of the node, from its start to its stop."""
 
     def __init__(self, store: SegmentStore) -> None:

@@ -105,9 +105,9 @@ class Cleaner:
         """Whether all sealed segments are here. If not, the reconciler brings them."""
         elsewhere = [each for each in partition.chain.sealed if each.size_bytes and not self._store.holds(each)]
         unreadable = [
-            each for each in elsewhere if not (each.stored_key or any(map(self._image.is_live, each.members)))
+            each for each in elsewhere if not (each.stored_key or any(map(self._image.is_live, each.holders)))
         ]
-        down = {node for segment in unreadable for node in segment.members}
+        down = {node for segment in unreadable for node in segment.holders}
         if not down:
             self._waiting.discard(partition)
         elif partition not in self._waiting:

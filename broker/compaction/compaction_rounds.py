@@ -242,7 +242,7 @@ class CompactionRounds:
         if partition.is_gone or find_sealed(image, name_of(current)) != current:
             raise StaleMove("the segment has changed")
         if len(holders) < self._needed(partition):
-            await changes.record(current, current.segment.members)  # so that no node keeps the new log
+            await changes.record(current, current.segment.holders)  # so that no node keeps the new log
             raise NotEnoughReplicas(f"too few nodes have copied the compacted segment {new.id}: {refusals(answers)}")
         await changes.record(current, holders, answers, new)
 

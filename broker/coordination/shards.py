@@ -401,4 +401,4 @@ class Shards(Generic[S]):
 
 def _keeps_writes(old: OpenSegment, new: OpenSegment) -> bool:
     """Whether the state in memory is still right. A failover may keep writes that were never acknowledged."""
-    return old.leader_epoch == new.leader_epoch or not old.is_shared
+    return old.leader_epoch == new.leader_epoch or not old.is_replicated

@@ -81,7 +81,7 @@ class StateLog:
         self.name = topic.name
         self.records = topic.records
         self.logger = topic.logger
-        self._wanted = topic
+        self._declared = topic
         self._parts = parts
         self._image = parts.image
         self._led = led
@@ -159,12 +159,12 @@ class StateLog:
                 CreatableTopicConfig(name="cleanup.policy", value="compact"),
                 CreatableTopicConfig(name="compression.type", value="producer"),
                 CreatableTopicConfig(
-                    name="segment.bytes", value=str(max(self._wanted.segment_bytes, MIN_SEGMENT_BYTES))
+                    name="segment.bytes", value=str(max(self._declared.segment_bytes, MIN_SEGMENT_BYTES))
                 ),
             ]
             requested = CreatableTopic(
                 name=self.name,
-                num_partitions=self._wanted.partitions,
+                num_partitions=self._declared.partitions,
                 replication_factor=DEFAULT_COUNT,
                 configs=configs,
             )
@@ -208,7 +208,7 @@ class StateLog:
         def appended(outcome: Appended | KafkaError) -> None:
             if isinstance(outcome, KafkaError):
                 end(coordinator_error(outcome))
-            elif is_marker or self._wanted.is_durable:
+            elif is_marker or self._declared.is_durable:
                 partition.when_durable(outcome.end_offset, lambda error: acknowledged(outcome, error))
             elif outcome.acknowledged:
                 end(outcome.base_offset)
@@ -245,7 +245,7 @@ class StateLog:
             if end_offset is not None and offset >= min(end_offset, partition.log_end_offset):
                 return
             if offset >= partition.log_end_offset and not self._unsettled[index]:
-                if self._wanted.is_durable:
+                if self._declared.is_durable:
                     await _durable(partition)
                 return
             data = _read_piece(partition, offset) if offset < partition.high_watermark else None

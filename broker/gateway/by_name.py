@@ -51,7 +51,7 @@ async def ask_coordinator(
     first = coordinator_of(key, context, topic)
     response = await ask(first)
     partition = state_partition(node.image, topic, key)
-    if not isinstance(response, NoResponse) or partition is None or not partition.open.is_shared:
+    if not isinstance(response, NoResponse) or partition is None or not partition.open.is_replicated:
         return response
     await asyncio.sleep(NOTICE_S)
     await node.failovers.wait_for(state_partition(node.image, topic, key))

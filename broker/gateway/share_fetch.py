@@ -21,7 +21,14 @@ from walrusmq.broker.handlers.share_fetch import ERROR_WAIT_MS
 from walrusmq.broker.handlers.steps.share_requests import RECORD_LIMIT, ShareRequest, entries_of, session_of
 from walrusmq.broker.server.handling import API_VERSIONS_KEY
 from walrusmq.broker.settings import group_configs
-from walrusmq.broker.shares.sessions import CLOSING_EPOCH, OPENING_EPOCH, PartitionKey, Session, Sessions, next_epoch
+from walrusmq.broker.shares.sessions import (
+    CLOSING_EPOCH,
+    OPENING_EPOCH,
+    MemberSession,
+    PartitionKey,
+    Sessions,
+    next_epoch,
+)
 from walrusmq.protocol.errors import (
     InvalidRecordState,
     KafkaError,
@@ -64,7 +71,7 @@ def _close_all(sessions: Sessions[Relayed], connection: object) -> None:
 class _Relay:
     """One request of a client."""
 
-    def __init__(self, request: Any, session: Session[Relayed], context: GatewayContext) -> None:
+    def __init__(self, request: Any, session: MemberSession[Relayed], context: GatewayContext) -> None:
         self._request = request
         self._session = session
         self._context = context

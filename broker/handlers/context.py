@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.server.logins import Logins
     from walrusmq.broker.shares.deliveries import Deliveries
     from walrusmq.broker.transactions.coordinator import TransactionCoordinator
-    from walrusmq.broker.transactions.traffic import Traffic
+    from walrusmq.broker.transactions.traffic import TransactionPeers
     from walrusmq.protocol.messages.describe_cluster import Entrance
     from walrusmq.protocol.messages.fetch import FetchRequest, FetchResponse
     from walrusmq.protocol.messages.metadata import MetadataResponseTopic
@@ -121,7 +121,7 @@ class Services:
     """Returns the group coordinator, starting it on first use."""
     transactions: Callable[[], TransactionCoordinator]
     """Returns the transaction coordinator, starting it on first use."""
-    transaction_traffic: Callable[[], Traffic]
+    transaction_peers: Callable[[], TransactionPeers]
     share_store: Callable[[], ShareStore]
     shares: OnDemand[Deliveries]
     reads: Callable[[], Reads]

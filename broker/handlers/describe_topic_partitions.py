@@ -134,7 +134,7 @@ async def _add_segments(response: DescribeTopicPartitionsResponse, context: Cont
                     first_offset=segment.first_offset,
                     end_offset=segment.end_offset,
                     size_bytes=segment.size_bytes,
-                    members=list(segment.members),
+                    members=list(segment.holders),
                     is_stored=bool(segment.stored_key),
                 )
                 async for segment in context.slicer.each(sealed)

@@ -18,8 +18,8 @@ from walrusmq.broker.handlers.records.fetch_sessions import (
     INITIAL_EPOCH,
     NO_SESSION,
     FetchPlan,
+    FetchSession,
     PartitionKey,
-    Session,
     TopicKey,
     WantedPartition,
     has_nothing_new,
@@ -98,11 +98,11 @@ class Fetch:
         "_max_bytes",
         "_min_bytes",
         "_request",
+        "_requested",
         "_response",
         "_session",
         "_session_is_new",
         "_timer",
-        "_wanted",
         "_watched",
     )
 
@@ -111,12 +111,12 @@ class Fetch:
         request: FetchRequest,
         context: Context,
         requested: list[WantedPartition],
-        session: Session | None,
+        session: FetchSession | None,
         session_is_new: bool,
     ) -> None:
         self._context = context
         self._request = request
-        self._wanted = requested
+        self._requested = requested
         self._session = session
         self._session_is_new = session_is_new
         self._min_bytes = request.min_bytes
@@ -167,7 +167,7 @@ class Fetch:
         release(self._found)
         self._context.node.metrics.forwarded["Fetch",] += 1
         self._request.max_wait_ms = max_wait_ms
-        plan = self._wanted, self._session, self._session_is_new
+        plan = self._requested, self._session, self._session_is_new
         return self._context.node.reads().fetch(self._request, plan, self._context)
 
     def _left_ms(self) -> int:
@@ -191,7 +191,7 @@ class Fetch:
 
     def _may_wait(self, max_wait_ms: int) -> bool:
         is_willing = max_wait_ms > 0 and self._min_bytes > 0
-        return is_willing and bool(self._wanted) and not self._context.node.takes_no_waits
+        return is_willing and bool(self._requested) and not self._context.node.takes_no_waits
 
     def _wait(self, max_wait_ms: int) -> Deferred:
         """Start waiting. Release the data found so far, and keep only its size."""
@@ -222,7 +222,7 @@ class Fetch:
         sizes = {id(requested): len(data.records) for requested, data in self._found if data.records}
         release(self._found)
         is_restricted = self._context.access.identity is not None
-        for requested in self._wanted:
+        for requested in self._requested:
             partition = self._partition(requested)
             if partition is not None and not (
                 is_restricted and read_refusal(requested.topic, self._context, self._is_replica)
@@ -321,7 +321,7 @@ class Fetch:
             self._errors.read_again()
         may_skip = self._session is not None and not self._session_is_new and not self._is_replica
         is_restricted = self._context.access.identity is not None
-        for requested in self._wanted:
+        for requested in self._requested:
             refusal = read_refusal(requested.topic, self._context, self._is_replica) if is_restricted else None
             partition = None if refusal else self._partition(requested)
             if may_skip and partition is not None and has_nothing_new(partition, requested, self._is_committed_only):

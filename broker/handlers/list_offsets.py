@@ -127,7 +127,7 @@ def _tiered_offset(partition: Partition, timestamp: int, image: PartitionImage) 
         if segment.size_bytes:
             is_stored_so_far &= bool(segment.stored_key)
             stored_end = segment.end_offset if is_stored_so_far else stored_end
-            local_start = local_start if segment.members else segment.end_offset
+            local_start = local_start if segment.holders else segment.end_offset
         yield
     if timestamp == EARLIEST_LOCAL:
         return local_start

@@ -246,7 +246,7 @@ async def _respond(request: MetadataRequest, context: Context, topics: list[Meta
 async def _without_this_leader(
     context: Context, topics: list[MetadataResponseTopic], addresses: list[NodeAddress]
 ) -> tuple[list[MetadataResponseTopic], list[NodeAddress]]:
-    """Disown the shared segments, which other members may have taken over.
+    """Disown the replicated segments, which other members may have taken over.
 
     Clients keep asking a node that they are connected to. So it leaves itself out, unless it still leads something.
     """
@@ -256,7 +256,7 @@ async def _without_this_leader(
         known, partitions = image.topics.get(topic.topic_id), []
         async for each in context.slicer.each(topic.partitions):
             partitions.append(each)
-            if each.leader_id == me and known is not None and known.partitions[each.partition_index].open.is_shared:
+            if each.leader_id == me and known is not None and known.partitions[each.partition_index].open.is_replicated:
                 partitions[-1], has_disowned = copy.copy(each), True
                 partitions[-1].error_code, partitions[-1].leader_id = ErrorCode.LEADER_NOT_AVAILABLE, NO_LEADER
             else:

@@ -21,8 +21,8 @@ from walrusmq.broker.server.handling import handles
 from walrusmq.broker.server.response_writer import release
 from walrusmq.broker.shares.deliveries import Member
 from walrusmq.broker.shares.led_queue import LedQueue
-from walrusmq.broker.shares.reading import Wish
-from walrusmq.broker.shares.sessions import OPENING_EPOCH, PartitionKey, Session
+from walrusmq.broker.shares.reading import FetchLimits
+from walrusmq.broker.shares.sessions import OPENING_EPOCH, MemberSession, PartitionKey
 from walrusmq.protocol.errors import KafkaError, NotLeaderOrFollower
 from walrusmq.protocol.messages.share_fetch import (
     AcquiredRecords,
@@ -61,7 +61,7 @@ async def share_fetch(request: ShareFetchRequest, context: Context) -> ShareFetc
 class _Fetch:
     """The part of a request that acquires records."""
 
-    def __init__(self, request: ShareFetchRequest, session: Session[Member], context: Context) -> None:
+    def __init__(self, request: ShareFetchRequest, session: MemberSession[Member], context: Context) -> None:
         self.found: dict[PartitionKey, PartitionData] = {}
         self._request = request
         self._session = session
@@ -139,10 +139,12 @@ class _Fetch:
         if queue.error is None and (self._left_records <= 0 or self._left_bytes <= 0):
             return False
         is_strict = self._request.share_acquire_mode == RECORD_LIMIT
-        wish = Wish(self._session.member_id, self._left_records, self._left_bytes, is_strict, not self._has_records)
+        limits = FetchLimits(
+            self._session.member_id, self._left_records, self._left_bytes, is_strict, not self._has_records
+        )
         try:
             check_readable(key, self._context)
-            delivery = queue.deliver(wish)
+            delivery = queue.deliver(limits)
         except KafkaError as error:
             self._fail(key, error)
             return True

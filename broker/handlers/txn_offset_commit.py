@@ -68,7 +68,7 @@ async def _commit(request: TxnOffsetCommitRequest, accepted: list[Accepted], con
     groups, adds = context.node.groups(), context.api_version >= FIRST_VERSION_THAT_ADDS
     index = groups.shard(request.group_id).index
     try:
-        ticket = await context.node.transaction_traffic().tickets.get(
+        ticket = await context.node.transaction_peers().tickets.get(
             request.transactional_id, request.producer_id, request.producer_epoch, OFFSETS_TOPIC, index, adds
         )
     except KafkaError as error:

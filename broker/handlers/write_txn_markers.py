@@ -47,7 +47,7 @@ async def _abort(marker: WritableTxnMarker, topic: str, index: int, context: Con
         partition = node.led.find(topic, index, NO_EPOCH)
         if marker.transaction_result:
             raise InvalidRequest("only its producer can commit a transaction")
-        await node.transaction_traffic().overdue.abort(partition, marker.producer_id, marker.producer_epoch)
+        await node.transaction_peers().overdue.abort(partition, marker.producer_id, marker.producer_epoch)
     except KafkaError as error:
         return error.code
     return ErrorCode.NONE

@@ -22,7 +22,7 @@ class Shortage(Enum):
 
 def live_holders(image: ClusterImage, segment: SealedSegment) -> list[int]:
     """The nodes from which the segment can be read."""
-    return [node_id for node_id in segment.members if image.is_live(node_id)]
+    return [node_id for node_id in segment.holders if image.is_live(node_id)]
 
 
 def shortage(image: ClusterImage, partition: PartitionImage, segment: SealedSegment) -> Shortage | None:
@@ -56,7 +56,7 @@ def is_gathered(config: LogConfig) -> bool:
 def is_left_to_store(segment: SealedSegment, config: LogConfig) -> bool:
     """Whether the nodes have given up a stored segment. Compaction still needs it on the leader."""
     left = int(config.compaction is not None and config.has_local_retention)
-    return bool(segment.stored_key) and config.relies_on_store and len(segment.members) <= left
+    return bool(segment.stored_key) and config.relies_on_store and len(segment.holders) <= left
 
 
 def wanted_holders(
@@ -68,7 +68,7 @@ def wanted_holders(
     ``given_up`` are the nodes that have been dead for ``repair.delay.ms``, and ``passed_over`` can't take a copy now.
     A holder is only left out if there are enough others. Only local retention leaves a segment to the store.
     """
-    present, leader = segment.members, partition.open.leader
+    present, leader = segment.holders, partition.open.leader
     staying = [each for each in present if each in image.nodes and not image.nodes[each].is_leaving]
     able = [node.id for node in image.live_nodes if not node.is_leaving and node.id not in passed_over]
     if not segment.size_bytes:  # there is nothing to copy, but a node can't leave while a segment names it
@@ -96,7 +96,7 @@ def wanted_holders(
     others = [each for each in likely if each in willing] + willing[turn:] + willing[:turn]
     chosen = with_racks_apart(image, chosen, dict.fromkeys(others), count)
     chosen = with_racks_apart(image, chosen, able, count)
-    if not first and (config.travels or not _is_one_rack(image, partition.assigned)):
+    if not first and (config.rotates_leader or not _is_one_rack(image, partition.assigned)):
         chosen = _in_two_racks(image, chosen, others)
     holders = [each for each in chosen if each in present or image.is_live(each)]
     spare = sorted((each for each in present if each not in holders), key=lambda each: not image.is_live(each))
@@ -121,7 +121,7 @@ def _likely_members(
     image: ClusterImage, partition: PartitionImage, segment: SealedSegment, config: LogConfig, count: int
 ) -> Sequence[int]:
     """The nodes that were probably chosen to write the segment. They may have a prefix of it."""
-    preferred = () if config.travels else partition.assigned
+    preferred = () if config.rotates_leader else partition.assigned
     ring = dict.fromkeys([segment.leader, *preferred, *ring_after(image.nodes, segment.leader)])
     nodes = with_racks_apart(image, (), [each for each in ring if each in image.nodes], count)
     return [each for each in nodes if not image.nodes[each].is_leaving]

@@ -85,7 +85,7 @@ class PartitionImage:
         """The distinct holders of the sealed segments whose records only nodes have. A long chain has few."""
         if self._holder_sets is None:
             self._holder_sets = frozenset(
-                each.members for each in self.sealed if each.size_bytes and not each.stored_key
+                each.holders for each in self.sealed if each.size_bytes and not each.stored_key
             )
         return self._holder_sets
 
@@ -95,7 +95,7 @@ class PartitionImage:
         if not self.former_assigned:
             return False
         assigned, limit = set(self.assigned), max(self.copies, len(self.assigned))
-        moving = (each.members for each in reversed(self.sealed) if each.size_bytes and not each.stored_key)
+        moving = (each.holders for each in reversed(self.sealed) if each.size_bytes and not each.stored_key)
         places = chain([self.open.members], moving)
         return self.open.leader != self.assigned[0] or any(
             len(at) > limit or not assigned.issubset(at) for at in places
@@ -134,7 +134,7 @@ class PartitionImage:
             size_bytes=command.size_bytes,
             max_timestamp=command.max_timestamp,
             max_timestamp_offset=command.max_timestamp_offset,
-            members=members,
+            holders=members,
             abort_count=command.abort_count,
             crossing_aborts=image_aborts(command.crossing_aborts),
         )

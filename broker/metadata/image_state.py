@@ -81,7 +81,9 @@ class ImageState:
 
     def is_fenced(self, partition: PartitionImage) -> bool:
         """Whether the open segment is shared, and has lost its leader. Nothing is ever appended to it again."""
-        return partition.open.is_shared and not self.is_current(partition.open.leader, partition.member_incarnations[0])
+        return partition.open.is_replicated and not self.is_current(
+            partition.open.leader, partition.member_incarnations[0]
+        )
 
     def has_leader(self, partition: PartitionImage) -> bool:
         """Whether the open segment's leader is live, and may still write it."""
@@ -128,7 +130,7 @@ class ImageState:
     def partitions_on(self, node_id: int) -> Iterator[tuple[TopicImage, int, PartitionImage]]:
         """The partitions that live on the node, or that it holds a segment of."""
         for topic, index, partition in self.partitions():
-            holders = (partition.assigned, partition.open.members, *(segment.members for segment in partition.sealed))
+            holders = (partition.assigned, partition.open.members, *(segment.holders for segment in partition.sealed))
             if any(node_id in nodes for nodes in holders):
                 yield topic, index, partition
 

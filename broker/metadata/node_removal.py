@@ -38,11 +38,11 @@ def offsets_only_on(image: ImageState, partition: PartitionImage, gone: Containe
     ranges = [
         Offsets(max(segment.first_offset, partition.log_start_offset), segment.end_offset)
         for segment in partition.sealed
-        if segment.size_bytes and not segment.stored_key and all(holder in gone for holder in segment.members)
+        if segment.size_bytes and not segment.stored_key and all(holder in gone for holder in segment.holders)
     ]
     opened = partition.open
     if any(member in gone for member in opened.members):
-        trusted = image.trusted_members(partition) if opened.is_shared else ()
+        trusted = image.trusted_members(partition) if opened.is_replicated else ()
         if all(member in gone for member in trusted):
             ranges.append(Offsets(max(opened.first_offset, partition.log_start_offset), None))
     merged: list[Offsets] = []
@@ -102,12 +102,12 @@ def _without(
     sealed: list[SealedSegment] = []
     is_named = node_id in partition.assigned or node_id in partition.open.members
     for segment in partition.sealed:
-        if node_id not in segment.members:
+        if node_id not in segment.holders:
             sealed.append(segment)
             continue
         is_named = True
-        if (holders := [each for each in segment.members if each != node_id]) or segment.stored_key:
-            sealed.append(replace(segment, members=image.share(holders), version=segment.version + 1))
+        if (holders := [each for each in segment.holders if each != node_id]) or segment.stored_key:
+            sealed.append(replace(segment, holders=image.share(holders), version=segment.version + 1))
         else:
             pass_on_aborts(sealed, len(sealed), segment, is_lost=True)
         yield

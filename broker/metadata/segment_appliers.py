@@ -91,7 +91,7 @@ def _roll_over(image: ImageState, index: int, command: RolloverSegment) -> Rolle
 
 def _check_closer(image: ImageState, partition: PartitionImage, command: RolloverSegment) -> None:
     """Only the leader may seal a segment, until it is fenced. Then only a failover may."""
-    if image.feature_level < COPIES_LEVEL or not partition.open.is_shared:
+    if image.feature_level < COPIES_LEVEL or not partition.open.is_replicated:
         check_incarnation(image, command.leader, command.leader_incarnation)
     elif (is_fenced := image.is_fenced(partition)) != (command.reason == RolloverReason.LEADER_LOST):
         raise StaleRollover(f"segment {command.segment_id} {'is' if is_fenced else 'is not'} fenced")
@@ -99,7 +99,7 @@ def _check_closer(image: ImageState, partition: PartitionImage, command: Rollove
 
 def _check_holders(image: ImageState, old: OpenSegment, command: RolloverSegment) -> None:
     """With one member before and after, the leader speaks for itself. Otherwise each node must have confirmed."""
-    if image.feature_level < COPIES_LEVEL or not (old.is_shared or len(command.next_members) > 1):
+    if image.feature_level < COPIES_LEVEL or not (old.is_replicated or len(command.next_members) > 1):
         if not set(command.members) <= set(old.members):
             raise InvalidReplicaAssignment(f"{command.members} aren't all members of segment {old.id}: {old.members}")
         return
@@ -125,11 +125,11 @@ def _compact_segment(image: ImageState, index: int, command: CompactSegment) -> 
         raise StaleCompaction(
             f"segment {command.segment_id} is gone, or has generation {command.generation} or a later one"
         )
-    if command.size_bytes and partition.open.leader not in partition.sealed[place].members:
+    if command.size_bytes and partition.open.leader not in partition.sealed[place].holders:
         raise StaleCompaction(
             f"segment {command.segment_id} is no longer on the leader, and only the leader compacts it"
         )
-    if command.written_by >= 0 and command.written_by not in partition.sealed[place].members:
+    if command.written_by >= 0 and command.written_by not in partition.sealed[place].holders:
         raise StaleCompaction(f"segment {command.segment_id} has left node {command.written_by}, which compacted it")
     if command.size_bytes < 0:
         raise InvalidRequest(f"segment {command.segment_id} can't have {command.size_bytes} bytes")
@@ -139,7 +139,7 @@ def _compact_segment(image: ImageState, index: int, command: CompactSegment) -> 
         return None
     if image.feature_level >= COPIES_LEVEL:  # no other holder has confirmed the new log
         writer = command.written_by if command.written_by >= 0 else partition.open.leader
-        compacted = replace(compacted, members=image.share([writer]))
+        compacted = replace(compacted, holders=image.share([writer]))
     return _changed_segment(image, partition, place, compacted)
 
 
@@ -171,8 +171,8 @@ def _set_holders(image: ImageState, index: int, command: SetHolders) -> HoldersC
             f"segment {old.id} can't have generation {command.generation}, of {command.size_bytes} bytes"
         )
     holders = node_set(image, command.holders, "the holders") if command.holders else ()
-    check_confirmed(image, command.confirmed_by, set(holders) - set(old.members if is_same_log else ()))
-    new = replace(old, members=holders, stored_key=stored_key)
+    check_confirmed(image, command.confirmed_by, set(holders) - set(old.holders if is_same_log else ()))
+    new = replace(old, holders=holders, stored_key=stored_key)
     if not is_same_log:
         new = replace(
             new,
@@ -202,7 +202,7 @@ def _move_segment(image: ImageState, index: int, command: MoveSegment) -> Sealed
     place = place_of(partition.sealed, command.segment_id)
     if place is None or partition.sealed[place].generation != command.generation:
         raise StaleMove(f"segment {command.segment_id} is gone, or isn't of generation {command.generation} now")
-    members = partition.sealed[place].members
+    members = partition.sealed[place].holders
     if command.source not in members or command.target in members:
         raise StaleMove(
             f"segment {command.segment_id} is held by {list(members)}: it can't move from node {command.source} to"
@@ -210,7 +210,7 @@ def _move_segment(image: ImageState, index: int, command: MoveSegment) -> Sealed
         )
     check_incarnation(image, command.target, command.target_incarnation)
     moved = image.share(command.target if member == command.source else member for member in members)
-    return _changed_segment(image, partition, place, replace(partition.sealed[place], members=moved))
+    return _changed_segment(image, partition, place, replace(partition.sealed[place], holders=moved))
 
 
 SEGMENT_APPLIERS: dict[type, Callable[[ImageState, int, Any], Any]] = {

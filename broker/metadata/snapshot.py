@@ -75,7 +75,7 @@ class SavedSealedSegment:
     size_bytes: int = field(Int64, "0+")
     max_timestamp: int = field(Int64, "0+")
     max_timestamp_offset: int = field(Int64, "0+")
-    members: list[int] = field(Array(Int32), "0+")
+    holders: list[int] = field(Array(Int32), "0+")
     generation: int = field(Int32, "1+")
     version: int = field(Int32, "6+", ignorable=True)
     abort_count: int = field(Int64, "7+", ignorable=True)
@@ -354,7 +354,7 @@ def _topic(saved: SavedTopic, shared: dict[tuple[int, ...], tuple[int, ...]]) ->
         sealed = [
             SealedSegment(
                 segment.id, segment.leader, segment.leader_epoch, segment.first_offset, segment.end_offset,
-                segment.size_bytes, segment.max_timestamp, segment.max_timestamp_offset, share(segment.members),
+                segment.size_bytes, segment.max_timestamp, segment.max_timestamp_offset, share(segment.holders),
                 segment.generation, segment.version, segment.abort_count,
                 image_aborts(segment.crossing_aborts) if segment.crossing_aborts else (), segment.stored_key,
             )

@@ -59,12 +59,12 @@ def lacking_on(node_id: int, image: ClusterImage, config_of: ConfigOf) -> Steps[
             if not opened.has_leader or (is_wanted and opened.is_under_replicated and node_id not in opened.in_sync):
                 lacking.open_segments += 1
             for part in batches(partition.sealed[:], SEGMENTS_PER_STEP):
-                for segment in [each for each in part if each.size_bytes and node_id not in each.members]:
+                for segment in [each for each in part if each.size_bytes and node_id not in each.holders]:
                     if segment.stored_key:
                         continue
-                    if segment.members not in owed:
-                        owed[segment.members] = _is_owed(node_id, image, partition, segment, config)
-                    if owed[segment.members]:
+                    if segment.holders not in owed:
+                        owed[segment.holders] = _is_owed(node_id, image, partition, segment, config)
+                    if owed[segment.holders]:
                         lacking.sealed_segments += 1
                         lacking.size_bytes += segment.size_bytes
                 yield
@@ -83,7 +83,7 @@ def _is_owed(
     """A copy that merely replaces that of a dead node isn't owed. Otherwise all nodes might be unready at once."""
     if not live_holders(image, segment):
         return False
-    staying = sum(each in image.nodes and not image.nodes[each].is_leaving for each in segment.members)
+    staying = sum(each in image.nodes and not image.nodes[each].is_leaving for each in segment.holders)
     is_short = staying < possible_copies(image, partition.copies)
     return is_short and node_id in wanted_holders(image, partition, segment, config)
 

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.object_store.assembly import ObjectStore
     from walrusmq.broker.overview.own_activity import OwnActivity
     from walrusmq.broker.overview.pages import OverviewPages
-    from walrusmq.broker.partition_services import PartitionManager
+    from walrusmq.broker.partition_services import PartitionServices
     from walrusmq.broker.server.dispatcher import Dispatcher
     from walrusmq.broker.server.encryption import Encryption
     from walrusmq.broker.server.listener import Listener
@@ -58,7 +58,7 @@ class Monitoring:
         self,
         services: Services,
         lifecycle: Lifecycle,
-        partitions: PartitionManager,
+        partitions: PartitionServices,
         listener: Listener,
         dispatcher: Dispatcher,
         *,

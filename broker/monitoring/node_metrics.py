@@ -200,7 +200,7 @@ class ScrapeTotals:
         for chain in (chain for topic in list(image.topics.values()) for chain in topic.partitions):
             segments["open"] += me in chain.open.members
             for details in chain.sealed:
-                if me in details.members:
+                if me in details.holders:
                     segments["sealed"] += 1
                     entries["sealed"] += details.end_offset - details.first_offset
                     size_bytes["sealed"] += details.size_bytes

@@ -32,7 +32,7 @@ from walrusmq.runtime.tasks import Tasks
 
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
-    from walrusmq.broker.partition_services import PartitionManager
+    from walrusmq.broker.partition_services import PartitionServices
     from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.store")
@@ -54,7 +54,7 @@ class ObjectStore:
     """Used on the event loop. Raises SettingError if obstore is missing, or the URL is unsafe."""
 
     def __init__(
-        self, parts: NodeParts, store: SegmentStore, partitions: PartitionManager, data_dir: str, bucket: Bucket | None
+        self, parts: NodeParts, store: SegmentStore, partitions: PartitionServices, data_dir: str, bucket: Bucket | None
     ) -> None:
         """A test may give it a ``bucket``."""
         settings = parts.settings

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.health import Health
-    from walrusmq.broker.partition_services import PartitionManager
+    from walrusmq.broker.partition_services import PartitionServices
     from walrusmq.segments.leader.partition import Partition
     from walrusmq.segments.sealed.local_segments import LocalSegment
 
@@ -36,7 +36,7 @@ WHAT = "keep up"
 class Backlog:
     """Knows all sealed segments that wait for the store, and this node's open ones. Used on the event loop."""
 
-    def __init__(self, parts: NodeParts, partitions: PartitionManager, health: Health) -> None:
+    def __init__(self, parts: NodeParts, partitions: PartitionServices, health: Health) -> None:
         self._parts = parts
         self._image = parts.image
         self._led = partitions.led
@@ -112,5 +112,5 @@ class Backlog:
             if seals := [self._rollovers.begin(each, "age") for each in some if each.is_open and not each.is_gone]:
                 await asyncio.wait(seals)
         async for name in slicer.each(list(self._sealed_since_ms)):
-            while (held := find_sealed(self._image, name)) and self._waits(held) and me in held.segment.members:  # noqa: ASYNC110
+            while (held := find_sealed(self._image, name)) and self._waits(held) and me in held.segment.holders:  # noqa: ASYNC110
                 await asyncio.sleep(POLL_S)

@@ -185,7 +185,7 @@ class Claim:
         async for some in self._bucket.list(f"{folder}/{SEGMENTS}"):
             has_objects |= any(each.key in named for each in some)
         if not has_objects:
-            is_all_held = all([each.segment.members async for each in self._parts.slicer.each(named.values())])
+            is_all_held = all([each.segment.holders async for each in self._parts.slicer.each(named.values())])
             if not (is_all_held and await self._do_all_miss_it()):
                 raise StoreError(
                     f"{url} lacks {folder}/{MARKER}, so it isn't where this cluster has stored its segments. All nodes "

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.object_store.claim import Claim
     from walrusmq.broker.object_store.downloads import Downloads
     from walrusmq.broker.object_store.health import Health
-    from walrusmq.broker.partition_services import PartitionManager
+    from walrusmq.broker.partition_services import PartitionServices
     from walrusmq.runtime.time_slicer import Steps
     from walrusmq.segments.leader.partition import Partition
 
@@ -40,7 +40,7 @@ class LocalRetention:
     """Used on the event loop."""
 
     def __init__(
-        self, parts: NodeParts, partitions: PartitionManager, claim: Claim, downloads: Downloads, health: Health
+        self, parts: NodeParts, partitions: PartitionServices, claim: Claim, downloads: Downloads, health: Health
     ) -> None:
         self._parts = parts
         self._image = parts.image
@@ -91,7 +91,7 @@ class LocalRetention:
         """
         config, later_bytes, found = partition.config, partition.log.position, []
         for segment in partition.chain.sealed[::-1]:
-            if segment.stored_key and self._staying(partition, segment) != segment.members:
+            if segment.stored_key and self._staying(partition, segment) != segment.holders:
                 if 0 <= config.local_retention_bytes <= later_bytes:
                     found.append((segment, True))
                 elif config.local_retention_ms >= 0 and segment.max_timestamp < before_ms:
@@ -103,10 +103,10 @@ class LocalRetention:
     def _staying(self, partition: Partition, segment: SealedSegment) -> tuple[int, ...]:
         """Compaction needs all segments on the leader. The other copies stay until it has them."""
         if not partition.config.has_local_retention:
-            return segment.members
+            return segment.holders
         if partition.config.compaction is None:
             return ()
-        return (self._led.node_id,) if self._led.node_id in segment.members else segment.members
+        return (self._led.node_id,) if self._led.node_id in segment.holders else segment.holders
 
     async def _drop(self, due: Due) -> None:
         (name, key), known_at = due, self._known_at.pop(due, self._image.applied_index)
@@ -115,7 +115,7 @@ class LocalRetention:
             return
         segment, log = current.segment, partition.log
         try:
-            if self._staying(partition, segment) == segment.members:
+            if self._staying(partition, segment) == segment.holders:
                 return
             if not is_in_folder(key, await self._claim.confirm(known_at)):
                 return

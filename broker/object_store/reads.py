@@ -194,7 +194,7 @@ class StoredReads:
         left = self._prefetch(segment, table, number + 1, ahead, ahead)
         place = partition.chain.at_offset(segment.first_offset) + 1
         for later in partition.chain.sealed[place : place + MAX_AHEAD]:
-            if left <= 0 or (later.size_bytes and (later.members or not later.stored_key)):
+            if left <= 0 or (later.size_bytes and (later.holders or not later.stored_key)):
                 return
             if (known := self._downloads.known_table(later)) is not None:
                 self._prefetch(later, known, 0, left, ahead)

@@ -122,12 +122,12 @@ class Repairs:
 
     async def _repair(self, key: str) -> None:
         fault, current = await self._fault_of(key), self._segment_at(key)
-        if isinstance(fault, DamagedObject) and current is not None and not current.segment.members:
+        if isinstance(fault, DamagedObject) and current is not None and not current.segment.holders:
             await asyncio.sleep(LASTING_S)
             fault, current = await self._fault_of(key), self._segment_at(key)
         if fault is None or current is None:
             return
-        if current.segment.members:
+        if current.segment.holders:
             await self._store_again(current, fault)
         elif (original := await original_of(self._image, current.segment, self._downloads)) is not None:
             await self._take_back(current, fault, replace(current, segment=original))
@@ -140,7 +140,7 @@ class Repairs:
         enough = (Confirmation, CorruptMessage) if type(fault) is ObjectMissing else Confirmation
         if not any(isinstance(answer, enough) for answer in answers.values()):
             raise ReplicaNotAvailable(f"{fault}, and no live node has it intact. {refusals(answers)}")
-        await self._changes.record(current, current.segment.members, stored_key="")
+        await self._changes.record(current, current.segment.holders, stored_key="")
         _report(current, fault)
 
     async def _take_back(self, current: LocalSegment, fault: StoreError, source: LocalSegment) -> None:
@@ -210,7 +210,7 @@ class Repairs:
         keys = [
             each.segment.stored_key
             async for each in self._parts.slicer.each(sealed_segments(self._image))
-            if each is not None and each.segment.stored_key and each.segment.members[:1] == (me.node_id,)
+            if each is not None and each.segment.stored_key and each.segment.holders[:1] == (me.node_id,)
         ]
         first = me.incarnation * SPREAD % len(keys) if keys else 0
         for key in keys[first:] + keys[:first]:

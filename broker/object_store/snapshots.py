@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.object_store.claim import Claim
     from walrusmq.broker.object_store.health import Health
     from walrusmq.broker.object_store.old_folders import OldFolders
-    from walrusmq.broker.partition_services import PartitionManager
+    from walrusmq.broker.partition_services import PartitionServices
     from walrusmq.segments.segment import PartitionKey, SealedSegment
 
 logger = logging.getLogger("walrusmq.store")
@@ -68,7 +68,7 @@ class Snapshots:
     """Used on the event loop."""
 
     def __init__(
-        self, parts: NodeParts, partitions: PartitionManager, bucket: Bucket, claim: Claim, health: Health,
+        self, parts: NodeParts, partitions: PartitionServices, bucket: Bucket, claim: Claim, health: Health,
         old_folders: OldFolders,
     ) -> None:  # fmt: skip
         self._parts = parts

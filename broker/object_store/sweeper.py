@@ -117,7 +117,7 @@ class Sweeper:
         for some in batches(list(unlisted), REPAIRS_AT_ONCE):
             await asyncio.gather(*(self._repairs.repair(each.segment.stored_key) for each in some))
             for each in some:
-                if find_sealed(self._image, name_of(each)) == each and not each.segment.members:
+                if find_sealed(self._image, name_of(each)) == each and not each.segment.holders:
                     try:
                         await self._bucket.size_of(each.segment.stored_key)  # a listing may be incomplete
                     except ObjectMissing:

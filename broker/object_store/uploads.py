@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.downloads import Downloads
     from walrusmq.broker.object_store.health import Health
-    from walrusmq.broker.partition_services import PartitionManager
+    from walrusmq.broker.partition_services import PartitionServices
     from walrusmq.runtime.files import Buffer, Files
     from walrusmq.segments.sealed.local_segments import LocalSegment
 
@@ -63,7 +63,7 @@ class Uploads:
     """Used on the event loop."""
 
     def __init__(
-        self, parts: NodeParts, files: Files, partitions: PartitionManager, bucket: Bucket, claim: Claim,
+        self, parts: NodeParts, files: Files, partitions: PartitionServices, bucket: Bucket, claim: Claim,
         downloads: Downloads, health: Health,
     ) -> None:  # fmt: skip
         self._parts = parts
@@ -192,7 +192,7 @@ class Uploads:
         segment, folder = current.segment, await self._claim.folder()
         key = segment_key(folder, *current.key, self._image.applied_index, random_name())
         self._claim.note_made(key)
-        is_here = self._parts.me.node_id in segment.members
+        is_here = self._parts.me.node_id in segment.holders
         async with aclosing(self._parts_of(current) if is_here else self._downloads.parts(segment)) as parts:
             if segment.size_bytes > PART_BYTES:
                 await self._bucket.put_parts(key, parts)
@@ -217,7 +217,7 @@ class Uploads:
             if current is None or current.key != uploaded.key or not self._is_wanted(current):
                 return None
             try:
-                return await self._changes.record(current, current.segment.members, stored_key=key)
+                return await self._changes.record(current, current.segment.holders, stored_key=key)
             except StaleMove:
                 await asyncio.sleep(FIRST_RETRY_S)
         raise StaleMove(f"segment {uploaded.segment.id} keeps changing")

@@ -171,7 +171,7 @@ class ClusterActivity:
             if details is not None and details.max_timestamp != UNKNOWN_TIME:
                 times[place] = details.max_timestamp
             leader = partition.open.leader
-            able = [each for each in (details.members if details else [leader]) if self._image.is_live(each)]
+            able = [each for each in (details.holders if details else [leader]) if self._image.is_live(each)]
             if able:  # a leader reads fastest
                 by_holder.setdefault(leader if leader in able else able[0], []).append(place)
         responses = await asyncio.gather(*(self._ask_times(holder, asked) for holder, asked in by_holder.items()))

@@ -143,7 +143,7 @@ class KafkaMetrics:
 
         for index, partition in enumerate(topic.partitions):
             for details in partition.sealed:
-                is_readable = not details.size_bytes or details.stored_key or not live.isdisjoint(details.members)
+                is_readable = not details.size_bytes or details.stored_key or not live.isdisjoint(details.holders)
                 state = "sealed" if is_readable else "unavailable"
                 add(state, details.end_offset - details.first_offset, details.size_bytes)
             end, copies = self._activity.end_of(topic, index), self._copies.of_open(partition, config)

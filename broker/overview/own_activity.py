@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.groups.share.share_group import ShareGroup
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.partitions.led_partitions import Topic
-    from walrusmq.broker.repair.assembly import SealedCopies
+    from walrusmq.broker.repair.assembly import RepairServices
     from walrusmq.broker.server.listener import Listener
     from walrusmq.broker.transactions.coordinator import TransactionCoordinator
     from walrusmq.consensus.transport.hello import Peer
@@ -79,7 +79,7 @@ class OwnActivity:
         unready: Callable[[], list[str]],
         warnings: Callable[[], list[str]],
         is_catching_up: Callable[[], bool],
-        sealed: Callable[[], SealedCopies | None],
+        sealed: Callable[[], RepairServices | None],
     ) -> None:
         """The coordinators and ``sealed`` give None until they are needed. The others say what ``/readyz`` does."""
         self._node = node
@@ -171,7 +171,7 @@ class OwnActivity:
                     )
                 )  # fmt: skip
 
-    def _add_repairs(self, described: DescribeActivityResponse, sealed: SealedCopies) -> None:
+    def _add_repairs(self, described: DescribeActivityResponse, sealed: RepairServices) -> None:
         """A holder's transfers are left out: it only checks its copy, or takes a compacted one."""
         if sealed.reconciler.is_stuck and sealed.reconciler.problem:
             described.repair_problems = [sealed.reconciler.problem]

@@ -82,7 +82,7 @@ class SegmentMap:
 
 
 def _chief_holder(segment: SealedSegment) -> int:
-    return segment.leader if segment.leader in segment.members else holders_of(segment)[0]
+    return segment.leader if segment.leader in segment.holders else holders_of(segment)[0]
 
 
 def compact_json(value: object) -> str:
@@ -92,7 +92,7 @@ def compact_json(value: object) -> str:
 
 def is_lost(segment: SealedSegment, live: Container[int]) -> bool:
     """Whether a segment has records that neither these nodes nor the object store can serve."""
-    return bool(segment.size_bytes) and not segment.stored_key and not any(each in live for each in segment.members)
+    return bool(segment.size_bytes) and not segment.stored_key and not any(each in live for each in segment.holders)
 
 
 def records_from(offset: int, topic: TopicImage, index: int, activity: ClusterActivity) -> int:

@@ -48,7 +48,7 @@ def _may_move(partition: Partition) -> bool:
     """Whether a partition moves. Compacted ones with one copy stay, except ``__consumer_offsets``."""
     config = partition.config
     return partition.is_open and (
-        config.travels or partition.log.segment.is_shared or (config.is_reserved and config.rotates)
+        config.rotates_leader or partition.log.segment.is_replicated or (config.is_reserved and config.rotates)
     )
 
 

@@ -93,14 +93,14 @@ class StartupRepair:
 
     def _led_alone(self) -> list[tuple[TopicImage, int]]:
         led = self._image.partitions_led_by(self._me.node_id)
-        return [(topic, index) for topic, index, partition in led if not partition.open.is_shared]
+        return [(topic, index) for topic, index, partition in led if not partition.open.is_replicated]
 
     async def _set_aside_later_logs(self) -> None:
         """Set aside the logs of segments that the metadata hasn't opened here, before their numbers are used again."""
         store, me, firsts = self._store, self._me.node_id, []
         for topic, index, partition in self._image.partitions():
             opened = partition.open
-            if store.has_files(topic.id, index) and (opened.is_shared or opened.leader != me):
+            if store.has_files(topic.id, index) and (opened.is_replicated or opened.leader != me):
                 first = opened.id, int(me in opened.members)  # a member keeps the open segment's first generation
                 firsts.append((store.own_folder(topic.name, topic.id, index), first))
         await store.background.run(partial(set_aside_later_logs, firsts))

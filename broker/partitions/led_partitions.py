@@ -234,10 +234,10 @@ class LedPartitions:
         if image.open.id == last.id and self._image.is_fenced(image):
             self._step_down(partition)
             return
-        if image.open.leader != self._me.node_id and not last.is_shared:
+        if image.open.leader != self._me.node_id and not last.is_replicated:
             self._hand_over(partition)
             return
-        is_next = image.open.id == last.id + 1 and not last.is_shared and self.leads(image)
+        is_next = image.open.id == last.id + 1 and not last.is_replicated and self.leads(image)
         if image.open.id != last.id and not is_next:
             self._leave(partition)  # and reopen it with the previous leader's producer state
             self._turn_away(partition, f"{partition} has had other segments meanwhile")
@@ -296,7 +296,7 @@ class LedPartitions:
         if partitions is None:
             partitions = self.by_id[topic.id] = self.by_name[topic.name] = {}
         partitions[index] = partition
-        if image.open.is_shared:
+        if image.open.is_replicated:
             self.sharing.share(partition)
         if image.copies != 1 and len(image.open.members) < min_insync(self._image, image, partition.config):
             self._rollovers.begin(partition, "replica_gained")
@@ -398,7 +398,7 @@ class LedPartitions:
     def _opened_next(self, partition: Partition, segment: OpenSegment, sealed: SealedSegment | None) -> None:
         self.traffic.closed(partition)
         partition.open_next(segment, sealed)
-        if segment.is_shared:
+        if segment.is_replicated:
             self.sharing.share(partition)
         self.traffic.opened(partition, self._settings.metrics_partitions)
         self._store.appends.resume(partition)

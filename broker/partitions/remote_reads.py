@@ -120,7 +120,7 @@ class RemoteReads:
         return response.written_ms
 
     def _is_only_stored(self, segment: SealedSegment) -> bool:
-        return bool(segment.stored_key) and not any(map(self._is_live, segment.members))
+        return bool(segment.stored_key) and not any(map(self._is_live, segment.holders))
 
     def _store(self) -> RemoteReader:
         if self.stored is None:
@@ -141,7 +141,7 @@ class RemoteReads:
             start_offset=start_offset,
         )
         try:
-            response: FindTimestampResponse = await self._ask_holders(segment.members, request)
+            response: FindTimestampResponse = await self._ask_holders(segment.holders, request)
         except KafkaStorageError as error:
             if segment.stored_key:
                 return None
@@ -151,7 +151,7 @@ class RemoteReads:
     def _begin(self, partition: Partition, segment: SealedSegment, offset: int, max_bytes: int) -> None:
         key = partition.topic_id, partition.index, segment.id, segment.generation, offset
         if key not in self._kept:
-            self._pending.begin(partition, key, partial(self._load, key, segment.members, max_bytes))
+            self._pending.begin(partition, key, partial(self._load, key, segment.holders, max_bytes))
 
     async def _load(self, key: Key, holders: tuple[int, ...], max_bytes: int) -> None:
         topic_id, index, segment_id, generation, offset = key

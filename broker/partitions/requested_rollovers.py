@@ -139,7 +139,7 @@ class RequestedRollovers:
         goes_home = next_leader == self._image.partition(topic_id, index).assigned[0]
         if reason is RolloverReason.REBALANCE and partition.share_groups:
             raise PolicyViolation(f"{partition} stays where it is while share groups read it")
-        if reason is RolloverReason.REBALANCE and not (partition.config.travels or goes_home):
+        if reason is RolloverReason.REBALANCE and not (partition.config.rotates_leader or goes_home):
             raise PolicyViolation(f"{partition} stays where it is: it is pinned, compacted or internal")
         rollover = self._rollovers.begin(partition, "drain" if drains else reason.name.lower(), requested)
         await asyncio.wait([rollover], timeout=TIMEOUT_S)

@@ -53,13 +53,13 @@ class _FileTimes:
         partition = self._partition
         for place in range(place_of(self.sealed, first.id) or 0, len(self.sealed)):
             segment = self.sealed[place]
-            if not segment.size_bytes or (segment.members in self._unreachable and not segment.stored_key):
+            if not segment.size_bytes or (segment.holders in self._unreachable and not segment.stored_key):
                 continue
             try:
                 return segment.id, await partition.written_ms(segment)
             except KafkaStorageError as error:
                 if isinstance(error, HolderUnreachable):
-                    self._unreachable.add(segment.members)
+                    self._unreachable.add(segment.holders)
                 if segment is first:
                     logger.warning("%s: segment %d expires with the next one: %s", partition, segment.id, error)
         return partition.log.segment.id, partition.open_written_ms() or self._now_ms

@@ -172,7 +172,11 @@ class Rollovers:
         known = self._image.partition(partition.topic_id, partition.index)
         if known.former_assigned and requested is None and reason in ROTATING:
             requested, leaders = self._me.node_id, ()  # rotation pauses during a reassignment
-        if possible_copies(self._image, known.copies) > 1 or partition.log.segment.is_shared or known.former_assigned:
+        if (
+            possible_copies(self._image, known.copies) > 1
+            or partition.log.segment.is_replicated
+            or known.former_assigned
+        ):
             await self.seals().roll_over(partition, sealed, why, leaders, requested is not None)
             return
         leader = await self._next_leader(partition, sealed, leaders)
@@ -208,7 +212,7 @@ class Rollovers:
         if reason in ("leaving", "drain") or (len(members) > 1 and partition in partition.shared.refused_writes):
             others = spread_over_others(self._image, me, partition.topic_id, partition.index)
             return sorted(others, key=lambda node_id: node_id not in members)
-        return next_in_ring(self._image, me) if reason in ROTATING and partition.travels else ()
+        return next_in_ring(self._image, me) if reason in ROTATING and partition.rotates_leader else ()
 
     async def _next_leader(self, partition: Partition, sealed: SealedSegment, candidates: Sequence[int]) -> int:
         """The first of these nodes that accepts the next segment, or else this one."""
@@ -274,7 +278,7 @@ def rollover_command(
         size_bytes=sealed.size_bytes,
         max_timestamp=sealed.max_timestamp,
         max_timestamp_offset=sealed.max_timestamp_offset,
-        members=list(sealed.members),
+        members=list(sealed.holders),
         reason=int(reason),
         next_leader=next_leader,
         next_members=[next_leader],

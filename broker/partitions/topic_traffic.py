@@ -13,7 +13,7 @@ OTHER_TOPICS = "(other)"
 
 
 @dataclass(slots=True)
-class Traffic:
+class Appends:
     """Counts since the node started."""
 
     entries: int = 0
@@ -24,14 +24,14 @@ class TopicTraffic:
     """Follows the partitions that this node leads."""
 
     def __init__(self) -> None:
-        self.by_topic: dict[str, Traffic] = {}
-        self._counted: dict[Partition, tuple[Traffic, int, int]] = {}
+        self.by_topic: dict[str, Appends] = {}
+        self._counted: dict[Partition, tuple[Appends, int, int]] = {}
         """Where each partition is counted, and up to which offset and position."""
 
     def opened(self, partition: Partition, max_topics: int) -> None:
         """Count what is appended from now on."""
         has_room = partition.topic in self.by_topic or len(self.by_topic) < min(max_topics, MAX_TOPICS)
-        traffic = self.by_topic.setdefault(partition.topic if has_room else OTHER_TOPICS, Traffic())
+        traffic = self.by_topic.setdefault(partition.topic if has_room else OTHER_TOPICS, Appends())
         self._counted[partition] = traffic, partition.high_watermark, partition.high_position
 
     def count(self, partition: Partition) -> None:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from walrusmq.segments.store import SegmentStore
 
 
-class SealedCopies:
+class RepairServices:
     """Used on the event loop."""
 
     def __init__(

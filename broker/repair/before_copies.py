@@ -98,7 +98,7 @@ class BeforeCopies:
         command = MoveSegment(
             **name_of(current)._asdict(),
             generation=current.segment.generation,
-            source=current.segment.members[0],
+            source=current.segment.holders[0],
             target=target.node_id,
             target_incarnation=target.incarnation,
         )

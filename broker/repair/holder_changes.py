@@ -91,7 +91,7 @@ class HolderChanges:
         last = max(self.transfers.kept_generations(name) | {current.segment.generation})
         if image.feature_level >= COPIES_LEVEL and image.applied_index <= last:
             # an attempt at this index has failed: a new version refuses its command, if that still arrives
-            await self.record(current, current.segment.members)
+            await self.record(current, current.segment.holders)
             current = replace(current, segment=replace(current.segment, version=current.segment.version + 1))
         if find_sealed(image, name) != current:
             raise StaleMove(f"segment {name.segment_id} has changed")

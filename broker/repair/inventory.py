@@ -126,7 +126,7 @@ class Inventory:
                 result.sealed.leader == self._parts.me.node_id and self._store.holds(result.sealed)
             ):
                 self._changed(command, [result.sealed])
-            case RolloverSegment() if result.sealed.size_bytes and len(result.sealed.members) > 1:
+            case RolloverSegment() if result.sealed.size_bytes and len(result.sealed.holders) > 1:
                 # the leader's own file may have been deleted while it was open
                 self._add(SegmentName(command.topic_id, command.partition, result.sealed.id), ())
             case SetHolders():
@@ -207,7 +207,9 @@ class Inventory:
                     self._mismatched.add(name := SegmentName(topic_id, index, segment.id))
                     self._add(name, sizes, URGENT)
         # with copies, the other members have kept the partition going, and their compaction explains what has left it
-        is_doubted = self._is_first_listing and self._store.is_restored and not topic.partitions[index].open.is_shared
+        is_doubted = (
+            self._is_first_listing and self._store.is_restored and not topic.partitions[index].open.is_replicated
+        )
         async for segment_id, sizes in self._parts.slicer.each(found.items()):
             if segment_id < open_id:
                 name = SegmentName(topic_id, index, segment_id)

@@ -80,7 +80,7 @@ class Mending:
     async def mend(self, held: LocalSegment, *, has_bytes: bool, spare_generation: int | None) -> None:
         """Take the next step. A spare generation is what a backup may have instead. Raises KafkaError, OSError."""
         me = self._parts.me.node_id
-        others = [each for each in held.segment.members if each != me]
+        others = [each for each in held.segment.holders if each != me]
         if held.segment.stored_key and not has_bytes:
             await self._changes.record(held, others)
         elif not others:
@@ -103,7 +103,7 @@ class Mending:
         except CorruptMessage:
             self._not_adopted.add(log)
             return
-        await self._changes.record(current, [*current.segment.members, *confirmed], confirmed)
+        await self._changes.record(current, [*current.segment.holders, *confirmed], confirmed)
 
     async def _mend_last(self, held: LocalSegment, spare_generation: int | None) -> None:
         name, me, segment = name_of(held), self._parts.me.node_id, held.segment

@@ -45,7 +45,7 @@ class ReadErrors:
             return False
         partition, segment_id, suffix = topic.partitions[key[1]], int(named[1]), named[3]
         if segment_id == partition.open.id:
-            if partition.open.is_shared and (led := store.get(*key)) is not None:
+            if partition.open.is_replicated and (led := store.get(*key)) is not None:
                 led.mark_suspect(partition.open.first_offset)
             return False
         place = place_of(partition.sealed, segment_id)

@@ -160,7 +160,7 @@ class Reconciler:
                 if partition.open.leader != self._parts.me.node_id:
                     break
                 kind = not segment.size_bytes, not segment.stored_key
-                alike = partition.assigned, partition.copies, segment.members, segment.leader, kind
+                alike = partition.assigned, partition.copies, segment.holders, segment.leader, kind
                 if alike not in verdicts:
                     verdicts[alike] = self._can_improve(partition, segment, config)
                 if verdicts[alike]:
@@ -168,13 +168,13 @@ class Reconciler:
                 yield
 
     def _consider(self, name: SegmentName) -> None:
-        if (current := self._needy(name)) is not None:
+        if (current := self._needing_repair(name)) is not None:
             self._queue(name, current.segment)
 
     def _queue(self, name: SegmentName, segment: SealedSegment) -> None:
         self._repairs[segment.size_bytes > PART_BYTES].add(name, len(live_holders(self._image, segment)))
 
-    def _needy(self, name: SegmentName) -> LocalSegment | None:
+    def _needing_repair(self, name: SegmentName) -> LocalSegment | None:
         """The segment, if it is this node's job to change its holders, and that is possible."""
         current = find_sealed(self._image, name)
         if current is None:
@@ -189,7 +189,7 @@ class Reconciler:
             return False
         if segment.stored_key and config.is_stored is False:
             return True
-        return set(wanted_holders(self._image, partition, segment, config, self._given_up)) != set(segment.members)
+        return set(wanted_holders(self._image, partition, segment, config, self._given_up)) != set(segment.holders)
 
     def _wanted(self, current: LocalSegment, passed_over: Container[int] = ()) -> list[int]:
         topic = self._image.topics[current.topic_id]
@@ -197,7 +197,7 @@ class Reconciler:
         return wanted_holders(self._image, partition, current.segment, config, self._given_up, passed_over)
 
     async def _repair(self, name: SegmentName) -> None:
-        current = self._needy(name)
+        current = self._needing_repair(name)
         if current is None:
             return
         try:
@@ -212,7 +212,7 @@ class Reconciler:
 
     async def _change(self, current: LocalSegment) -> None:
         """Ask the wanted nodes, and others in place of those that refuse. Then record them. Raises KafkaError."""
-        image, present = self._image, current.segment.members
+        image, present = self._image, current.segment.holders
         for node_id in (*present, *self._wanted(current)) if image.feature_level < COPIES_LEVEL else ():
             if image.is_live(node_id) and not await self._changes.before_copies.can_transfer(node_id):
                 return  # until it has been upgraded

@@ -3,7 +3,6 @@
 - While the leader lives: its ``stream`` sends each batch to the ``followers``, and keeps their ``progress``.
   ``member_changes`` starts a rollover when other members are wanted. ``rejoins`` says when a node that has failed
   is tried again.
-- When the leader is lost: the ``failover`` asks the members, and ``closing`` picks the segment's end.
-- Either way, ``seals`` records the end and the next members. ``questions`` asks the other nodes, and ``answers`` does
-  their part.
+- When the leader is lost: the ``failover`` asks the members, and ``failover_end`` picks the segment's end.
+- Either way, ``seals`` records the end and the next members. The other nodes do their part through ``close_requests``.
 """

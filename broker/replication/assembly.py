@@ -29,11 +29,10 @@ from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.broker.repair.copy_reads import CopyReads
-from walrusmq.broker.replication.answers import Answers
+from walrusmq.broker.replication.close_requests import CloseHandler, CloseRequests
 from walrusmq.broker.replication.failover import Failover
 from walrusmq.broker.replication.followers import Followers
 from walrusmq.broker.replication.member_changes import MemberChanges
-from walrusmq.broker.replication.questions import Questions
 from walrusmq.broker.replication.rejoins import Rejoins
 from walrusmq.broker.replication.seals import Seals
 from walrusmq.broker.replication.stream import Stream
@@ -45,7 +44,7 @@ from walrusmq.segments.store import SegmentStore
 logger = logging.getLogger("walrusmq.replication")
 
 
-class SharedSegments:
+class ReplicationServices:
     """Used on the event loop. It answers other nodes from `start` on."""
 
     def __init__(
@@ -63,19 +62,19 @@ class SharedSegments:
             on_failed_sync=self._report_loss,
         )  # fmt: skip
         self._followers = Followers(parts, store, led.log_config, has_opened)
-        self._answers = Answers(parts, store, CopyReads(store, cluster.call), led.log_config, has_opened)
-        questions = Questions(parts, cluster.call, self._answers, lambda: self.stream.max_lag_ms)
-        self.seals = Seals(parts, questions, self._rejoins)
-        self.failover = Failover(parts, store, led, questions, self._answers, self.seals, rollovers.slots)
+        self._handler = CloseHandler(parts, store, CopyReads(store, cluster.call), led.log_config, has_opened)
+        requests = CloseRequests(parts, cluster.call, self._handler, lambda: self.stream.max_lag_ms)
+        self.seals = Seals(parts, requests, self._rejoins)
+        self.failover = Failover(parts, store, led, requests, self._handler, self.seals, rollovers.slots)
         self._member_changes = MemberChanges(parts, led, rollovers, self._rejoins)
         cluster.streamed = self._followers.streamed
         store.followed.report_loss = cluster.report_loss
-        store.followed.borrow_producers = self._answers.borrow_producers
+        store.followed.borrow_producers = self._handler.borrow_producers
         store.followed.on_failed_sync = self._report_loss
 
     def peer_handlers(self) -> dict[type, PeerHandler]:
         """The handlers, by request type."""
-        return {CloseSegmentsRequest: self._answers.answer_all}
+        return {CloseSegmentsRequest: self._handler.answer_all}
 
     def start(self) -> None:
         """Follow the image, once the node has registered and has opened its partitions."""
@@ -91,7 +90,7 @@ class SharedSegments:
             self._has_opened.clear()
             self._parts.image.unsubscribe(self._follow)
         self.stream.stop()
-        for part in (self.failover, self._member_changes, self._followers, self._answers, self._store.followed):
+        for part in (self.failover, self._member_changes, self._followers, self._handler, self._store.followed):
             await part.stop()
         await self._tasks.end()
 

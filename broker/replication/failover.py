@@ -1,4 +1,4 @@
-"""Closes the shared segments that have lost their leader, so that their partitions go on with a new one.
+"""Closes the replicated segments that have lost their leader, so that their partitions go on with a new one.
 
 The fence is in the metadata log: it is the end of the leader's incarnation. The first live member asks all members
 where their copies end, completes its own, and seals it. If nothing happens, the next one tries too, which is safe.
@@ -20,9 +20,16 @@ from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import RETRY_S, WARNINGS_PER_S, Urgency
-from walrusmq.broker.replication.answers import Answers
-from walrusmq.broker.replication.closing import End, Members, closers, has_witness, members_of, safe_end, why_waiting
-from walrusmq.broker.replication.questions import Questions
+from walrusmq.broker.replication.close_requests import CloseHandler, CloseRequests
+from walrusmq.broker.replication.failover_end import (
+    End,
+    Members,
+    closers,
+    has_witness,
+    members_of,
+    safe_end,
+    why_waiting,
+)
 from walrusmq.broker.replication.seals import Seal, Seals
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import ErrorCode, KafkaError, ReplicaNotAvailable
@@ -53,15 +60,15 @@ class Failover:
     """Used on the event loop."""
 
     def __init__(
-        self, parts: NodeParts, store: SegmentStore, led: LedPartitions, questions: Questions, answers: Answers,
+        self, parts: NodeParts, store: SegmentStore, led: LedPartitions, requests: CloseRequests, handler: CloseHandler,
         seals: Seals, slots: RankedSlots,
     ) -> None:  # fmt: skip
         self._parts = parts
         self._image = parts.image
         self._store = store
         self._led = led
-        self._questions = questions
-        self._answers = answers
+        self._requests = requests
+        self._handler = handler
         self._seals = seals
         self._tasks = Tasks(logger)
         self._closing: set[tuple[PartitionKey, int]] = set()
@@ -186,9 +193,9 @@ class Failover:
         )
         if end is None:
             raise ReplicaNotAvailable(why_waiting(members, sizes))
-        follower = await self._answers.stopped_copy(question, me)
+        follower = await self._handler.stopped_copy(question, me)
         question.size_bytes = end.size_bytes
-        await self._answers.complete(follower, question, end.node_id)
+        await self._handler.complete(follower, question, end.node_id)
         log = follower.log
         size_bytes, snapshot = log.position, follower.producers.snapshot(now_ms())
         still_open = log.transactions.still_open()
@@ -214,7 +221,7 @@ class Failover:
     async def _describe(self, question: Question, members: Members, live: list[int]) -> tuple[dict[int, int], set[int]]:
         """The size of each member's copy, and the members that can't read theirs."""
         loop = asyncio.get_running_loop()
-        asking = {loop.create_task(self._questions.ask(node_id, question)): node_id for node_id in live}
+        asking = {loop.create_task(self._requests.ask(node_id, question)): node_id for node_id in live}
         sizes: dict[int, int] = {}
         unable: set[int] = set()
         until_s: float | None = None

@@ -13,7 +13,7 @@ from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import Rollovers, Urgency
 from walrusmq.broker.replication.rejoins import Rejoins
-from walrusmq.broker.replication.stream import SharedSegment
+from walrusmq.broker.replication.stream import ReplicatedSegment
 from walrusmq.runtime.work_queue import WorkQueue
 from walrusmq.segments.log_config import Durability, LogConfig
 
@@ -34,7 +34,7 @@ def wanted_change(
 ) -> Change | None:
     """Why an unfenced segment should be sealed now. Nothing is done for the sake of ``unproven`` nodes."""
     segment, leader = partition.open, partition.open.leader
-    if segment.is_shared and len(image.current_members(partition)) < len(segment.members):
+    if segment.is_replicated and len(image.current_members(partition)) < len(segment.members):
         return "replica_lost", None
     if len(segment.members) < min_insync(image, partition, config):
         return "replica_gained", None
@@ -54,7 +54,7 @@ def wanted_change(
     wanted = wanted_members(image, leader, count, (*partition.assigned, *segment.members), passed_over)
     if set(wanted) != set(segment.members) and len(wanted) >= min_insync(image, partition, config):
         return "replica_gained" if len(wanted) > len(segment.members) else "reassigned", None
-    if segment.is_shared and segment.is_synced != (config.effective_durability is Durability.BATCH):
+    if segment.is_replicated and segment.is_synced != (config.effective_durability is Durability.BATCH):
         return "reassigned", None
     return None
 
@@ -159,7 +159,7 @@ class MemberChanges:
         partition = self._led.get(topic_id, index)
         if partition is None:
             return None
-        if isinstance(followers := partition.followers, SharedSegment):
+        if isinstance(followers := partition.followers, ReplicatedSegment):
             known = self._image.partition(topic_id, index)
             for node_id in set(known.open.members) - set(self._image.current_members(known)):
                 followers.lose(node_id)

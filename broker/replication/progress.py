@@ -20,7 +20,7 @@ MAX_UNACKNOWLEDGED_BYTES = 32 << 20
 
 
 @dataclass(slots=True)
-class Run(Generic[Segment, Mark]):
+class BatchRun(Generic[Segment, Mark]):
     """Consecutive batches of one segment, from ``position`` up to ``end``."""
 
     segment: Segment
@@ -34,18 +34,18 @@ class Run(Generic[Segment, Mark]):
 class Frame(Generic[Segment, Mark]):
     """What one request carries."""
 
-    runs: list[Run[Segment, Mark]]
+    runs: list[BatchRun[Segment, Mark]]
     size_bytes: int
     sent_s: float
 
 
-class Progress(Generic[Segment, Mark]):
+class FollowerProgress(Generic[Segment, Mark]):
     """Nothing is ever sent twice. A follower that misses something has lost the segment."""
 
     def __init__(self) -> None:
         self.unacknowledged_bytes = 0
-        self._unsent: deque[Run[Segment, Mark]] = deque()
-        self._last_unsent: dict[Segment, Run[Segment, Mark]] = {}
+        self._unsent: deque[BatchRun[Segment, Mark]] = deque()
+        self._last_unsent: dict[Segment, BatchRun[Segment, Mark]] = {}
         self._in_flight: dict[Frame[Segment, Mark], None] = {}
 
     def add(self, segment: Segment, position: int, batch: bytes, end: Mark) -> None:
@@ -58,7 +58,7 @@ class Progress(Generic[Segment, Mark]):
             run.size_bytes += size
             run.end = end
         else:
-            run = self._last_unsent[segment] = Run(segment, position, [batch], size, end)
+            run = self._last_unsent[segment] = BatchRun(segment, position, [batch], size, end)
             self._unsent.append(run)
 
     @property

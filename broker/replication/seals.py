@@ -25,9 +25,9 @@ from walrusmq.broker.metadata.members import (
 from walrusmq.broker.metadata.placement import assigned_with
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.rollovers import ROTATING, propose_rollover, rollover_command
-from walrusmq.broker.replication.questions import Questions
+from walrusmq.broker.replication.close_requests import CloseRequests
 from walrusmq.broker.replication.rejoins import Rejoins
-from walrusmq.broker.replication.stream import SharedSegment
+from walrusmq.broker.replication.stream import ReplicatedSegment
 from walrusmq.protocol.errors import NotEnoughReplicas, NotLeaderOrFollower
 from walrusmq.protocol.messages.internal.close_segments import Answer, Question, Step
 from walrusmq.segments.leader.partition import Partition
@@ -79,11 +79,11 @@ class Seal:
 class Seals:
     """Used on the event loop."""
 
-    def __init__(self, parts: NodeParts, questions: Questions, rejoins: Rejoins) -> None:
+    def __init__(self, parts: NodeParts, requests: CloseRequests, rejoins: Rejoins) -> None:
         self._parts = parts
         self._me = parts.me
         self._image = parts.image
-        self._questions = questions
+        self._requests = requests
         self._rejoins = rejoins
 
     async def roll_over(
@@ -92,14 +92,14 @@ class Seals:
     ) -> None:  # fmt: skip
         """As the leader, try to record a segment's seal. Raises KafkaError."""
         followers, lost = partition.followers, set[int]()
-        if isinstance(followers, SharedSegment):
+        if isinstance(followers, ReplicatedSegment):
             await followers.caught_up()
             lost = followers.lost
         known = self._image.partition(partition.topic_id, partition.index)
         confirmed = confirmations(self._image)
         if partition.is_gone or self._me.node_id not in confirmed:
             raise NotLeaderOrFollower("this node was declared dead, and must register again")
-        rotates = reason.name.lower() in ROTATING and partition.travels and not is_requested
+        rotates = reason.name.lower() in ROTATING and partition.rotates_leader and not is_requested
         producers = encode_snapshot(partition.producers.snapshot(self._parts.clock.now_ms()))
         members = [node_id for node_id in self._image.current_members(known) if node_id not in lost]
         seal = Seal(
@@ -142,7 +142,7 @@ class Seals:
         holders += await self._ask(seal, Step.HOLD, [node_id for node_id in seal.members if node_id not in holders])
         resting = self._rejoins.resting(self._parts.clock.monotonic())
         others = ring_after(seal.confirmed.keys() - {*holders, *seal.failed}, me)
-        for node_id in sorted(others, key=lambda each: (each in resting, each not in seal.sealed.members)):
+        for node_id in sorted(others, key=lambda each: (each in resting, each not in seal.sealed.holders)):
             if len(holders) < needed:
                 holders += await self._ask(seal, Step.HOLD, [node_id])
         if len(holders) < needed:
@@ -205,7 +205,7 @@ class Seals:
     async def _ask(self, seal: Seal, step: Step, node_ids: Iterable[int]) -> dict[int, Answer]:
         """The answers of those that have done it."""
         asked, question = list(node_ids), seal.question(step)
-        answers = await asyncio.gather(*(self._questions.ask(node_id, question) for node_id in asked))
+        answers = await asyncio.gather(*(self._requests.ask(node_id, question) for node_id in asked))
         for node_id, answer in zip(asked, answers, strict=True):
             if answer.error_code:
                 seal.failed[node_id] = answer.error_message or "it refuses"

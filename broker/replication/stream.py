@@ -1,4 +1,4 @@
-"""The leader's end of the stream: it sends each follower the batches of all their shared segments.
+"""The leader's end of the stream: it sends each follower the batches of all their replicated segments.
 
 The batches of one turn of the event loop share a frame. A follower is lost for a segment if it refuses bytes, if its
 connection is down while bytes wait, or if it lags behind the leader's own disk by ``replica.lag.time.max.ms``. It still
@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any
 
 from walrusmq.broker.node_parts import NodeParts
-from walrusmq.broker.replication.progress import Frame, Progress
+from walrusmq.broker.replication.progress import FollowerProgress, Frame
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.messages.internal.stream_batches import Chunk, StreamBatchesRequest
 from walrusmq.runtime.log_budget import LogBudget
@@ -32,7 +32,7 @@ SHORTEST_LAG_MS = 100
 WARNINGS_PER_S = 5
 
 
-class SharedSegment:
+class ReplicatedSegment:
     """The `Followers` of one segment that this node leads."""
 
     __slots__ = ("_acknowledged", "_caught_up", "_followers", "_stream", "copied", "log", "lost", "partition")
@@ -117,8 +117,8 @@ class Follower:
 
     def __init__(self, node_id: int) -> None:
         self.node_id = node_id
-        self.progress: Progress[SharedSegment, Mark] = Progress()
-        self.held: dict[SharedSegment, None] = {}
+        self.progress: FollowerProgress[ReplicatedSegment, Mark] = FollowerProgress()
+        self.held: dict[ReplicatedSegment, None] = {}
         """The segments that wait for it."""
         self.unconnected_s: float | None = None
         """Since when bytes have waited for a connection."""
@@ -166,7 +166,7 @@ class Stream:
         """Begin to stream a partition's open segment, which is empty."""
         others = partition.log.segment.members[1:]
         followers = [self._followers.setdefault(node_id, Follower(node_id)) for node_id in others]
-        partition.followers = SharedSegment(self, partition, followers)
+        partition.followers = ReplicatedSegment(self, partition, followers)
 
     def stop(self) -> None:
         """Send and check nothing more."""
@@ -220,7 +220,7 @@ class Stream:
             for run in frame.runs:
                 run.batches.clear()
 
-    def _answered(self, follower: Follower, frame: Frame[SharedSegment, Mark], answer: asyncio.Future[Any]) -> None:
+    def _answered(self, follower: Follower, frame: Frame[ReplicatedSegment, Mark], answer: asyncio.Future[Any]) -> None:
         error = answer.exception()
         if not follower.progress.answered(frame):
             return
@@ -248,7 +248,7 @@ class Stream:
         self._awake_s += min(self._loop.time() - since_s, 2 * CHECK_S)
         for follower in list(self._followers.values()):
             self._send_to(follower)
-            follower.progress.excuse(self._awake_s, SharedSegment.awaits_sync)
+            follower.progress.excuse(self._awake_s, ReplicatedSegment.awaits_sync)
             if follower.unconnected_s is not None and self._awake_s - follower.unconnected_s >= CONNECT_GRACE_S:
                 self._give_up(follower, "there is no connection to it")
             elif follower.progress.lag_s(self._awake_s) * 1000 >= self.max_lag_ms:
@@ -256,12 +256,12 @@ class Stream:
         if self._timer is None and any(each.progress.unacknowledged_bytes for each in self._followers.values()):
             self._check_later()
 
-    def _give_up(self, follower: Follower, why: str, also: list[SharedSegment] | None = None) -> None:
+    def _give_up(self, follower: Follower, why: str, also: list[ReplicatedSegment] | None = None) -> None:
         follower.unconnected_s = None
         self._lose(follower, [*(also or ()), *follower.progress.give_up()], why)
         self._release(follower)
 
-    def _lose(self, follower: Follower, segments: list[SharedSegment], why: str) -> None:
+    def _lose(self, follower: Follower, segments: list[ReplicatedSegment], why: str) -> None:
         lost = [segment.partition for segment in segments if segment.lose(follower.node_id)]
         if lost and (others := self._warnings.take(self._loop.time())) is not None:
             named = f"{lost[0]}{f' and {len(lost) - 1} more' if len(lost) > 1 else ''}"

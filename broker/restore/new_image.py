@@ -83,7 +83,7 @@ def give_to(image: ClusterImage, node_id: int, now_ms: int, origins: Sequence[Or
             partition.open = OpenSegment(old.id, node_id, epoch, old.first_offset, alone, False, old.transactions)
             partition.assigned, partition.former_assigned, partition.member_incarnations = alone, (), (incarnation,)
             partition.sealed = [
-                replace(each, leader=node_id, members=(), stored_key=_key_at(other_url, each.stored_key))
+                replace(each, leader=node_id, holders=(), stored_key=_key_at(other_url, each.stored_key))
                 for each in partition.sealed
             ]
 

@@ -69,7 +69,7 @@ class Grant(NamedTuple):
         return f"User:{self.name}"
 
 
-class Session(Protocol):
+class LoginSession(Protocol):
     """One connection's login."""
 
     host: str
@@ -90,10 +90,10 @@ class Logins:
         self._queued = Shares(MAX_QUEUED)
         self._is_idle = asyncio.Event()
         self._keys: IssuerKeys | None = None
-        self._waiting: dict[str, dict[Session, None]] = {}
+        self._waiting: dict[str, dict[LoginSession, None]] = {}
         self._waiting_counts: Counter[str] = Counter()
         self._waiting_total = 0
-        self._sessions: dict[str, set[Session]] = {}
+        self._sessions: dict[str, set[LoginSession]] = {}
         #: By address: when its failures will be forgotten, at `FAILURES_PER_S`.
         self._forgiven_at: dict[str, float] = {}
         #: By user: the credential that a password has matched, and a keyed hash by which that password is recognized.
@@ -282,7 +282,7 @@ class Logins:
         self._thread.run((hash(host), 0), lambda: None if outcome.done() else work(), done)
         return await outcome
 
-    def begin_waiting(self, session: Session) -> None:
+    def begin_waiting(self, session: LoginSession) -> None:
         """Note a new connection, and close another one if too many haven't logged in."""
         self._waiting.setdefault(session.host, {})[session] = None
         self._waiting_counts[session.host] += 1
@@ -294,7 +294,7 @@ class Logins:
             self.metrics.count_refusal("too_many_logins")
             oldest.cut_off(f"more than {MAX_WAITING} connections haven't logged in")
 
-    def end_waiting(self, session: Session) -> None:
+    def end_waiting(self, session: LoginSession) -> None:
         """Note that a connection has logged in, or is closed."""
         waiting = self._waiting.get(session.host, {})
         if session in waiting:
@@ -304,11 +304,11 @@ class Logins:
             if not waiting:
                 del self._waiting[session.host], self._waiting_counts[session.host]
 
-    def watch(self, session: Session, name: str) -> None:
+    def watch(self, session: LoginSession, name: str) -> None:
         """Revoke a session if its credential is removed or replaced."""
         self._sessions.setdefault(name, set()).add(session)
 
-    def forget(self, session: Session, name: str) -> None:
+    def forget(self, session: LoginSession, name: str) -> None:
         """Undo `watch`."""
         sessions = self._sessions.get(name, set())
         sessions.discard(session)

@@ -15,8 +15,8 @@ from walrusmq.broker.shares.dead_letters import DeadLetters
 from walrusmq.broker.shares.group_rules import GroupRules
 from walrusmq.broker.shares.led_queue import LedQueue, QueueParts
 from walrusmq.broker.shares.reading import Reader
-from walrusmq.broker.shares.sessions import PartitionKey, Session, Sessions
-from walrusmq.broker.shares.share_partition import Counts, Run
+from walrusmq.broker.shares.sessions import MemberSession, PartitionKey, Sessions
+from walrusmq.broker.shares.share_partition import Counts, OffsetRun
 from walrusmq.protocol.errors import NotLeaderOrFollower
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.tasks import Tasks
@@ -82,7 +82,7 @@ class Deliveries:
             queue.close(NotLeaderOrFollower("the node is stopping"))
         await self._parts.tasks.end()
 
-    def queue(self, session: Session[Member], key: PartitionKey) -> LedQueue:
+    def queue(self, session: MemberSession[Member], key: PartitionKey) -> LedQueue:
         """The queue that a session fetches from. It may still be loading. Raises KafkaError."""
         queue = session.own.queues.get(key)
         if queue is not None and queue.error is None:
@@ -103,7 +103,7 @@ class Deliveries:
         session.own.queues[key] = queue
         return queue
 
-    def leave_spare(self, session: Session[Member]) -> Steps[None]:
+    def leave_spare(self, session: MemberSession[Member]) -> Steps[None]:
         """Leave the queues that a session no longer fetches, and of which it holds nothing."""
         member = session.own
         member.may_have_spare = False
@@ -115,7 +115,7 @@ class Deliveries:
                     member.queues.pop(key).leave(session.member_id)
             yield
 
-    def close(self, session: Session[Member]) -> None:
+    def close(self, session: MemberSession[Member]) -> None:
         """End a session, and release its records."""
         self.sessions.close(session)
         member = session.own
@@ -157,7 +157,7 @@ class Deliveries:
         """End a group's locks, as if their time had run out. Returns the number of records."""
         return sum(queue.expire_now(offset) for queue in self._find(group_id, topic, partition))
 
-    def runs(self, group_id: str, topic: str, partition: int) -> list[Run] | None:
+    def runs(self, group_id: str, topic: str, partition: int) -> list[OffsetRun] | None:
         """Each stretch of offsets from the start offset on, with its state and holder. None without a session."""
         states = [queue.state for queue in self._find(group_id, topic, partition) if queue.state is not None]
         return states[0].runs() if states else None

@@ -13,7 +13,7 @@ from walrusmq.broker.groups.share_store import ShareStore
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.shares.dead_letters import MAX_LETTERS_AT_ONCE, DeadLetters
 from walrusmq.broker.shares.group_rules import GroupRules
-from walrusmq.broker.shares.reading import Delivery, Reader, Wish
+from walrusmq.broker.shares.reading import Delivery, FetchLimits, Reader
 from walrusmq.broker.shares.share_partition import Acknowledgement, Counts, SharePartition
 from walrusmq.protocol.errors import (
     FencedLeaderEpoch,
@@ -95,7 +95,7 @@ class LedQueue:
         self._failing_since_s: float | None = None
         self._expiry: asyncio.TimerHandle | None = None
         self._expiry_ms = 0
-        self._is_burying = False
+        self._is_writing_dead_letters = False
         partition.share_groups += 1
         partition.watch(self._partition_changed)
         parts.tasks.run(self._load(partition.high_watermark), f"loading {self}")
@@ -103,7 +103,7 @@ class LedQueue:
     def __str__(self) -> str:
         return f"share group {self.key.group_id!r} on {self.partition}"
 
-    def deliver(self, wish: Wish) -> Delivery | None:
+    def deliver(self, limits: FetchLimits) -> Delivery | None:
         """Acquire records, if there are any. Raises KafkaError."""
         state, partition = self._serving(), self.partition
         if state is None or self._failing_since_s is not None:
@@ -115,7 +115,7 @@ class LedQueue:
         end = partition.last_stable_offset if state.rules.is_committed_only else partition.high_watermark
         if offset is not None and offset < end:
             now_ms = self._now_ms()
-            delivery = self._parts.reader.deliver(partition, state, wish, now_ms)
+            delivery = self._parts.reader.deliver(partition, state, limits, now_ms)
             if delivery is not None:
                 self._expire_at(now_ms + state.rules.lock_ms)
             elif state.next_offset != offset:  # all that was read is skipped, and more may follow
@@ -302,12 +302,12 @@ class LedQueue:
             self._write_in(GATHERING_TURNS)
         if self.error is not None:
             return
-        if state.has_dead and not self._is_burying:
-            self._is_burying = True
-            self._parts.tasks.run(self._bury(state), f"writing the dead letters of {self}")
+        if state.has_dead and not self._is_writing_dead_letters:
+            self._is_writing_dead_letters = True
+            self._parts.tasks.run(self._write_dead_letters(state), f"writing the dead letters of {self}")
         if self.waiters and state.next_offset is not None:
             self._wake()
-        if not self.members and self._in_write is None and not self._is_burying:
+        if not self.members and self._in_write is None and not self._is_writing_dead_letters:
             self.close(NotLeaderOrFollower(f"{self} has no sessions"))
 
     def _when_stored(self, done: Acknowledged) -> None:
@@ -380,7 +380,7 @@ class LedQueue:
         for done in waiting:
             done(error)
 
-    async def _bury(self, state: SharePartition) -> None:
+    async def _write_dead_letters(self, state: SharePartition) -> None:
         """Write dead letters. A record's fate is stored before its letter, and the letter before the record is done."""
         backoff = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S)
         while state.has_dead and self.error is None:
@@ -401,7 +401,7 @@ class LedQueue:
                 await backoff.sleep()
             else:
                 backoff.reset()
-                state.bury(offsets)
+                state.finish_dead_letters(offsets)
                 self._changed()
-        self._is_burying = False
+        self._is_writing_dead_letters = False
         self._changed()

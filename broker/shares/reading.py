@@ -33,7 +33,7 @@ MAX_KEPT_PER_PARTITION = 8
 _marker_of = attrgetter("marker_offset")
 
 
-class Wish(NamedTuple):
+class FetchLimits(NamedTuple):
     """What a fetch still has room for."""
 
     member_id: str
@@ -84,23 +84,23 @@ class Reader:
         self._kept_bytes = 0
         self._cuts = BatchCuts()
 
-    def deliver(self, partition: Partition, state: SharePartition, wish: Wish, now_ms: int) -> Delivery | None:
+    def deliver(self, partition: Partition, state: SharePartition, limits: FetchLimits, now_ms: int) -> Delivery | None:
         """Read once, and acquire records. None if there are none now, or if the read only found offsets to skip.
 
         Raises the errors of `Partition.read`.
         """
         offset = state.next_offset
-        piece = None if offset is None else self._read(partition, offset, wish, state.rules.is_committed_only)
+        piece = None if offset is None else self._read(partition, offset, limits, state.rules.is_committed_only)
         if offset is None or piece is None:
             return None
         records, acquired = piece.records, []
         try:
-            walk = _walk(partition, piece, offset, state, wish)
+            walk = _walk(partition, piece, offset, state, limits)
             if walk.holes:
                 state.skip(walk.holes)
             if walk.ends:
-                max_records = wish.max_records if wish.is_strict else None
-                acquired = state.acquire(wish.member_id, walk.ends[-1], max_records, now_ms)
+                max_records = limits.max_records if limits.is_strict else None
+                acquired = state.acquire(limits.member_id, walk.ends[-1], max_records, now_ms)
         except (DamagedLog, OSError) as error:
             self.forget(partition)
             partition.mark_suspect(offset)
@@ -116,7 +116,7 @@ class Reader:
             read = partial(_bytes_between, partition, records, start, end)
             key = partition.topic_id, partition.index
             cut = self._cuts.cut(key, walk.headers[first], read, acquired[0][0], acquired[-1][1])
-            if cut is not None and len(cut) <= max(end - start, wish.max_bytes):
+            if cut is not None and len(cut) <= max(end - start, limits.max_bytes):
                 if isinstance(records, FileRegion):
                     records.handle.unpin()
                 return Delivery(cut, acquired)
@@ -129,8 +129,8 @@ class Reader:
         """Drop what is kept of a partition."""
         self._kept_bytes -= sum(len(piece.records) for piece in self._kept.pop(partition, ()))
 
-    def _read(self, partition: Partition, offset: int, wish: Wish, is_committed_only: bool) -> _Piece | None:
-        max_bytes = min(wish.max_bytes, MAX_READ_BYTES)
+    def _read(self, partition: Partition, offset: int, limits: FetchLimits, is_committed_only: bool) -> _Piece | None:
+        max_bytes = min(limits.max_bytes, MAX_READ_BYTES)
         if offset < partition.log.segment.first_offset:
             max_bytes = SEALED_READ_BYTES
             for piece in self._kept.get(partition, ()):
@@ -138,9 +138,9 @@ class Reader:
                     return piece
         aborts: Sequence[Abort] = ()
         if is_committed_only and partition.may_have_uncommitted(offset, partition.last_stable_offset):
-            records, aborts, _ = partition.read_committed(offset, max_bytes, wish.minimum_one)
+            records, aborts, _ = partition.read_committed(offset, max_bytes, limits.minimum_one)
         else:
-            records = partition.read(offset, max_bytes, wish.minimum_one)
+            records = partition.read(offset, max_bytes, limits.minimum_one)
         if records is None:
             return None
         piece = _Piece(records, aborts, offset, is_committed_only)
@@ -159,9 +159,9 @@ class Reader:
             self.forget(next(iter(self._kept)))
 
 
-def _walk(partition: Partition, piece: _Piece, offset: int, state: SharePartition, wish: Wish) -> _Walk:
+def _walk(partition: Partition, piece: _Piece, offset: int, state: SharePartition, limits: FetchLimits) -> _Walk:
     """Look at the batches from ``offset`` on, until they are enough. Raises DamagedLog, OSError."""
-    walk, reach, covered = _Walk(), state.reach(wish.max_records), offset
+    walk, reach, covered = _Walk(), state.reach(limits.max_records), offset
     ends, positions, holes = walk.ends, walk.positions, walk.holes
     aborts = _by_producer(piece.aborts)
     high_watermark, window_end = partition.high_watermark, state.window_end
@@ -175,7 +175,7 @@ def _walk(partition: Partition, piece: _Piece, offset: int, state: SharePartitio
             raise DamagedLog(at, f"a batch of offsets {first} to {end - 1}")
         batch_bytes = header.batch_length + LOG_OVERHEAD_BYTES
         size += batch_bytes
-        if size > wish.max_bytes and (ends or not wish.minimum_one):
+        if size > limits.max_bytes and (ends or not limits.minimum_one):
             break
         is_hole = header.attributes & CONTROL or not header.record_count or (aborts and _is_aborted(header, aborts))
         hole_end = end if is_hole else first

@@ -32,7 +32,7 @@ def next_epoch(epoch: int) -> int:
     return 1 if epoch == MAX_EPOCH else epoch + 1
 
 
-class Session(Generic[T]):
+class MemberSession(Generic[T]):
     """One member's session."""
 
     __slots__ = ("connection", "epoch", "group_id", "had_errors", "is_closed", "member_id", "own", "partitions")
@@ -64,32 +64,32 @@ class Sessions(Generic[T]):
     def __init__(self, max_sessions: Callable[[], int], new_own: Callable[[], T]) -> None:
         self._max_sessions = max_sessions
         self._new_own = new_own
-        self._sessions: dict[tuple[str, str], Session[T]] = {}
-        self._by_connection: dict[Hashable, dict[Session[T], None]] = {}
+        self._sessions: dict[tuple[str, str], MemberSession[T]] = {}
+        self._by_connection: dict[Hashable, dict[MemberSession[T], None]] = {}
         self._partition_count = 0
 
     def __len__(self) -> int:
         return len(self._sessions)
 
-    def find(self, group_id: str, member_id: str) -> Session[T] | None:
+    def find(self, group_id: str, member_id: str) -> MemberSession[T] | None:
         """A member's session, if it has one."""
         return self._sessions.get((group_id, member_id))
 
-    def open(self, group_id: str | None, member_id: str | None, connection: Hashable) -> Session[T]:
+    def open(self, group_id: str | None, member_id: str | None, connection: Hashable) -> MemberSession[T]:
         """Begin a session. A member that has one keeps its records. Raises InvalidRequest, ShareSessionLimitReached."""
         key = _key(group_id, member_id)
         session = self._sessions.get(key)
         if session is None:
             if len(self._sessions) >= self._max_sessions():
                 raise ShareSessionLimitReached(f"group.share.max.share.sessions is {self._max_sessions()}")
-            session = self._sessions[key] = Session(*key, connection, self._new_own())
+            session = self._sessions[key] = MemberSession(*key, connection, self._new_own())
         else:
             self._detach(session)
             session.connection, session.epoch = connection, 1
         self._by_connection.setdefault(connection, {})[session] = None
         return session
 
-    def advance(self, group_id: str | None, member_id: str | None, epoch: int) -> Session[T]:
+    def advance(self, group_id: str | None, member_id: str | None, epoch: int) -> MemberSession[T]:
         """Find the session of a later request. Raises InvalidRequest and the errors of sessions."""
         key = _key(group_id, member_id)
         if epoch == OPENING_EPOCH:
@@ -103,7 +103,7 @@ class Sessions(Generic[T]):
             session.epoch = next_epoch(epoch)
         return session
 
-    def add(self, session: Session[T], key: PartitionKey) -> None:
+    def add(self, session: MemberSession[T], key: PartitionKey) -> None:
         """Add a partition. Raises ShareSessionLimitReached."""
         if key in session.partitions or session.is_closed:
             return
@@ -114,24 +114,24 @@ class Sessions(Generic[T]):
         session.partitions[key] = None
         self._partition_count += 1
 
-    def forget(self, session: Session[T], key: PartitionKey) -> None:
+    def forget(self, session: MemberSession[T], key: PartitionKey) -> None:
         """Remove a partition."""
         if key in session.partitions:
             del session.partitions[key]
             self._partition_count -= 1
 
-    def close(self, session: Session[T]) -> None:
+    def close(self, session: MemberSession[T]) -> None:
         """End a session, unless it has ended."""
         if not session.is_closed:
             session.is_closed = True
             del self._sessions[session.group_id, session.member_id]
             self._detach(session)
 
-    def of_connection(self, connection: Hashable) -> Iterable[Session[T]]:
+    def of_connection(self, connection: Hashable) -> Iterable[MemberSession[T]]:
         """The sessions that end with a connection."""
         return list(self._by_connection.get(connection, ()))
 
-    def _detach(self, session: Session[T]) -> None:
+    def _detach(self, session: MemberSession[T]) -> None:
         self._partition_count -= len(session.partitions)
         session.partitions = {}
         others = self._by_connection[session.connection]

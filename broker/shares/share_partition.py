@@ -86,7 +86,7 @@ class Counts:
 
 
 @dataclass(slots=True)
-class Run:
+class OffsetRun:
     """The offsets from ``first`` to before ``end``."""
 
     first: int
@@ -142,7 +142,7 @@ class SharePartition:
         self._counts = counts
         self._done_count = 0
         """How many offsets of the runs are done."""
-        self._runs: list[Run] = []
+        self._runs: list[OffsetRun] = []
         self._first_available: int | None = None
         for first, last, number, deliveries in stored:
             self._extend(first, AVAILABLE)
@@ -314,7 +314,7 @@ class SharePartition:
                 found += [(offset, run.deliveries, run.state) for offset in offsets]
         return found
 
-    def bury(self, offsets: Iterable[int]) -> None:
+    def finish_dead_letters(self, offsets: Iterable[int]) -> None:
         """These records' dead letters are written."""
         for offset in offsets:
             for run in self._between(offset, offset + 1):
@@ -342,11 +342,11 @@ class SharePartition:
         done = sum(max(0, run.end - max(run.first, start)) for run in self._runs if run.state is DONE)
         return max(0, log_end_offset - start - done)
 
-    def runs(self) -> list[Run]:
+    def runs(self) -> list[OffsetRun]:
         """Copies of the runs."""
         return [replace(run) for run in self._runs]
 
-    def _give_back_each(self, is_meant: Callable[[Run], bool]) -> int:
+    def _give_back_each(self, is_meant: Callable[[OffsetRun], bool]) -> int:
         runs = [run for run in self._runs if run.state is ACQUIRED and is_meant(run)]
         count = sum(run.end - run.first for run in runs)
         for run in runs:
@@ -354,7 +354,7 @@ class SharePartition:
         self._tidy()
         return count
 
-    def _give_back(self, run: Run) -> None:
+    def _give_back(self, run: OffsetRun) -> None:
         if run.deliveries >= self.rules.delivery_limit:
             self._counts.exhausted += run.end - run.first
             self.given_up.append((run.first, run.end - 1))
@@ -362,20 +362,20 @@ class SharePartition:
         else:
             run.state, run.holder, run.expires_ms, self.has_changed = AVAILABLE, "", 0, True
 
-    def _finish(self, run: Run, state: State) -> None:
+    def _finish(self, run: OffsetRun, state: State) -> None:
         if state is DONE or not self.rules.dead_letter_topic:
             state, run.deliveries = DONE, 0
         run.state, run.holder, run.expires_ms, self.has_changed = state, "", 0, True
 
     def _extend(self, end: int, state: State, deliveries: int = 0) -> None:
         if end > self.end_offset:
-            self._runs.append(Run(self.end_offset, end, state, deliveries))
+            self._runs.append(OffsetRun(self.end_offset, end, state, deliveries))
             self.end_offset = end
 
     def _index_of(self, offset: int) -> int:
         return max(bisect_right(self._runs, offset, key=_first_of) - 1, 0)
 
-    def _between(self, first: int, end: int) -> list[Run]:
+    def _between(self, first: int, end: int) -> list[OffsetRun]:
         """The runs of these offsets, cut to fit."""
         start = self._split(first)
         return self._runs[start : self._split(end)]
@@ -390,13 +390,13 @@ class SharePartition:
         run = self._runs[index]
         if run.first == offset:
             return index
-        self._runs.insert(index + 1, Run(offset, run.end, run.state, run.deliveries, run.holder, run.expires_ms))
+        self._runs.insert(index + 1, OffsetRun(offset, run.end, run.state, run.deliveries, run.holder, run.expires_ms))
         run.end = offset
         return index + 1
 
     def _tidy(self) -> None:
         """Join equal neighbours, and move the start past what is done and the end before what was never delivered."""
-        runs: list[Run] = []
+        runs: list[OffsetRun] = []
         last = None
         for run in self._runs:
             if last is None and run.state is DONE:

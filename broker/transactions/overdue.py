@@ -60,7 +60,7 @@ class _Open(NamedTuple):
     last_seen_ms: int
 
 
-class Overdue:
+class HangingTransactions:
     """Used on the event loop."""
 
     def __init__(

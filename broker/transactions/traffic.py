@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.transactions.markers import AppendMarker, Markers
-from walrusmq.broker.transactions.overdue import Overdue
+from walrusmq.broker.transactions.overdue import HangingTransactions
 from walrusmq.broker.transactions.tickets import Tickets
 from walrusmq.protocol.errors import CoordinatorNotAvailable
 from walrusmq.protocol.messages.internal.claim_transactions import ClaimTransactionsRequest
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from walrusmq.runtime.lifecycle import Lifecycle
 
 
-class Traffic:
+class TransactionPeers:
     """One per node, made when it first meets a transaction."""
 
     def __init__(
@@ -35,7 +35,7 @@ class Traffic:
     ) -> None:
         self.tickets = Tickets(parts, cluster, coordinator)
         self.markers = Markers(parts, led, cluster, append_to_offsets)
-        self.overdue = Overdue(parts, led, cluster, self.markers, coordinator)
+        self.overdue = HangingTransactions(parts, led, cluster, self.markers, coordinator)
         self.overdue.start()
 
     async def stop(self) -> None:
@@ -45,13 +45,13 @@ class Traffic:
         await self.markers.stop()
 
 
-def peer_handlers(lifecycle: Lifecycle, traffic: Callable[[], Traffic]) -> Mapping[type, PeerHandler]:
-    """The handlers for other nodes' requests. They start the node's `Traffic` on first use."""
+def peer_handlers(lifecycle: Lifecycle, peers: Callable[[], TransactionPeers]) -> Mapping[type, PeerHandler]:
+    """The handlers for other nodes' requests. They start the node's `TransactionPeers` on first use."""
 
-    def serving() -> Traffic:
+    def serving() -> TransactionPeers:
         if not lifecycle.is_serving:
             raise CoordinatorNotAvailable("the node is starting or stopping")
-        return traffic()
+        return peers()
 
     return {
         IssueTicketsRequest: lambda request, peer: serving().tickets.issue(request, peer),

@@ -9,7 +9,7 @@ from walrusmq.consensus.raft.config import RaftConfig
 from walrusmq.consensus.raft.configuration import AddLearner, Change, Configuration
 from walrusmq.consensus.raft.errors import ChangeRefused, NotLeader, TooMuchUncommitted
 from walrusmq.consensus.raft.log_view import LogView
-from walrusmq.consensus.raft.progress import Progress, Stage
+from walrusmq.consensus.raft.progress import PeerProgress, Stage
 from walrusmq.consensus.raft.rounds import Rounds
 from walrusmq.consensus.raft.types import (
     NOBODY,
@@ -51,7 +51,7 @@ class Leadership:
         self._node = node
         self.first_index = first_index
         self.rounds = Rounds()
-        self._progress: dict[int, Progress] = {}
+        self._progress: dict[int, PeerProgress] = {}
         self._next_beat_s = now_s
         self._uncommitted_bytes = 0
         self._target = NOBODY
@@ -88,7 +88,7 @@ class Leadership:
         for gone in self._progress.keys() - others:
             del self._progress[gone]
         for new in others - self._progress.keys():
-            self._progress[new] = Progress(node.log.last_index + 1, self._began_s)
+            self._progress[new] = PeerProgress(node.log.last_index + 1, self._began_s)
 
     def read(self, read_id: int) -> None:
         """Answer the read after the next round is confirmed. Raises TooMuchUncommitted."""
@@ -160,7 +160,7 @@ class Leadership:
                 self._look_for_lost(response, progress)
         self._confirm_rounds()
 
-    def _look_for_lost(self, response: AppendResponse, progress: Progress) -> None:
+    def _look_for_lost(self, response: AppendResponse, progress: PeerProgress) -> None:
         """A later message was answered, so earlier entries are lost, still syncing, or their response was lost.
 
         If the member's log is long enough, ask whether it matches. It responds once the entries are synced.
@@ -214,7 +214,7 @@ class Leadership:
                 self._send_entries(to, progress, now_s)
         self._send_commit()
 
-    def _send_entries(self, to: int, progress: Progress, now_s: float) -> None:
+    def _send_entries(self, to: int, progress: PeerProgress, now_s: float) -> None:
         log = self._node.log
         while progress.may_send():
             if progress.stage is Stage.REPLICATE and progress.next_index > log.last_index:
@@ -231,7 +231,7 @@ class Leadership:
             progress.sent(last_index, sum(len(entry.payload) for entry in entries), self.rounds.latest)
 
     def _send_append(
-        self, to: int, progress: Progress, prev_index: int, prev_term: int, entries: tuple[Entry, ...] = ()
+        self, to: int, progress: PeerProgress, prev_index: int, prev_term: int, entries: tuple[Entry, ...] = ()
     ) -> None:
         node = self._node
         commit = min(node.commit, prev_index + len(entries))
@@ -243,7 +243,7 @@ class Leadership:
             )
         )  # fmt: skip
 
-    def _send_beat(self, to: int, progress: Progress) -> None:
+    def _send_beat(self, to: int, progress: PeerProgress) -> None:
         """Send a heartbeat that can't be refused.
 
         It refers to an entry that the follower has, or to the log's start.
@@ -254,7 +254,7 @@ class Leadership:
         else:
             self._send_append(to, progress, progress.match_index, prev_term)
 
-    def _send_piece(self, to: int, progress: Progress, now_s: float) -> None:
+    def _send_piece(self, to: int, progress: PeerProgress, now_s: float) -> None:
         node = self._node
         snapshot = node.snapshot
         if snapshot.last_index != progress.snapshot_index:
@@ -292,7 +292,7 @@ class Leadership:
         node.append(entry)
         return entry.index, entry.term
 
-    def _heard(self, sender: int, round_: int, now_s: float) -> Progress | None:
+    def _heard(self, sender: int, round_: int, now_s: float) -> PeerProgress | None:
         progress = self._progress.get(sender)
         if round_ > self.rounds.latest:
             return None  # a response without a request

@@ -22,7 +22,7 @@ class Stage(Enum):
     """The leader doesn't have the needed entries any more, so it sends a snapshot first, piece by piece."""
 
 
-class Progress:
+class PeerProgress:
     """The progress of one member. ``next_index`` is the next entry to send."""
 
     __slots__ = (

@@ -44,7 +44,7 @@ OPEN, STOPPED, GONE, DELETED = PartitionState
 
 
 class Followers(Protocol):
-    """The other members of a shared segment, as its leader sees them."""
+    """The other members of a replicated segment, as its leader sees them."""
 
     copied: Mark
     """How far all of them have acknowledged the log. They call `raise_high_watermark` when it moves."""
@@ -95,7 +95,7 @@ class AcknowledgedLog(PartitionLog):
         """
         self._why_gone: type[KafkaError] = UnknownTopicOrPartition
         self.followers: Followers | None = None
-        """Set for each shared segment, before its first append."""
+        """Set for each replicated segment, before its first append."""
         self.is_held = False
         """Whether batches must wait, because a follower is far behind. See `hold`."""
         self.may_have_moved = False
@@ -147,7 +147,7 @@ class AcknowledgedLog(PartitionLog):
         return self.followers is not None and not self.shared.lease.is_valid
 
     def when_acknowledged(self, end_offset: int, callback: Acknowledged) -> None:
-        """Like `when_synced`. In a shared segment, wait until all members have acknowledged that much."""
+        """Like `when_synced`. In a replicated segment, wait until all members have acknowledged that much."""
         if self.followers is None:
             self.when_synced(end_offset, callback)
         elif end_offset <= self.high_watermark:
@@ -169,7 +169,7 @@ class AcknowledgedLog(PartitionLog):
         self.when_acknowledged(end_offset, callback)
 
     def raise_high_watermark(self) -> None:
-        """In a shared segment: move it to the lowest end that all members have acknowledged."""
+        """In a replicated segment: move it to the lowest end that all members have acknowledged."""
         assert self.followers is not None
         log, lowest = self.log, self.followers.copied
         if self._syncs_each and log.synced_offset < lowest[0]:
@@ -185,7 +185,7 @@ class AcknowledgedLog(PartitionLog):
                 self.notify()
 
     def was_sealed(self, sealed: SealedSegment) -> None:
-        """The seal of a shared segment is recorded: enough nodes hold all of it, though a member may not."""
+        """The seal of a replicated segment is recorded: enough nodes hold all of it, though a member may not."""
         if self.followers is not None and (sealed.id, sealed.end_offset) == (self.log.segment.id, self.log.end_offset):
             self._acknowledge((sealed.end_offset, sealed.size_bytes, sealed.max_timestamp))
 

@@ -134,9 +134,9 @@ class Partition(AcknowledgedLog):
         self.config = config
 
     @property
-    def travels(self) -> bool:
+    def rotates_leader(self) -> bool:
         """Whether the next segment opens on another node. Share consumers would lose the records that they hold."""
-        return self._config.travels and not self.share_groups
+        return self._config.rotates_leader and not self.share_groups
 
     @property
     def config(self) -> LogConfig:

@@ -64,7 +64,7 @@ async def _seal(partition: Partition) -> SealedSegment:
         shared.commit.request(log, lambda sync: None)
     if not log.has_final_end:
         await shared.commit.sync_file(log)  # if it fails, the journal keeps what was acknowledged
-    if log.segment.is_shared and log.sync_error is not None:
+    if log.segment.is_replicated and log.sync_error is not None:
         partition.sync_soon()  # it reports the failure, which may have happened after the journal's acknowledgement
         raise SegmentGone(f"a sync of {partition} has failed, so another member seals it")
     now_ms = shared.clock.now_ms()
@@ -164,7 +164,7 @@ def metadata_of(files: Files, log: OpenLog) -> SealedSegment:
         size_bytes=log.position,
         max_timestamp=log.indexes.max_timestamp,
         max_timestamp_offset=max_timestamp_offset(files, log),
-        members=segment.members,
+        holders=segment.members,
         abort_count=log.transactions.abort_count,
         crossing_aborts=tuple(log.transactions.crossing),
     )

@@ -193,7 +193,7 @@ def _scan(data: bytes) -> _Scan:
     return _Scan(use, frames, intact_bytes, end)
 
 
-class Run(NamedTuple):
+class ByteRun(NamedTuple):
     """Consecutive bytes of a log."""
 
     position: int
@@ -207,7 +207,7 @@ class JournaledLog:
     log_id: bytes
     topic: str | None = None
     """Set if the name of the file may not be on disk. Any other missing file was removed on purpose."""
-    runs: list[Run] = field(default_factory=list)
+    runs: list[ByteRun] = field(default_factory=list)
 
     def place(self, files: Files, topics_folder: str) -> tuple[PartitionFolder, str]:
         """The log's folder and its path."""
@@ -272,7 +272,7 @@ def journaled_logs(frames: Iterable[memoryview]) -> dict[bytes, JournaledLog]:
         elif log.runs and log.runs[-1].position + len(log.runs[-1].data) == position:
             log.runs[-1].data.extend(data)
         else:
-            log.runs.append(Run(position, bytearray(data)))
+            log.runs.append(ByteRun(position, bytearray(data)))
     return logs
 
 

@@ -156,7 +156,7 @@ class LogRecovery:
             self._note(self._judge(None, 0), 0)
             self._load_producers()
             self._files.sync_folder(self._folder.path)
-            log.skip_to(0 if log.segment.is_shared else self._synced_offset)
+            log.skip_to(0 if log.segment.is_replicated else self._synced_offset)
             return
         fd = self._files.open(self._path)
         try:
@@ -182,7 +182,7 @@ class LogRecovery:
             log.skip_to(self._synced_offset)
 
     def scan_prefix(self) -> bool:
-        """For a shared segment: find the end of the intact batches at the log's start, and change nothing.
+        """For a replicated segment: find the end of the intact batches at the log's start, and change nothing.
 
         Returns whether batches that were acknowledged may be missing. A torn tail never was. Raises OSError.
         """
@@ -315,9 +315,9 @@ class LogRecovery:
             self._folder.remove_file(segment_id, UNSYNCED)
 
     def _note(self, verdict: Verdict, size: int) -> None:
-        """A shared segment loses nothing with one copy, so the caller of `scan_prefix` says what happens."""
+        """A replicated segment loses nothing with one copy, so the caller of `scan_prefix` says what happens."""
         self.recovery.verdict = verdict
-        if verdict not in (Verdict.SHORT, Verdict.MISSING) or self._log.segment.is_shared:
+        if verdict not in (Verdict.SHORT, Verdict.MISSING) or self._log.segment.is_replicated:
             return
         if self._synced_offset:
             what = f"has {size} bytes, and {self._synced_bytes} were synced: at least the entries up to offset "

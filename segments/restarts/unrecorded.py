@@ -114,7 +114,7 @@ class FoundSegments:
             generation = segment.generation + 1
             self._folder.rename_log(segment.id, found, generation)
         self._folder.remove_file(segment.id, CHECKPOINT)
-        opened = OpenSegment(segment.id, segment.leader, segment.leader_epoch, segment.first_offset, segment.members)
+        opened = OpenSegment(segment.id, segment.leader, segment.leader_epoch, segment.first_offset, segment.holders)
         log, _ = self._scan(opened, generation, sealed[: place_of(sealed, segment.id)])
         return replace(
             segment,

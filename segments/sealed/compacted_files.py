@@ -235,7 +235,7 @@ class CompactedFiles:
             if size < segment.size_bytes:
                 raise DamagedLog(size, f"{segment.size_bytes - size} bytes are missing")
             # the new generation replaces all copies, so it must not take over the damage of this one
-            scan = scan_verified if len(segment.members) > 1 else scan_headers
+            scan = scan_verified if len(segment.holders) > 1 else scan_headers
             for position, header in scan(partial(self._files.pread, fd), 0, segment.size_bytes):
                 self._pace.step()
                 yield header, read_exactly(self._files, fd, header.size_bytes, position)

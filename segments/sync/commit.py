@@ -63,7 +63,7 @@ class CommitThread:
         self._flush_timer: asyncio.TimerHandle | None = None
         self._is_flushing = False
         self._queue: SimpleQueue[_Handed | None] = SimpleQueue()
-        self._wanted: dict[OpenLog, SyncDone] = {}
+        self._requested: dict[OpenLog, SyncDone] = {}
         self._dirty: dict[OpenLog, SyncDone] = {}
         self._timer: asyncio.TimerHandle | None = None
         self._timers: dict[OpenLog, asyncio.TimerHandle] = {}
@@ -78,7 +78,7 @@ class CommitThread:
 
     def request(self, log: OpenLog, done: SyncDone) -> None:
         """Sync soon: all appends of this loop iteration share the sync. `done` is called on the loop."""
-        requested = self._wanted
+        requested = self._requested
         if log not in requested:
             if not requested:
                 self._running_loop().call_soon(self._hand_over)
@@ -117,7 +117,7 @@ class CommitThread:
 
     def forget(self, log: OpenLog) -> None:
         """Start no more syncs of a log that is being removed. The journal drops it soon."""
-        self._wanted.pop(log, None)
+        self._requested.pop(log, None)
         self._dirty.pop(log, None)
         timer = self._timers.pop(log, None)
         if timer is not None:
@@ -152,7 +152,7 @@ class CommitThread:
         return self._loop
 
     def _hand_over(self) -> None:
-        requested, self._wanted = self._wanted, {}
+        requested, self._requested = self._requested, {}
         self._put(requested, _Need.PRODUCER, needs_file=self._is_stopping or not self.journal.is_in_use)
 
     def _hand_over_dirty(self) -> None:

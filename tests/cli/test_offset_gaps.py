@@ -9,7 +9,7 @@ from urllib.request import urlopen
 import pytest
 from support.embedded import running_node
 
-from walrusmq.broker.groups.share.share_state import RecordState, Run, ShareState, pack_runs
+from walrusmq.broker.groups.share.share_state import RecordState, ShareState, StoredRun, pack_runs
 from walrusmq.cli import main
 from walrusmq.client import Consumer
 from walrusmq.testing.contents import Span
@@ -79,5 +79,5 @@ async def test_a_queues_backlog_leaves_the_gap_out(tmp_path, capsys):
 
 
 def test_a_gap_that_a_queue_has_passed_is_taken_off_once():
-    done = pack_runs([Run(5, 1000, RecordState.ARCHIVED, 0)])
+    done = pack_runs([StoredRun(5, 1000, RecordState.ARCHIVED, 0)])
     assert ShareState(0, start_offset=3, packed_runs=done).lag(0, 1003, [(5, 1000)]) == 4

@@ -3,7 +3,7 @@ import struct
 import pytest
 from construct import Construct
 
-from walrusmq.protocol.compiler import Run, Source, format_character, min_bytes
+from walrusmq.protocol.compiler import FieldRun, Source, format_character, min_bytes
 from walrusmq.protocol.layout import layout
 from walrusmq.protocol.messages.produce import ProduceRequest
 from walrusmq.protocol.primitives import Array, Int16, Int64, String, Uuid, Uvarint
@@ -34,7 +34,7 @@ def test_structs_are_cached_by_format() -> None:
 
 
 def test_a_run_gathers_formats_and_is_empty_once_taken() -> None:
-    run = Run()
+    run = FieldRun()
     run.add("h", "a")
     run.add("x")
     assert run.take() == ("hx", ["a"])

@@ -41,8 +41,8 @@ def check_partition(partition: PartitionImage, image: ImageState, name: str, off
         )
     for segment in partition.sealed:
         assert segment.first_offset <= segment.end_offset, f"{name}: segment {segment.id} has a negative count"
-        assert segment.members, f"{name}: nobody holds segment {segment.id}"
-        assert set(segment.members) <= image.nodes.keys(), f"{name}: a removed node holds segment {segment.id}"
+        assert segment.holders, f"{name}: nobody holds segment {segment.id}"
+        assert set(segment.holders) <= image.nodes.keys(), f"{name}: a removed node holds segment {segment.id}"
     for before, after in zip(partition.sealed, chain[1:], strict=True):
         where = f"{name}: segment {after.id}"
         assert after.id > before.id, f"{where} follows {before.id}"

@@ -27,7 +27,7 @@ def sealed(node: Node) -> list[SealedSegment]:
 
 
 def holders(node: Node) -> list[set[int]]:
-    return [set(segment.members) for segment in sealed(node)]
+    return [set(segment.holders) for segment in sealed(node)]
 
 
 def folder_of(node: Node) -> Path:

@@ -47,7 +47,7 @@ class TopicQueue:
         return [batch for batch in (*found, self.waiting) if batch is not None]
 
 
-class Run:
+class ValueRun:
     """Values with no key or headers that follow the last record of a batch, within the same millisecond.
 
     The producer appends to it directly. The accumulator does the bookkeeping for all of them when the run ends.
@@ -90,7 +90,7 @@ class Accumulator:
         self.losses = Losses()
         self.allowance_bytes = 0
         """Counts down with each record. While it is positive, the producer needn't check anything else."""
-        self.run: Run | None = None
+        self.run: ValueRun | None = None
         self._reserved_bytes = 0
         """The buffered bytes plus the allowance."""
         self._unfinished: dict[Batch, None] = {}
@@ -193,7 +193,7 @@ class Accumulator:
 
     def begin_run(self, batch: Batch, timestamp_ms: int) -> None:
         """Let values follow the record that was just added to this batch."""
-        self.run = Run(batch, timestamp_ms, min(self.allowance_bytes, batch.limit_bytes - batch.size_bytes))
+        self.run = ValueRun(batch, timestamp_ms, min(self.allowance_bytes, batch.limit_bytes - batch.size_bytes))
 
     def _end_run(self) -> None:
         run, self.run = self.run, None

@@ -76,7 +76,7 @@ class Held(NamedTuple):
     expects_response: bool
 
 
-class Session(NamedTuple):
+class ExpiringLogin(NamedTuple):
     """A login that will expire. ``renew_at`` is by the event loop's clock."""
 
     login: Login
@@ -103,7 +103,7 @@ class Connection(asyncio.BufferedProtocol):
         self._held: deque[Held] = deque()
         self._pause: asyncio.TimerHandle | None = None
         self._has_reported_pause = False
-        self._session: Session | None = None
+        self._session: ExpiringLogin | None = None
         """None unless the login has to be renewed one day."""
         self._renewing: asyncio.Task[None] | None = None
         self._client_id = client_id
@@ -187,7 +187,7 @@ class Connection(asyncio.BufferedProtocol):
             if response.error_code:
                 raise LoginFailed(f"{response.error_message or 'the broker refused the login'}; {login.advice}")
             lifetime_s = response.session_lifetime_ms / 1000
-            self._session = Session(login, timeout_s, sent_at + lifetime_s * RENEW_AT) if lifetime_s > 0 else None
+            self._session = ExpiringLogin(login, timeout_s, sent_at + lifetime_s * RENEW_AT) if lifetime_s > 0 else None
             return bytes(response.auth_bytes)
 
         offered: list[str] = []
@@ -208,7 +208,7 @@ class Connection(asyncio.BufferedProtocol):
             self._renewing = self._loop.create_task(self._renew(session))
         return self._renewing is not None
 
-    async def _renew(self, session: Session) -> None:
+    async def _renew(self, session: ExpiringLogin) -> None:
         """The broker answers earlier requests first, so their time is added."""
         now = self._loop.time()
         timeout_s = session.timeout_s + max([now, *(each.deadline for each in self._unanswered)]) - now

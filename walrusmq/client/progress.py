@@ -41,7 +41,7 @@ class Claim(NamedTuple):
     warn_at: float
 
 
-class Progress:
+class HandedRecords:
     """Tracks the records handed out last (`Position.hand`), and those that earlier callers still have."""
 
     def __init__(self, fetcher: Fetcher) -> None:

@@ -18,7 +18,7 @@ from walrusmq.client.frozen_clock import cannot_wait, is_frozen
 from walrusmq.client.metadata import NO_TOPIC_ID, Topic, TopicPartition
 from walrusmq.client.offsets import EARLIEST, LATEST, find_some_offsets
 from walrusmq.client.positions import GROUP, USER, Position
-from walrusmq.client.progress import Progress
+from walrusmq.client.progress import HandedRecords
 from walrusmq.client.records import Record
 from walrusmq.client.subscription import Subscription
 from walrusmq.client.topic_watch import TopicWatch
@@ -36,7 +36,7 @@ class Reader:
 
     def __init__(self, cluster: Cluster, fetcher: Fetcher, subscription: Subscription, first_timestamp: int) -> None:
         self.fetcher = fetcher
-        self.progress = Progress(fetcher)
+        self.progress = HandedRecords(fetcher)
         self.topics = TopicWatch(cluster, fetcher, subscription)
         self.is_rebalancing = False
         """Whether the group may be about to give partitions back."""

@@ -43,7 +43,7 @@ class Limit(NamedTuple):
     """Whether the leader knows `Answer.PUT_BACK`. To others, it is a release."""
 
 
-class Session(Protocol):
+class LockSession(Protocol):
     """A `ShareSession`, as its locks see it."""
 
     member_id: str
@@ -59,7 +59,7 @@ class Hold:
     Times are by `perf_counter`, which a test that freezes the clock leaves alone.
     """
 
-    session: Session
+    session: LockSession
     assigned: Assigned
     where: TopicPartition
     offset: int

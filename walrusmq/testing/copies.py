@@ -23,7 +23,7 @@ def shortages(controller: Services, serving: Mapping[int, int], known: Set[int |
     working = {node_id for node_id, incarnation in serving.items() if image.is_current(node_id, incarnation)}
     for topic, index, partition in image.partitions():
         wanted = possible_copies(image, partition.copies)
-        segments = [(each.id, each.members) for each in partition.sealed if each.size_bytes and not each.stored_key]
+        segments = [(each.id, each.holders) for each in partition.sealed if each.size_bytes and not each.stored_key]
         for segment_id, members in (*segments, (partition.open.id, image.current_members(partition))):
             if (count := len(working.intersection(members))) < wanted:
                 yield f"segment {segment_id} of {topic.name}/{index} has {count} of {wanted} copies"

@@ -16,7 +16,7 @@ from walrusmq.broker.groups.assigned.consumer_members import (
     JOIN_EPOCH,
     ConsumerMember,
     ConsumerRoster,
-    Progress,
+    MemberProgress,
 )
 from walrusmq.broker.groups.assigned.consumer_records import StoredGroup
 from walrusmq.broker.groups.assigned.consumer_rules import GroupRules
@@ -280,7 +280,7 @@ class AssignedGroup(ABC):
         self._update = None
         self._end_turn(changed, now_ms)
         for member in filter(None, map(self.members.get, changed)):
-            if member.progress is Progress.REVOKING:
+            if member.progress is MemberProgress.REVOKING:
                 self.set_rebalance_deadline(member)
             elif member.classic is None:
                 self.release(member)
@@ -311,7 +311,7 @@ class AssignedGroup(ABC):
     def _start_from_members(self, epoch: int, topics_hash: int) -> Steps[None]:
         for member in self.members.values():
             self.touch(member, self.now_ms)
-            if member.progress is Progress.REVOKING:
+            if member.progress is MemberProgress.REVOKING:
                 self.set_rebalance_deadline(member)
             yield
         yield from self.planner.start_from_members(epoch, topics_hash)

@@ -34,7 +34,7 @@ Seat = tuple[str | None, str | None]
 """Identifies a member in a target: its instance id, which its successor has too, or else its member id."""
 
 
-class Progress(IntEnum):
+class MemberProgress(IntEnum):
     """How far a member is on the way to its target. The values are those in Kafka's records."""
 
     STABLE = 0
@@ -67,7 +67,7 @@ class ConsumerMember:
 
     epoch: int = JOIN_EPOCH
     previous_epoch: int = JOIN_EPOCH
-    progress: Progress = Progress.STABLE
+    progress: MemberProgress = MemberProgress.STABLE
     assigned: Mapping[PartitionId, int] = field(default_factory=dict)
     revoking: Mapping[PartitionId, int] = field(default_factory=dict)
 
@@ -97,7 +97,11 @@ class ConsumerMember:
         )
 
     def at(
-        self, epoch: int, progress: Progress, assigned: Iterable[PartitionId], revoking: Iterable[PartitionId] = ()
+        self,
+        epoch: int,
+        progress: MemberProgress,
+        assigned: Iterable[PartitionId],
+        revoking: Iterable[PartitionId] = (),
     ) -> ConsumerMember:
         """This member, if it had been given these partitions at this epoch."""
         return replace(
@@ -220,7 +224,7 @@ class ConsumerRoster(Mapping[str, ConsumerMember]):
         return size_bytes
 
     def _count(self, member: ConsumerMember, change: int) -> None:
-        _add(self.settled, [member.epoch] if member.progress is Progress.STABLE else [], change)
+        _add(self.settled, [member.epoch] if member.progress is MemberProgress.STABLE else [], change)
         _add(self.patterns, [member.subscription.pattern] if member.subscription.pattern else [], change)
         _add(self.protocols, member.protocol_names, change)
         self.classic_count += 0 if member.classic is None else change

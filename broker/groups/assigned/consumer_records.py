@@ -9,7 +9,7 @@ from operator import attrgetter
 
 from walrusmq.broker.coordination.records import StateRecord
 from walrusmq.broker.groups.assigned.assignors import PartitionId
-from walrusmq.broker.groups.assigned.consumer_members import Classic, ConsumerMember, Progress
+from walrusmq.broker.groups.assigned.consumer_members import Classic, ConsumerMember, MemberProgress
 from walrusmq.broker.groups.assigned.subscriptions import Subscription, Viewer
 from walrusmq.broker.groups.assigned.targets import Plan
 from walrusmq.protocol.messages.consumer_group_records import (
@@ -125,7 +125,7 @@ class StoredGroup:
             classic=classic,
             epoch=position.member_epoch,
             previous_epoch=position.previous_member_epoch,
-            progress=Progress(position.state),
+            progress=MemberProgress(position.state),
             assigned=(yield from _restored_partitions(position.assigned_partitions, position.member_epoch)),
             revoking=(yield from _restored_partitions(position.partitions_pending_revocation, position.member_epoch)),
         )

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Set
 from dataclasses import replace
 
 from walrusmq.broker.groups.assigned.assignors import PartitionId
-from walrusmq.broker.groups.assigned.consumer_members import AWAY_EPOCH, JOIN_EPOCH, ConsumerMember, Progress
+from walrusmq.broker.groups.assigned.consumer_members import AWAY_EPOCH, JOIN_EPOCH, ConsumerMember, MemberProgress
 from walrusmq.broker.groups.assigned.targets import Target
 from walrusmq.protocol.errors import FencedMemberEpoch, IllegalGeneration, KafkaError, StaleMemberEpoch
 from walrusmq.runtime.time_slicer import Steps
@@ -25,9 +25,9 @@ def reconciled(
 
     ``known_epoch`` is the one in its request. ``held`` has the partitions of all members, including this one.
     """
-    if member.progress is Progress.STABLE and member.epoch == target.epoch:
+    if member.progress is MemberProgress.STABLE and member.epoch == target.epoch:
         return member
-    if member.progress is Progress.REVOKING and _may_own(owned, member.revoking.keys()):
+    if member.progress is MemberProgress.REVOKING and _may_own(owned, member.revoking.keys()):
         return member
     wanted = target.of(member)
     kept: dict[PartitionId, int] = {}
@@ -36,12 +36,12 @@ def reconciled(
         (kept if partition in wanted else lost)[partition] = since
         yield
     if lost and (_may_own(owned, lost.keys()) or _is_behind(member, known_epoch, owned, kept.keys())):
-        return replace(member, progress=Progress.REVOKING, assigned=kept, revoking=lost)
+        return replace(member, progress=MemberProgress.REVOKING, assigned=kept, revoking=lost)
     for partition in wanted:
         if partition not in held or partition in member.revoking:
             kept[partition] = target.epoch
         yield
-    progress = Progress.STABLE if len(kept) == len(wanted) else Progress.WAITING
+    progress = MemberProgress.STABLE if len(kept) == len(wanted) else MemberProgress.WAITING
     if (member.epoch, member.progress, len(member.assigned)) == (target.epoch, progress, len(kept)) and not lost:
         return member
     previous_epoch = member.previous_epoch if known_epoch == target.epoch else known_epoch
@@ -53,7 +53,7 @@ def reconciled(
 def gone_away(member: ConsumerMember) -> ConsumerMember:
     """A static member that has left for a while. Whoever takes its seat may commit for its partitions at once."""
     assigned = dict.fromkeys(member.assigned, JOIN_EPOCH)
-    return replace(member, epoch=AWAY_EPOCH, progress=Progress.STABLE, assigned=assigned, revoking={})
+    return replace(member, epoch=AWAY_EPOCH, progress=MemberProgress.STABLE, assigned=assigned, revoking={})
 
 
 def check_heartbeat_epoch(member: ConsumerMember, epoch: int, owned: Owned) -> None:

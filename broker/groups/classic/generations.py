@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from walrusmq.broker.groups.classic.group_messages import (
-    Answers,
     Effect,
+    PendingResponses,
 )
 from walrusmq.broker.groups.members import (
     GroupLimits,
@@ -52,7 +52,7 @@ class Generations:
         self._limits = limits
         self._owner = owner
         limits.memory.take(owner, bytes_of_group(group_id))
-        self._answers = Answers()
+        self._answers = PendingResponses()
         self._pending = PendingMembers(limits.memory)
         self._missing_syncs: set[str] = set()
         self._assignments: dict[str, bytes] | None = None

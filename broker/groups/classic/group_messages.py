@@ -147,7 +147,7 @@ def refused_join(member_id: str, error: KafkaError) -> JoinGroupResponse:
     return JoinGroupResponse(error_code=error.code, protocol_name=None, leader="", member_id=member_id, members=[])
 
 
-class Answers:
+class PendingResponses:
     """A group's pending responses. ``joins`` and ``syncs`` map each waiting member to its reply target."""
 
     __slots__ = ("effects", "joins", "syncs")

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from walrusmq.broker.groups.assigned.consumer_members import ConsumerMember, Progress, check_texts
+from walrusmq.broker.groups.assigned.consumer_members import ConsumerMember, MemberProgress, check_texts
 from walrusmq.broker.groups.assigned.turns import Request
 from walrusmq.broker.groups.classic.group_messages import joining_member, refused_join
 from walrusmq.broker.groups.consumer import migration
@@ -60,7 +60,7 @@ def _join(group: ConsumerGroup, joining: Member, *, is_new: bool, needs_member_i
     check_texts(converted)
     if converted.member_id not in members and (free := owned - members.held):
         # it doesn't know that it was removed, so nobody else may get these before it has given them up
-        converted = converted.at(group.planner.plan.target.epoch, Progress.WAITING, free)
+        converted = converted.at(group.planner.plan.target.epoch, MemberProgress.WAITING, free)
     member = group.admit(converted)
     member = yield from group.reconcile(member, member.epoch, owned)
     group.release(member)
@@ -85,7 +85,7 @@ def _sync(group: ConsumerGroup, request: SyncGroupRequest) -> Steps[SyncGroupRes
     protocol = member.classic.protocols[0][0]
     if request.protocol_type not in (None, CONSUMER_PROTOCOL_TYPE) or request.protocol_name not in (None, protocol):
         raise InconsistentGroupProtocol(f"the member's protocol is {protocol}")
-    if member.progress is not Progress.REVOKING:
+    if member.progress is not MemberProgress.REVOKING:
         if member.epoch < group.planner.plan.target.epoch:
             raise RebalanceInProgress(f"group {group.group_id} has a new assignment")
         group.release(member)
@@ -107,10 +107,10 @@ def _heartbeat(group: ConsumerGroup, request: HeartbeatRequest) -> Steps[Heartbe
     member = _sender(group, request)
     yield from group.catch_up()
     target = group.planner.plan.target
-    is_free = member.progress is Progress.WAITING and group.members.held.isdisjoint(
+    is_free = member.progress is MemberProgress.WAITING and group.members.held.isdisjoint(
         target.of(member).difference(member.assigned)
     )
-    if member.epoch < target.epoch or member.progress is Progress.REVOKING or is_free:
+    if member.epoch < target.epoch or member.progress is MemberProgress.REVOKING or is_free:
         group.set_rebalance_deadline(member)
         return HeartbeatResponse(error_code=ErrorCode.REBALANCE_IN_PROGRESS)
     return HeartbeatResponse()

@@ -13,7 +13,7 @@ from walrusmq.broker.coordination.effects import Reply
 from walrusmq.broker.coordination.records import StateRecord
 from walrusmq.broker.groups.assigned.assigned_group import AssignedGroup
 from walrusmq.broker.groups.assigned.assignors import PartitionId
-from walrusmq.broker.groups.assigned.consumer_members import ConsumerMember, Progress
+from walrusmq.broker.groups.assigned.consumer_members import ConsumerMember, MemberProgress
 from walrusmq.broker.groups.assigned.consumer_records import epoch_record, member_records
 from walrusmq.broker.groups.assigned.consumer_rules import ConsumerRules
 from walrusmq.broker.groups.assigned.reconciliation import Owned, check_commit_epoch, reconciled, wrong_epoch
@@ -145,7 +145,7 @@ class ConsumerGroup(AssignedGroup):
         if moved is not member:
             self.members.put(moved)
             self.release(moved)
-        if moved.progress is Progress.REVOKING:
+        if moved.progress is MemberProgress.REVOKING:
             self.set_rebalance_deadline(moved)
         self.touch(moved, self.now_ms)
         return moved

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from typing import TypeVar
 
 from walrusmq.broker.groups.assigned.assignors import PartitionId
-from walrusmq.broker.groups.assigned.consumer_members import Classic, ConsumerMember, ConsumerRoster, Progress
+from walrusmq.broker.groups.assigned.consumer_members import Classic, ConsumerMember, ConsumerRoster, MemberProgress
 from walrusmq.broker.groups.assigned.consumer_records import by_topic
 from walrusmq.broker.groups.assigned.subscriptions import Subscription
 from walrusmq.broker.groups.classic.classic_group import ClassicGroup
@@ -61,13 +61,13 @@ def upgrade(group: ClassicGroup, members: ConsumerRoster, image: ImageState) -> 
             assigned = (yield from _assigned(old.assignment, image)) - members.held
         except InconsistentGroupProtocol as error:
             raise GroupIdNotFound(f"{refusal}: {error}") from error
-        members.put(member.at(group.generation, Progress.STABLE, assigned))
+        members.put(member.at(group.generation, MemberProgress.STABLE, assigned))
         claims.append((member.member_id, owned))
     # in a cooperative rebalance, a member may still have partitions that are no longer in its assignment
     for member_id, owned in claims:
         member = members[member_id]
         if revoking := owned - members.held:
-            members.put(member.at(group.generation, Progress.REVOKING, member.assigned, revoking))
+            members.put(member.at(group.generation, MemberProgress.REVOKING, member.assigned, revoking))
         yield
 
 

@@ -40,7 +40,7 @@ class RecordState(IntEnum):
     ARCHIVED = 4
 
 
-class Run(NamedTuple):
+class StoredRun(NamedTuple):
     """Consecutive offsets in the same state. An offset without a run is available, and has never been delivered."""
 
     first_offset: int
@@ -75,9 +75,9 @@ class ShareState(NamedTuple):
     """How many partitions the topic had when the group began to read it, or `BEFORE_CREATION`. 0 if unknown."""
 
     @property
-    def runs(self) -> list[Run]:
+    def runs(self) -> list[StoredRun]:
         """The runs, as the leader wrote them."""
-        return list(starmap(Run, _RUN.iter_unpack(self.packed_runs)))
+        return list(starmap(StoredRun, _RUN.iter_unpack(self.packed_runs)))
 
     @property
     def size_bytes(self) -> int:

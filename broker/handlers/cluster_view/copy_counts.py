@@ -15,7 +15,7 @@ from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicIm
 from walrusmq.broker.metadata.members import min_insync, possible_copies
 from walrusmq.broker.metadata.store_claim import is_in_folder
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
-from walrusmq.broker.replication.closing import is_enough, members_of
+from walrusmq.broker.replication.failover_end import is_enough, members_of
 from walrusmq.runtime.time_slicer import Steps, batches
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.segment import STORE, SealedSegment
@@ -62,7 +62,7 @@ class Copies:
         key = (
             partition.open.members, partition.open.is_synced, partition.member_incarnations, partition.copies,
             config.min_insync_replicas, config.allows_unclean_election,
-            partition.holder_sets if partition.open.is_shared else None,
+            partition.holder_sets if partition.open.is_replicated else None,
         )  # fmt: skip
         known = self._known.get(key)
         if known is None:
@@ -93,7 +93,7 @@ class Copies:
 
 def holders_of(segment: SealedSegment) -> tuple[int, ...]:
     """Its nodes, and `STORE` if it is stored."""
-    return (*segment.members, STORE) if segment.stored_key else segment.members
+    return (*segment.holders, STORE) if segment.stored_key else segment.holders
 
 
 def sum_by_holders(sealed: list[SealedSegment], sums: Sums) -> Steps[None]:

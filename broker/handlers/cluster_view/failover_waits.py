@@ -50,7 +50,7 @@ class FailoverWaits:
     def _needs_leader(self, partition: PartitionImage) -> bool:
         """Clients notice a crash when this node does, which is before the fence."""
         segment, image = partition.open, self._image
-        has_lost = segment.is_shared and (image.is_fenced(partition) or not self._is_connected(segment.leader))
+        has_lost = segment.is_replicated and (image.is_fenced(partition) or not self._is_connected(segment.leader))
         return has_lost and any(map(image.is_live, segment.members))
 
     async def wait(self, partitions: Iterable[PartitionImage]) -> None:

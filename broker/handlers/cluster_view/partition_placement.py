@@ -39,7 +39,7 @@ class Placements:
 
     def of(self, partition: PartitionImage) -> Placement:
         """A partition's placement. If its leader is down or fenced, it has an error and no leader."""
-        holders = partition.holder_sets if partition.open.is_shared else None
+        holders = partition.holder_sets if partition.open.is_replicated else None
         key = (partition.assigned, partition.open.members, partition.member_incarnations, partition.copies, holders)
         placement = self._by_nodes.get(key)
         if placement is None:
@@ -64,7 +64,7 @@ class Placements:
         count = max(len(members), possible_copies(image, partition.copies))
         chosen = sorted(nodes, key=lambda node: node not in members)[:count]
         replicas = [node for node in nodes if node in chosen]
-        writing = image.current_members(partition) if partition.open.is_shared else []
+        writing = image.current_members(partition) if partition.open.is_replicated else []
         complete = in_sync_nodes(image, partition) if writing else []
         in_sync = [node for node in replicas if node in complete]
         offline = [node for node in replicas if not image.is_live(node)]

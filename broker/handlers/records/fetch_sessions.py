@@ -44,7 +44,7 @@ class WantedPartition:
 
 
 @dataclass(slots=True)
-class Session:
+class FetchSession:
     """One client's partitions, in the order in which they are served."""
 
     id: int
@@ -77,7 +77,7 @@ class Session:
         return is_news
 
 
-FetchPlan = tuple[list[WantedPartition], Session | None, bool]
+FetchPlan = tuple[list[WantedPartition], FetchSession | None, bool]
 """The partitions to read, the session, and whether the answer must name all of them."""
 
 
@@ -113,7 +113,7 @@ class FetchSessions:
 
     def __init__(self, max_sessions: int) -> None:
         self._max_sessions = max_sessions
-        self._sessions: OrderedDict[int, Session] = OrderedDict()
+        self._sessions: OrderedDict[int, FetchSession] = OrderedDict()
         self._partitions = 0
         self._held: Counter[str] = Counter()
         """The number of partitions in each owner's sessions, plus one per session."""
@@ -129,7 +129,7 @@ class FetchSessions:
         now_s: float,
         owner: str = "",
         principal: str = "",
-    ) -> Session | None:
+    ) -> FetchSession | None:
         """A session for these partitions; None when there is no room for one."""
         if has_illegal_name(requested) or not self._make_room(len(requested), now_s, owner):
             return None
@@ -137,7 +137,7 @@ class FetchSessions:
         while session_id in self._sessions:
             session_id = self._random.randint(1, MAX_EPOCH)
         partitions = OrderedDict(requested)
-        session = Session(session_id, 1, uses_topic_ids, partitions, now_s, owner, principal)
+        session = FetchSession(session_id, 1, uses_topic_ids, partitions, now_s, owner, principal)
         self._sessions[session_id] = session
         self._held[owner] += 1 + len(partitions)
         self._partitions += len(partitions)
@@ -152,7 +152,7 @@ class FetchSessions:
         uses_topic_ids: bool,
         now_s: float,
         principal: str = "",
-    ) -> Session | None:
+    ) -> FetchSession | None:
         """Apply an incremental request; returns None if it left the session without partitions, which ends it.
 
         Raises FetchSessionIdNotFound, InvalidFetchSessionEpoch, FetchSessionTopicIdError.
@@ -192,7 +192,7 @@ class FetchSessions:
                 del self._held[session.owner]
 
     def _change(
-        self, session: Session, changed: Mapping[PartitionKey, WantedPartition], forgotten: list[PartitionKey]
+        self, session: FetchSession, changed: Mapping[PartitionKey, WantedPartition], forgotten: list[PartitionKey]
     ) -> None:
         partitions = session.partitions
         before = len(partitions)

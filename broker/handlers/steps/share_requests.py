@@ -12,7 +12,7 @@ from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import GROUP, READ, Whole, in_handler, topic_refusal
 from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
 from walrusmq.broker.shares.deliveries import Member
-from walrusmq.broker.shares.sessions import CLOSING_EPOCH, OPENING_EPOCH, PartitionKey, Session, Sessions
+from walrusmq.broker.shares.sessions import CLOSING_EPOCH, OPENING_EPOCH, MemberSession, PartitionKey, Sessions
 from walrusmq.broker.shares.share_partition import acknowledgements_of
 from walrusmq.protocol.errors import ErrorCode, InvalidRecordState, InvalidRequest, KafkaError
 from walrusmq.protocol.messages.share_acknowledge import ShareAcknowledgeRequest
@@ -31,7 +31,7 @@ NEEDS = (
 )
 
 
-def session_of(request: ShareRequest, sessions: Sessions[T], context: Context) -> Steps[Session[T]]:
+def session_of(request: ShareRequest, sessions: Sessions[T], context: Context) -> Steps[MemberSession[T]]:
     """Check a request, and open or update its session. The caller closes it. Raises KafkaError."""
     context.require_feature_level(TRANSACTIONS_LEVEL, "share groups")
     group_id, member_id, epoch = request.group_id, request.member_id, request.share_session_epoch
@@ -73,7 +73,7 @@ def check_readable(key: PartitionKey, context: Context) -> None:
         raise error
 
 
-async def begin(request: ShareRequest, context: Context) -> tuple[Session[Member], Outcomes]:
+async def begin(request: ShareRequest, context: Context) -> tuple[MemberSession[Member], Outcomes]:
     """Serve all of a request but its fetch. Returns once its acknowledgements are stored.
 
     Raises the errors that concern the whole request.
@@ -87,7 +87,7 @@ async def begin(request: ShareRequest, context: Context) -> tuple[Session[Member
 
 def _apply(
     request: ShareRequest, context: Context
-) -> Steps[tuple[Session[Member], Outcomes, list[tuple[PartitionKey, asyncio.Future[KafkaError | None]]]]]:
+) -> Steps[tuple[MemberSession[Member], Outcomes, list[tuple[PartitionKey, asyncio.Future[KafkaError | None]]]]]:
     deliveries, connection = context.node.shares(), context.connection
     is_opening = request.share_session_epoch == OPENING_EPOCH
     try:
@@ -116,7 +116,7 @@ def _apply(
 
 
 def _acknowledge(
-    session: Session[Member], key: PartitionKey, batches: list[Any], has_renewals: bool, context: Context
+    session: MemberSession[Member], key: PartitionKey, batches: list[Any], has_renewals: bool, context: Context
 ) -> asyncio.Future[KafkaError | None]:
     check_readable(key, context)
     acknowledgements = acknowledgements_of(batches, has_renewals=has_renewals)

@@ -12,7 +12,7 @@ from support.embedded_clusters import members, three_nodes, voters
 from support.waiting import until
 
 from walrusmq.broker.cluster.errors import RemovedFromCluster
-from walrusmq.broker.cluster.joins import Admission
+from walrusmq.broker.cluster.joins import Joins
 from walrusmq.broker.cluster.removal import DONE, Outcome, Removal
 from walrusmq.broker.metadata.commands import NEVER_REGISTERED, ResourceType, SetConfigs, UnregisterNode
 from walrusmq.consensus.raft.configuration import AddLearner, PromoteLearners, RemoveMember
@@ -102,7 +102,7 @@ async def test_a_node_killed_during_its_removal_votes_after_a_restart_until_it_i
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # a cluster only has two voters briefly, while a controller is replaced
-    monkeypatch.setattr(Admission, "on_change", lambda self, now_s: None)
+    monkeypatch.setattr(Joins, "on_change", lambda self, now_s: None)
 
     async with running_node(tmp_path / "1") as one:
         join = "{}:{}".format(*(one.internal_address or ()))

@@ -32,7 +32,9 @@ def is_fully_copied(nodes: list[Node]) -> bool:
     ids = {node.node_id for node in nodes}
     topics = [node.image.topics_by_name.get("t") for node in nodes]
     return all(
-        topic and all(set(each.members) == ids for each in (*topic.partitions[0].sealed, topic.partitions[0].open))
+        topic
+        and set(topic.partitions[0].open.members) == ids
+        and all(set(each.holders) == ids for each in topic.partitions[0].sealed)
         for topic in topics
     )
 

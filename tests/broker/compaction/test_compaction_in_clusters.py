@@ -65,7 +65,7 @@ def kept(found: Found) -> Found:
 
 
 def holders(node: Node) -> set[int]:
-    return {member for facts in node.image.topics_by_name["t"].partitions[0].sealed for member in facts.members}
+    return {member for facts in node.image.topics_by_name["t"].partitions[0].sealed for member in facts.holders}
 
 
 async def test_segments_move_to_the_leader_and_are_compacted_there(tmp_path: Path) -> None:

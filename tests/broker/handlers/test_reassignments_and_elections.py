@@ -51,7 +51,7 @@ async def elect(nodes: Nodes, kind: int) -> int:
 
 def places(nodes: Nodes) -> list[set[int]]:
     partition = nodes.partition()
-    return [set(each.members) for each in (*partition.sealed, partition.open) if getattr(each, "size_bytes", 1)]
+    return [*(set(each.holders) for each in partition.sealed if each.size_bytes), set(partition.open.members)]
 
 
 async def finished(nodes: Nodes) -> None:

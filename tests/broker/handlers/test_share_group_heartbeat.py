@@ -9,7 +9,7 @@ from support.group_members import commit, join_request, loaded, make_coordinator
 from support.waiting import until
 
 from walrusmq.broker.groups.share.share_group import STATES_PER_REQUEST
-from walrusmq.broker.groups.share.share_state import RecordState, Run, ShareKey
+from walrusmq.broker.groups.share.share_state import RecordState, ShareKey, StoredRun
 from walrusmq.broker.metadata.commands import COPIES_LEVEL
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.protocol.errors import ErrorCode, FencedLeaderEpoch, FencedStateEpoch, GroupIdNotFound
@@ -24,7 +24,7 @@ from walrusmq.protocol.messages.share_group_describe import ShareGroupDescribeRe
 from walrusmq.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 from walrusmq.protocol.messages.sync_group import SyncGroupRequest
 
-RUNS = [Run(1, 1, RecordState.AVAILABLE, 2), Run(2, 3, RecordState.ACKNOWLEDGED, 1)]
+RUNS = [StoredRun(1, 1, RecordState.AVAILABLE, 2), StoredRun(2, 3, RecordState.ACKNOWLEDGED, 1)]
 
 
 async def beat(wire, epoch=0, group="g", member="m"):

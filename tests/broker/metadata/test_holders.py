@@ -48,7 +48,7 @@ def world(holders, *, nodes=5, copies=3, dead=(), leaving=(), racks="", leader=1
 def test_the_wanted_holders(holders, facts, given_up, wanted):
     image, partition, segment = world(holders, **facts)
     assert set(wanted_holders(image, partition, segment, LogConfig(), given_up)) == wanted
-    settled = replace(segment, members=tuple(wanted))
+    settled = replace(segment, holders=tuple(wanted))
     assert set(wanted_holders(image, partition, settled, LogConfig(), given_up)) == wanted
 
 

@@ -164,7 +164,7 @@ def test_a_rollover_seals_the_segment_with_its_exact_facts_and_opens_the_next() 
     partition = applied.image.topics[topic_id(1)].partitions[0]
     assert rolled.sealed == SealedSegment(
         id=1, leader=1, leader_epoch=0, first_offset=0, end_offset=107, size_bytes=1070, max_timestamp=1001,
-        max_timestamp_offset=0, members=(1,),
+        max_timestamp_offset=0, holders=(1,),
     )  # fmt: skip
     assert rolled.open == OpenSegment(id=2, leader=1, leader_epoch=0, first_offset=107, members=(1,))
     assert (partition.sealed, partition.open) == ([rolled.sealed], rolled.open)
@@ -422,7 +422,7 @@ def test_a_sealed_segment_moves_once_and_only_if_the_target_has_not_restarted() 
     refused(applied, move(applied.image, 1, source=1, target=3, generation=1), StaleMove, "isn't of generation 1")
     refused(applied, move(applied.image, 1, source=2, target=3), StaleMove, r"held by \[1\]")
     refused(applied, move(applied.image, 2, source=2, target=3), StaleMove, "segment 2 is gone")
-    assert applied.apply(move(applied.image, 1, source=1, target=3)).members == (3,)
+    assert applied.apply(move(applied.image, 1, source=1, target=3)).holders == (3,)
     refused(applied, move(applied.image, 1, source=1, target=3), StaleMove)
     refused(applied, compact(1), StaleCompaction, "no longer on the leader")
     applied.apply(UnregisterNode(node_id=1, incarnation=1))

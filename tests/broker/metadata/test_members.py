@@ -88,7 +88,7 @@ def test_only_a_failover_seals_a_fenced_segment_and_only_the_leader_an_unfenced_
     with pytest.raises(StaleRollover):
         applied.apply(seal(applied.image, 2, 3))
     rolled = applied.apply(seal(applied.image, 2, 3, reason=RolloverReason.LEADER_LOST))
-    assert (rolled.sealed.members, rolled.open.members, rolled.open.leader_epoch) == ((2, 3), (2, 3), 1)
+    assert (rolled.sealed.holders, rolled.open.members, rolled.open.leader_epoch) == ((2, 3), (2, 3), 1)
     assert applied.image.partition(topic_id(1), 0).assigned == (1, 2, 3)
 
 

@@ -36,7 +36,7 @@ def test_a_node_whose_records_others_have_is_taken_out_of_the_holders() -> None:
     partition = applied.image.partition(topic_id(1), 0)
     opened = partition.open
     remove_dead(applied, 3)
-    assert [(segment.members, segment.version) for segment in partition.sealed] == [((1, 2), 1)]
+    assert [(segment.holders, segment.version) for segment in partition.sealed] == [((1, 2), 1)]
     assert (partition.assigned, partition.open) == ((1, 2), opened)
     assert applied.image.removed_nodes == {3}
 
@@ -69,7 +69,7 @@ def test_a_lost_open_segment_is_followed_by_a_gap_and_a_new_epoch() -> None:
     partition = applied.image.partition(topic_id(1), 0)
     lost = partition.open
     remove_dead(applied, 3, loses_records=True)
-    assert [(segment.first_offset, segment.members) for segment in partition.sealed] == [(100, (2,))]
+    assert [(segment.first_offset, segment.holders) for segment in partition.sealed] == [(100, (2,))]
     assert (partition.open.members, partition.assigned) == ((1,), (1,))
     assert partition.open.first_offset == 200 + GAP_OFFSETS
     assert partition.open.leader_epoch > lost.leader_epoch

@@ -22,6 +22,11 @@ from walrusmq.protocol.errors import KafkaError
 LOGS = sorted((Path(__file__).parents[2] / "data/metadata_logs").glob("*.jsonl"))
 
 
+def as_recorded(fields: list[tuple[str, Any]]) -> dict[str, Any]:
+    """The recordings call a sealed segment's holders its members."""
+    return {"members" if name == "holders" else name: value for name, value in fields}
+
+
 def facts_of(image: ClusterImage) -> dict[str, Any]:
     """What clients and files depend on, as JSON."""
     facts: dict[str, Any] = {
@@ -49,7 +54,10 @@ def facts_of(image: ClusterImage) -> dict[str, Any]:
         facts["store_line"] = image.store_line
     for topic in image.topics.values():
         facts[topic.name] = [topic.id.hex(), topic.configs]
-        facts |= {f"{topic.name}/{index}": asdict(partition) for index, partition in enumerate(topic.partitions)}
+        facts |= {
+            f"{topic.name}/{index}": asdict(partition, dict_factory=as_recorded)
+            for index, partition in enumerate(topic.partitions)
+        }
     return json.loads(json.dumps(facts, default=bytes.hex))
 
 

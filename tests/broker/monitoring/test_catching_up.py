@@ -74,7 +74,7 @@ async def test_a_restarted_node_is_ready_once_it_has_its_copies_and_then_stays_r
             await until(lambda: not three.monitoring.readiness.unready())
             assert 3 in three.image.current_members(chain(three))
             written = [segment for segment in chain(three).sealed if segment.size_bytes]
-            assert [3 in segment.members for segment in written] == [True, True]
+            assert [3 in segment.holders for segment in written] == [True, True]
             sizes = [path.stat().st_size for path in (tmp_path / "3" / "topics").glob("*-0/*.log")]
             assert sum(sizes) == sum(segment.size_bytes for segment in written)
             await without(two, [one, three])

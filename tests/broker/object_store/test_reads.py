@@ -119,7 +119,7 @@ async def test_all_partitions_of_a_fetch_are_asked_for_at_once_and_producers_go_
         for index in range(6):
             await put([node], "t", b"old", partition=index)
             await roll([node], "t", 1, index)
-        await until(lambda: not any(each.sealed[0].members for each in node.image.topics_by_name["t"].partitions))
+        await until(lambda: not any(each.sealed[0].holders for each in node.image.topics_by_name["t"].partitions))
         bucket.gate.clear()
         request = fetch("t", 0, max_wait_ms=20_000)
         request.topics[0].partitions = [FetchPartition(partition=each, partition_max_bytes=999) for each in range(6)]

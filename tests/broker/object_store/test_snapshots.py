@@ -100,7 +100,7 @@ async def test_a_compacted_partition_that_is_not_stored_keeps_its_last_chain_and
         await next_snapshot(old)
     async with restored_node(tmp_path) as new, await Wire.to(new) as wire:
         assert await values(new) == [b"a", b"b", b"c"]
-        await until(lambda: all(each.members for each in new.led.get("c", 0).chain.sealed))
+        await until(lambda: all(each.holders for each in new.led.get("c", 0).chain.sealed))
         assert [each.value for each in await read_compacted(wire, "c")] == [b"first"]
 
 

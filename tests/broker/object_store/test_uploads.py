@@ -53,7 +53,7 @@ async def test_no_copy_goes_while_the_store_fails(tmp_path: Path, fault: str) ->
         await create([node], local_retention_bytes="0")
         await write_segment([node])
         await until(lambda: "can't take segments" in warnings(node))
-        assert [(each.members, each.stored_key) for each in sealed(node)] == [((1,), "")]
+        assert [(each.holders, each.stored_key) for each in sealed(node)] == [((1,), "")]
         setattr(bucket, fault, False)
         await only_stored([node])
         assert await consume(node, 10) == VALUES
@@ -141,7 +141,7 @@ async def test_another_holder_stores_what_the_first_cannot(tmp_path: Path, monke
         await create(nodes, remote_storage_enable="false")
         await write_segment(nodes)
         await copied(nodes, 3)
-        first = nodes[sealed(nodes[0])[0].members[0] - 1]
+        first = nodes[sealed(nodes[0])[0].holders[0] - 1]
         monkeypatch.setattr(first.object_store._uploads, "_upload", refuse)
         await configure(nodes[0], remote_storage_enable="true")
         await stored(nodes)
@@ -195,7 +195,7 @@ async def test_a_compacted_topic_stays_on_its_leader_alone_and_each_generation_i
     ) as nodes:
         await create(nodes, cleanup_policy="compact", min_cleanable_dirty_ratio="0", local_retention_bytes="0")
         await copied(nodes, 2)
-        await until(lambda: all(node.image.topics_by_name["t"].partitions[0].open.is_shared for node in nodes))
+        await until(lambda: all(node.image.topics_by_name["t"].partitions[0].open.is_replicated for node in nodes))
         route = Route(nodes)
         for leader, keys in ((1, b"abc"), (3, b"ab"), (3, b"a")):
             records = [Record(at, 1000, bytes([key]), keys, ()) for at, key in enumerate(keys)]

@@ -219,7 +219,7 @@ async def test_records_in_the_object_store_are_searched(tmp_path: Path) -> None:
         await create([node])
         await write_segment([node], [b"needle", b"hay"])
         await put([node], "t", b"hay")
-        await until(lambda: not sealed(node)[0].members)
+        await until(lambda: not sealed(node)[0].holders)
         assert texts(await browse(node, find="needle")) == ["needle"]
 
 

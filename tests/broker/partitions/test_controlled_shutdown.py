@@ -32,7 +32,7 @@ async def test_a_group_keeps_its_members_and_offsets_when_its_coordinator_stops(
         await first.stop()
         second = leading([node for node in nodes if node is not first], OFFSETS_TOPIC)
         (partition,) = second.image.topics_by_name[OFFSETS_TOPIC].partitions
-        await until(lambda: [facts.members for facts in partition.sealed] == [(second.node_id,)])
+        await until(lambda: [facts.holders for facts in partition.sealed] == [(second.node_id,)])
         await loaded(second)
         async with await Wire.to(second) as wire:
             assert await member.heartbeat(wire) == 0

@@ -17,7 +17,7 @@ async def test_data_that_no_consumer_comes_back_for_is_dropped(monkeypatch: pyte
         AsyncMock(return_value=Mock(error_code=0, records=b"batch", next_offset=1, aborts=[]))
     )
     partition = Mock()
-    assert reads.read(partition, Mock(members=(2,)), 0, 100, minimum_one=True) is None
+    assert reads.read(partition, Mock(holders=(2,)), 0, 100, minimum_one=True) is None
     await until(lambda: partition.notify.called and not reads._kept)
 
 
@@ -32,7 +32,7 @@ async def test_reads_are_limited_for_each_holder_and_each_partition() -> None:
 
     reads = remote_reads.RemoteReads(ask)
     for holder in (2, 2, 3):
-        partition, facts = Mock(), Mock(members=(holder,))
+        partition, facts = Mock(), Mock(holders=(holder,))
         for offset in range(100):
             reads.read(partition, facts, offset, 100, minimum_one=True)
     await until(lambda: 3 in asked)
@@ -53,7 +53,7 @@ async def test_a_dead_holder_is_asked_last_and_a_silent_one_is_not_waited_for(mo
         return Mock(error_code=0, records=b"batch", next_offset=1, aborts=[])
 
     reads = remote_reads.RemoteReads(ask, lambda node_id: node_id != 2)
-    partition, segment = Mock(), Mock(members=(2, 3, 4), end_offset=1)
+    partition, segment = Mock(), Mock(holders=(2, 3, 4), end_offset=1)
     for _ in range(2):
         await until(lambda: reads.read(partition, segment, 0, 100, minimum_one=True))
     assert asked == [3, 4, 4]

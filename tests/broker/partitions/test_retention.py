@@ -91,7 +91,7 @@ async def test_a_segment_keeps_its_age_when_it_moves(tmp_path):
     async with spread(tmp_path) as (first, _, leader):
         age(log_of(first, 1))
         await configure(leader, "cleanup.policy", "compact")
-        await until(lambda: all(facts.members == (leader.node_id,) for facts in sealed_of(leader, "t")))
+        await until(lambda: all(facts.holders == (leader.node_id,) for facts in sealed_of(leader, "t")))
         await configure(leader, "cleanup.policy", "delete")
         assert await start_after_retention(leader) == 1
 

@@ -92,7 +92,7 @@ async def test_a_restarted_node_removes_segments_that_were_deleted_while_it_was_
             await put(nodes, "t", b"a record")
         one, two, three = nodes
         partition = one.image.topics_by_name["t"].partitions[0]
-        assert [facts.members for facts in partition.sealed] == [(3,)]
+        assert [facts.holders for facts in partition.sealed] == [(3,)]
         await three.stop()
         await one.proposer.propose(MoveLogStart(topic_id=topic_id, partition=0, log_start_offset=1))
         assert one.internal_address is not None

@@ -107,7 +107,7 @@ async def test_a_copy_is_verified_before_it_becomes_the_only_one(tmp_path):
         data = content(log_of(nodes[0]))
         flip(log_of(nodes[0]), in_batch(nodes[0], 3))
         await copied(nodes, 1)
-        (holder,) = sealed(nodes[0])[0].members
+        (holder,) = sealed(nodes[0])[0].holders
         assert content(log_of(nodes[holder - 1])) == data
 
 

@@ -66,7 +66,7 @@ async def test_a_bad_sector_is_served_from_another_copy_and_written_again(
             while not (found := await fetch_once(nodes)):
                 pass
         assert found == [0, 1, 2]
-        await until(lambda: not sector.is_bad and len(nodes.partition().sealed[0].members) == 3)
+        await until(lambda: not sector.is_bad and len(nodes.partition().sealed[0].holders) == 3)
         assert nodes.log_path(2).read_bytes() == data
         assert nodes[2].disk.fault is None
 

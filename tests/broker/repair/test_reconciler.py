@@ -114,7 +114,7 @@ async def test_every_segment_leaves_a_leaving_node_even_an_empty_one(tmp_path):
         await write_segment(nodes)
         await one.proposer.propose(MarkLeaving(node_id=2, is_leaving=True))
         chain = one.image.topics_by_name["t"].partitions[0].sealed
-        await until(lambda: all(2 not in segment.members for segment in chain) and not logs_of(two))
+        await until(lambda: all(2 not in segment.holders for segment in chain) and not logs_of(two))
         assert await consume(one, 10) == VALUES
 
 

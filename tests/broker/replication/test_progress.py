@@ -1,10 +1,16 @@
 from __future__ import annotations
 
-from walrusmq.broker.replication.progress import FRAME_BYTES, MAX_FRAMES, MAX_UNACKNOWLEDGED_BYTES, RUN_BYTES, Progress
+from walrusmq.broker.replication.progress import (
+    FRAME_BYTES,
+    MAX_FRAMES,
+    MAX_UNACKNOWLEDGED_BYTES,
+    RUN_BYTES,
+    FollowerProgress,
+)
 
 
 def test_the_batches_of_all_segments_share_a_frame_with_one_run_each() -> None:
-    progress = Progress[str, int]()
+    progress = FollowerProgress[str, int]()
     for segment, position in (("a", 0), ("b", 50), ("a", 2)):
         progress.add(segment, position, b"xx", position + 2)
     frame = progress.next_frame(0.0)
@@ -16,7 +22,7 @@ def test_the_batches_of_all_segments_share_a_frame_with_one_run_each() -> None:
 
 
 def test_a_run_that_was_sent_never_grows() -> None:
-    progress = Progress[str, int]()
+    progress = FollowerProgress[str, int]()
     progress.add("a", 0, b"x", 1)
     sent = progress.next_frame(0.0)
     progress.add("a", 1, b"y", 2)
@@ -24,7 +30,7 @@ def test_a_run_that_was_sent_never_grows() -> None:
 
 
 def test_frames_are_limited_in_size_and_number_but_a_large_batch_travels() -> None:
-    progress = Progress[str, int]()
+    progress = FollowerProgress[str, int]()
     progress.add("a", 0, bytes(3 * FRAME_BYTES), 0)
     for number in range(100):
         progress.add("a", number, bytes(RUN_BYTES), number)
@@ -37,7 +43,7 @@ def test_frames_are_limited_in_size_and_number_but_a_large_batch_travels() -> No
 
 
 def test_the_lag_is_that_of_the_oldest_unanswered_frame() -> None:
-    progress = Progress[str, int]()
+    progress = FollowerProgress[str, int]()
     frames = []
     for now_s in (1.0, 2.0, 3.0):
         progress.add("a", 0, b"x", 0)
@@ -49,7 +55,7 @@ def test_the_lag_is_that_of_the_oldest_unanswered_frame() -> None:
 
 
 def test_giving_up_names_every_segment_with_bytes_and_ignores_late_answers() -> None:
-    progress = Progress[str, int]()
+    progress = FollowerProgress[str, int]()
     progress.add("sent", 0, bytes(MAX_UNACKNOWLEDGED_BYTES), 0)
     frame = progress.next_frame(0.0)
     progress.add("waiting", 0, b"x", 0)

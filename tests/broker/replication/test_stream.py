@@ -133,7 +133,7 @@ async def test_another_node_copies_the_segment_if_too_few_members_are_left(tmp_p
         await nodes.put(b"y" * 900_000)
         await nodes.kill(3)
         await nodes.has_members(1, 2)
-        assert set(nodes.partition().sealed[0].members) == {1, 2}
+        assert set(nodes.partition().sealed[0].holders) == {1, 2}
         assert nodes.log_path(1).read_bytes() == nodes.log_path(2).read_bytes()
 
 
@@ -145,7 +145,7 @@ async def test_a_cluster_that_grows_from_one_node_to_three_gains_its_copies(tmp_
         await nodes.start(3)
         await nodes.has_members(1, 2, 3)
         await nodes.put(b"together")
-        await until(lambda: all(len(each.members) == 3 for each in nodes.partition().sealed))
+        await until(lambda: all(len(each.holders) == 3 for each in nodes.partition().sealed))
         await nodes.kill(1)
         await nodes.has_members(2, 3)
         assert await nodes.read() == {0: b"alone", 1: b"together"}

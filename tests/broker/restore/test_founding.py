@@ -17,7 +17,7 @@ from support.transactional_producer import TransactionalProducer
 from support.waiting import until
 
 from walrusmq.broker.data_folder import DataFolderError
-from walrusmq.broker.groups.share.share_state import Run, ShareKey
+from walrusmq.broker.groups.share.share_state import ShareKey, StoredRun
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.object_store import snapshot_objects
@@ -101,14 +101,14 @@ async def test_a_share_group_comes_back_within_its_partitions(tmp_path):
         key = ShareKey("queue", old.image.topics_by_name["t"].id, 0)
         await old.coordinator.shares.reset("queue", {key[1:]: 0}, "")
         state, outcomes = await old.services.share_store().claim(key, 99), []
-        old.services.share_store().write(key, state.state_epoch, 0, [Run(1, 2, 2, 1)], outcomes.append)
+        old.services.share_store().write(key, state.state_epoch, 0, [StoredRun(1, 2, 2, 1)], outcomes.append)
         await until(lambda: outcomes == [None])
         await next_snapshot(old)
         await next_snapshot(old)
     async with restored_node(tmp_path) as new:
         await until(lambda: not new.coordinator.is_loading)
         state = await new.services.share_store().claim(key, new.led.get("t", 0).leader_epoch)
-        assert (state.start_offset, state.runs) == (0, [Run(1, 1, 2, 1)])
+        assert (state.start_offset, state.runs) == (0, [StoredRun(1, 1, 2, 1)])
 
 
 async def test_users_acls_and_quotas_come_back(tmp_path):
@@ -314,7 +314,7 @@ async def test_a_key_keeps_its_value_if_the_transaction_that_replaced_it_is_abor
         await configure(old, "", **{"remote.snapshot.interval.ms": "0"})
 
         async with restored_node(tmp_path, log_cleaner_backoff_ms=10**6) as new, await Wire.to(new) as other:
-            await until(lambda: all(each.members for each in new.led.get("c", 0).chain.sealed))
+            await until(lambda: all(each.holders for each in new.led.get("c", 0).chain.sealed))
             assert b"second" in [each.value for each in await read_compacted(other, "c")]
         await seal(old, "c")
         await old.partitions.cleaner.compact_all()

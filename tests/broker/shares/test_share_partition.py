@@ -206,11 +206,11 @@ class World:
             if self.model.entries[at].state is State.AVAILABLE:
                 self.model.finish(at, State.DONE)
 
-    def bury(self, _: str) -> None:
+    def finish_dead_letters(self, _: str) -> None:
         dead = [at for at, each in enumerate(self.model.entries) if each.state in (State.REJECTED, State.EXHAUSTED)]
         assert self.state.has_dead == bool(dead)
         assert [at for at, _, _ in self.state.dead(5)] == dead[:5]
-        self.state.bury(dead[:5])
+        self.state.finish_dead_letters(dead[:5])
         for at in dead[:5]:
             self.model.finish(at, State.DONE)
 
@@ -223,7 +223,15 @@ class World:
                 each.state = State.EXHAUSTED
 
     def run(self) -> None:
-        steps = [self.acquire, self.acknowledge, self.leave, self.wait, self.skip, self.bury, self.restart]
+        steps = [
+            self.acquire,
+            self.acknowledge,
+            self.leave,
+            self.wait,
+            self.skip,
+            self.finish_dead_letters,
+            self.restart,
+        ]
         self.stored = 0, self.state.stored()
         for step in self.chance.choices(steps, [20, 10, 3, 5, 1, 5, 1], k=400):
             step(self.chance.choice("abc"))

@@ -71,7 +71,7 @@ async def test_a_parked_batch_and_a_queued_marker_follow_their_partition(
         await nodes.create(not_coordinating(nodes, producer)[0], **{"walrus.rotation": "on"})
         await nodes.put(b"plain")
         first, asked = nodes.leader, []
-        monkeypatch.setattr(first.services.transaction_traffic().tickets, "request", lambda *it: asked.append(it))
+        monkeypatch.setattr(first.services.transaction_peers().tickets, "request", lambda *it: asked.append(it))
         request = producer.request("t", b"parked")
         async with await Wire.to(first) as wire:
             wire.send(request, producer.version)
@@ -83,7 +83,7 @@ async def test_a_parked_batch_and_a_queued_marker_follow_their_partition(
         partition = second.led.get("t", 0)
         partition.hold()
         marker = Marker(producer.id, producer.epoch + 1, 0, is_commit=True)
-        assert second.services.transaction_traffic().markers.append(partition, marker, outcomes.append) is not None
+        assert second.services.transaction_peers().markers.append(partition, marker, outcomes.append) is not None
         await roll(list(nodes.values()), "t", first.node_id)
         await until(lambda: outcomes)
         assert (outcomes, await producer.route.committed("t")) == ([None], [b"plain", b"parked"])
@@ -136,7 +136,7 @@ async def test_without_a_coordinator_nothing_is_written_and_nothing_is_aborted(
         await nodes.create(not_coordinating(nodes, producer)[0], partitions=2)
         await producer.put("t", b"open")
         leader, coordinator = nodes.leader, producer.coordinator()
-        checker = leader.services.transaction_traffic().overdue
+        checker = leader.services.transaction_peers().overdue
         await checker.check()
         await nodes.kill(coordinator)
         async with await Wire.to(leader) as wire:
@@ -162,7 +162,7 @@ async def test_a_hanging_transaction_is_aborted_once_it_is_overdue(
     async with running_node(tmp_path) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t")
         await open_without_coordinator(node, 999)
-        await node.services.transaction_traffic().overdue.check()
+        await node.services.transaction_peers().overdue.check()
         assert (await Route([node]).fetch("t", 0)).last_stable_offset == 0
     monkeypatch.setattr(overdue, "OVERDUE_MS", 0)
     monkeypatch.setattr(overdue, "CHECK_S", 0.01)

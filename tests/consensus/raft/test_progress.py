@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from walrusmq.consensus.raft.progress import MAX_IN_FLIGHT_BYTES, MAX_IN_FLIGHT_MESSAGES, Progress, Stage
+from walrusmq.consensus.raft.progress import MAX_IN_FLIGHT_BYTES, MAX_IN_FLIGHT_MESSAGES, PeerProgress, Stage
 
 index = st.integers(0, 40)
 event = st.one_of(
@@ -19,7 +19,7 @@ event = st.one_of(
 
 @given(st.lists(event, max_size=60))
 def test_the_match_index_never_decreases_and_stays_below_the_next_index(events: list[tuple[str, int, int]]) -> None:
-    progress = Progress(next_index=20, now_s=0.0)
+    progress = PeerProgress(next_index=20, now_s=0.0)
     for what, first, second in events:
         matched = progress.match_index
         if what == "send" and progress.may_send():
@@ -38,7 +38,7 @@ def test_the_match_index_never_decreases_and_stays_below_the_next_index(events: 
 
 @given(st.lists(st.integers(0, MAX_IN_FLIGHT_BYTES), min_size=1, max_size=200))
 def test_the_window_is_bounded_and_answers_open_it_again(sizes: list[int]) -> None:
-    progress = Progress(next_index=1, now_s=0.0)
+    progress = PeerProgress(next_index=1, now_s=0.0)
     progress.matched(0)
     assert progress.stage is Stage.REPLICATE
     sent: list[int] = []
@@ -56,7 +56,7 @@ def test_the_window_is_bounded_and_answers_open_it_again(sizes: list[int]) -> No
 
 
 def test_a_probe_waits_for_its_answer() -> None:
-    progress = Progress(next_index=5, now_s=0.0)
+    progress = PeerProgress(next_index=5, now_s=0.0)
     progress.sent(7, 10, 1)
     assert not progress.may_send()
     progress.refused(4, 2)
@@ -65,7 +65,7 @@ def test_a_probe_waits_for_its_answer() -> None:
 
 
 def test_a_late_refusal_changes_nothing() -> None:
-    progress = Progress(next_index=5, now_s=0.0)
+    progress = PeerProgress(next_index=5, now_s=0.0)
     progress.matched(4)
     assert not progress.refused(3, 0)
     assert progress.stage is Stage.REPLICATE
@@ -73,7 +73,7 @@ def test_a_late_refusal_changes_nothing() -> None:
 
 
 def test_a_match_below_the_snapshot_does_not_end_its_transfer() -> None:
-    progress = Progress(next_index=5, now_s=0.0)
+    progress = PeerProgress(next_index=5, now_s=0.0)
     progress.needs_snapshot(10)
     assert not progress.matched(3)
     assert not progress.may_send()

@@ -192,7 +192,7 @@ async def test_a_sealed_segment_has_exact_facts(tmp_path: Path) -> None:
         sizes += len(raw)
         partition.append(memoryview(raw), NOW_MS)
     sealed = await roll(partition, image)
-    assert (sealed.id, sealed.leader, sealed.leader_epoch, sealed.members) == (1, 1, 0, (1,))
+    assert (sealed.id, sealed.leader, sealed.leader_epoch, sealed.holders) == (1, 1, 0, (1,))
     assert (sealed.first_offset, sealed.end_offset, sealed.size_bytes) == (0, 6, sizes)
     assert (sealed.max_timestamp, sealed.max_timestamp_offset) == (9, 0)
     empty = await roll(partition, image)

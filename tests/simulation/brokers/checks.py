@@ -283,7 +283,7 @@ class Checks:
         """The machine has each segment for which the image names its node."""
         for topic, index, partition in self.image.partitions():
             for segment in partition.sealed:
-                if machine.node_id in segment.members and (path := log_path(topic, index, segment)).startswith(below):
+                if machine.node_id in segment.holders and (path := log_path(topic, index, segment)).startswith(below):
                     self._check_copy(machine, path, segment)
 
     def check_store(self) -> None:
@@ -355,11 +355,11 @@ class Checks:
         if old is not None and (old.first_offset, old.end_offset) != (new.first_offset, new.end_offset):
             self.fail(SEALED_COUNTS, f"{old} has become {new}")
         is_new_log = old is None or old.generation != new.generation
-        if is_new_log and new.size_bytes and len(new.members) < self._world.plan.min_insync:
+        if is_new_log and new.size_bytes and len(new.holders) < self._world.plan.min_insync:
             self.fail(ENOUGH_COPIES, f"{topic.name}/{index} has {new}")
-        for node_id in new.members if new.size_bytes else ():
+        for node_id in new.holders if new.size_bytes else ():
             machine = self._machines[node_id]
-            if machine.node_id == node_id and (is_new_log or node_id not in old.members):  # else it was replaced
+            if machine.node_id == node_id and (is_new_log or node_id not in old.holders):  # else it was replaced
                 damaged = self.damaged.setdefault(machine.number, set())
                 if machine.number in self._unregistered:
                     damaged.add(path)

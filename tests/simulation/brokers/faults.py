@@ -308,7 +308,7 @@ class Faults:
             (log_path(topic, index, segment), segment)
             for topic, index, partition in self._world.checks.image.partitions()
             for segment in partition.sealed
-            if machine.node_id in segment.members and segment.size_bytes
+            if machine.node_id in segment.holders and segment.size_bytes
         ]
         if not held or self._world.lacking() is not None or not self._may_lose_disk():
             return False

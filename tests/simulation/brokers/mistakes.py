@@ -65,7 +65,7 @@ def play(script: Script, edits: tuple[Edit, ...] = (), show: Callable[[str], Non
     return "", ""
 
 
-ANSWERS = "broker.replication.answers:Answers"
+CLOSE_HANDLER = "broker.replication.close_requests:CloseHandler"
 FAILOVER = "broker.replication.failover:Failover"
 FOLLOWERS = "broker.replication.followers:Followers"
 IMAGE = "broker.metadata.image_state:ImageState"
@@ -74,12 +74,12 @@ IGNORES_RESTARTS = Edit(
     "broker.metadata.command_checks:check_confirmed", "not image.is_current(each.node_id, each.incarnation)", "False"
 )
 ANY_MEMBER_CLOSES = Edit(
-    "broker.replication.closing:closers",
+    "broker.replication.failover_end:closers",
     "(members.witnesses, members.trusted, members.intact, members.registered)",
     "[members.registered]",
 )
 ONE_DISKS_WORD = Edit(
-    "broker.replication.closing:members_of", "image.current_members(partition)", "image.trusted_members(partition)"
+    "broker.replication.failover_end:members_of", "image.current_members(partition)", "image.trusted_members(partition)"
 )
 
 OPEN_SEGMENTS = (
@@ -88,10 +88,12 @@ OPEN_SEGMENTS = (
         scenarios.a_witness_lags_behind_the_fence,
         checks.KEEPS_OFFSET,
         (
-            Edit(f"{ANSWERS}.answer_in_time", "image.applied_index >= request.applied_index", "True"),
-            Edit(f"{ANSWERS}.stopped_copy", "self._image.is_fenced(partition)", "True"),
+            Edit(f"{CLOSE_HANDLER}.answer_in_time", "image.applied_index >= request.applied_index", "True"),
+            Edit(f"{CLOSE_HANDLER}.stopped_copy", "self._image.is_fenced(partition)", "True"),
             Edit(
-                f"{ANSWERS}.stopped_copy", "follower.stop()", "follower.is_stopped = self._image.is_fenced(partition)"
+                f"{CLOSE_HANDLER}.stopped_copy",
+                "follower.stop()",
+                "follower.is_stopped = self._image.is_fenced(partition)",
             ),
             ANY_MEMBER_CLOSES,
         ),
@@ -155,7 +157,7 @@ OPEN_SEGMENTS = (
         checks.KEEPS_OFFSET,
         (
             Edit(
-                "broker.replication.stream:SharedSegment.lose",
+                "broker.replication.stream:ReplicatedSegment.lose",
                 "self.lost.add(node_id)",
                 "self.lost.add(node_id); del self._acknowledged[node_id]; "
                 "self.copied = min(self._acknowledged.values(), default=self.copied); "
@@ -173,7 +175,7 @@ OPEN_SEGMENTS = (
         "holders don't sync",
         scenarios.the_leader_and_a_follower_die,
         checks.HOLDERS,
-        (Edit(f"{ANSWERS}.answer", "await follower.finish(question.size_bytes)", "pass"),),
+        (Edit(f"{CLOSE_HANDLER}.answer", "await follower.finish(question.size_bytes)", "pass"),),
     ),
     Mistake(
         "a seal ignores a holder's restart",
@@ -187,7 +189,7 @@ OPEN_SEGMENTS = (
         WRITABLE,
         (
             Edit(
-                "broker.replication.closing:is_enough",
+                "broker.replication.failover_end:is_enough",
                 "all(node_id in answered for node_id in members.registered)",
                 "False",
             ),
@@ -211,8 +213,8 @@ OPEN_SEGMENTS = (
         scenarios.a_node_fails_in_a_crowd,
         crowd.STEADY,
         (
-            Edit("broker.replication.questions:Questions._send", "if response.has_advanced:", "if False:"),
-            Edit(f"{ANSWERS}._begin", "(segment, closer, work)", "object()"),
+            Edit("broker.replication.close_requests:CloseRequests._send", "if response.has_advanced:", "if False:"),
+            Edit(f"{CLOSE_HANDLER}._begin", "(segment, closer, work)", "object()"),
             Edit("segments.follower.offers:Offers.take", "if snapshot and self", "if False and self"),
             Edit("broker.partitions.rollovers:Rollovers.__init__", "CLOSES_AT_ONCE", "10_000"),
         ),
@@ -346,7 +348,11 @@ TRANSACTIONS = tuple(
         (
             "a leader aborts while a coordinator is down",
             transactions.ATOMIC,
-            Edit("broker.transactions.overdue:Overdue._ask_all", "if missing and not all(claims):", "if False:"),
+            Edit(
+                "broker.transactions.overdue:HangingTransactions._ask_all",
+                "if missing and not all(claims):",
+                "if False:",
+            ),
         ),
         (
             "a rollover forgets open transactions",

@@ -295,7 +295,7 @@ class StoreWorld(BrokerWorld):
             copies = len(line.machines) if self.plot.local_retention_bytes is None and not line.given else 0
             for each in line.segments():
                 is_stored = self._is_intact(each.stored_key) and each.stored_key.startswith(line.image.store.folder)
-                if not is_stored or len(each.members) < copies:
+                if not is_stored or len(each.holders) < copies:
                     yield f"{line.machines} has {each}"
 
     def _snapshots(self, line: Line) -> list[str]:
@@ -380,7 +380,7 @@ class StoreWorld(BrokerWorld):
     def lose_small_objects(self, _: Line) -> None:
         """A rule expires the owner, the markers and the turns."""
         for key in [key for key in self.bucket.objects if not re.search("/(segments|snapshots)/", key)]:
-            segments = [each for line in self.lines for each in line.segments() if not each.members]
+            segments = [each for line in self.lines for each in line.segments() if not each.holders]
             if all(self._is_intact(each.stored_key) for each in segments):
                 del self.bucket.objects[key]
         self._await_snapshots()
@@ -388,7 +388,7 @@ class StoreWorld(BrokerWorld):
     def lose_bucket(self, _: Line) -> None:
         """Only while the nodes have everything."""
         if self.plot.local_retention_bytes is None and all(
-            each.members for one in self.lines for each in one.segments()
+            each.holders for one in self.lines for each in one.segments()
         ):
             self.bucket.objects.clear()
             self._await_snapshots()

@@ -307,13 +307,13 @@ class BrokerWorld:
                 return f"{topic.name}/{index} has {partition.open}"
             for segment in partition.sealed:
                 path = log_path(topic, index, segment)
-                holders = [each for each in segment.members if self.checks.has_copy(machines[each], path, segment)]
+                holders = [each for each in segment.holders if self.checks.has_copy(machines[each], path, segment)]
                 if self.plan.copies == 1 and any(self.damage.has_harmed(each, path) for each in machines.values()):
                     continue  # it was lost while its seal was on the way
                 needed = 0 if segment.stored_key and not topic.name.startswith("__") else self.plan.copies
                 if segment.size_bytes and self.plan.local_retention_bytes is not None and not segment.stored_key:
                     return f"{topic.name}/{index} {segment} isn't stored"
-                if segment.size_bytes and not len(segment.members) == len(holders) >= needed:
+                if segment.size_bytes and not len(segment.holders) == len(holders) >= needed:
                     return f"nodes {holders} have {topic.name}/{index} {segment}"
         return None
 
@@ -323,7 +323,7 @@ class BrokerWorld:
         for machine in self.in_service:
             transfers = machine.node.partitions.sealed.transfers
             for topic, index, partition in image.partitions():
-                needed = {log_path(topic, index, each) for each in partition.sealed if machine.node_id in each.members}
+                needed = {log_path(topic, index, each) for each in partition.sealed if machine.node_id in each.holders}
                 needed.add(opened := log_path(topic, index, partition.open))
                 for path, file in machine.disk.files(opened.rpartition("/")[0]):
                     if path.endswith(".log") and file.cached and path not in needed:

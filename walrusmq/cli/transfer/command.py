@@ -13,7 +13,7 @@ from walrusmq.cli.commands import Failed, command, count, json_option, show_resu
 
 if TYPE_CHECKING:
     from walrusmq.cli.transfer.passes import Transfer
-    from walrusmq.cli.transfer.progress import Progress
+    from walrusmq.cli.transfer.progress import CopyProgress
 
 EXAMPLES = """
     walrusmq copy orders --from kafka:9092             # into the cluster on this machine
@@ -57,7 +57,7 @@ async def copy(
     record is lost or doubled. It exits with 0 only if the target equals the source.
     """
     from walrusmq.cli.transfer.passes import Transfer
-    from walrusmq.cli.transfer.progress import Progress
+    from walrusmq.cli.transfer.progress import CopyProgress
     from walrusmq.cli.transfer.sides import Side
     from walrusmq.client.admin import CLUSTER_DEFAULT
 
@@ -66,7 +66,11 @@ async def copy(
     if groups and no_groups:
         raise click.UsageError("--group and --no-groups contradict each other")
     source_servers, target_servers = _servers()
-    source, target, progress = Side("source", "from", source_servers), Side("target", "to", target_servers), Progress()
+    source, target, progress = (
+        Side("source", "from", source_servers),
+        Side("target", "to", target_servers),
+        CopyProgress(),
+    )
     names = () if no_groups else set(groups) or None
     transfer = Transfer(source, target, topics, names, replicas or CLUSTER_DEFAULT, progress)
     try:
@@ -104,7 +108,7 @@ def _servers() -> tuple[str, str]:
     return found[0], found[1]
 
 
-async def _follow(transfer: Transfer, progress: Progress) -> None:
+async def _follow(transfer: Transfer, progress: CopyProgress) -> None:
     """Follow until a stop signal. A second one interrupts the pass that is under way."""
     stop = asyncio.Event()
     following = asyncio.create_task(transfer.follow(stop))

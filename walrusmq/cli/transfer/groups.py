@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping
 
 from walrusmq.cli.transfer.journal import Journal
 from walrusmq.cli.transfer.partitions import PartitionCopy
-from walrusmq.cli.transfer.progress import Progress
+from walrusmq.cli.transfer.progress import CopyProgress
 from walrusmq.cli.transfer.sides import Side, SideFailed, for_each
 from walrusmq.client.admin import HAS_MEMBERS
 from walrusmq.client.metadata import TopicPartition
@@ -19,7 +19,7 @@ class Groups:
     """The groups that have offsets in the copied topics. ``names`` limits them; None means all."""
 
     def __init__(
-        self, names: Collection[str] | None, source: Side, target: Side, journal: Journal, progress: Progress
+        self, names: Collection[str] | None, source: Side, target: Side, journal: Journal, progress: CopyProgress
     ) -> None:
         self.copied: dict[str, Offsets] = {}
         """The offsets that groups have on the target because of this copy."""

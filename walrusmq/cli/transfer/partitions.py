@@ -16,7 +16,7 @@ from walrusmq.cli.commands import Failed, count
 from walrusmq.cli.transfer.journal import Journal
 from walrusmq.cli.transfer.keys import deleted_keys
 from walrusmq.cli.transfer.marks import Key, Mark
-from walrusmq.cli.transfer.progress import Progress
+from walrusmq.cli.transfer.progress import CopyProgress
 from walrusmq.cli.transfer.sides import Side, SideFailed
 from walrusmq.client.encoding import FIELDS, NO_HEADERS, RECORD_OVERHEAD_BYTES, Unsent, encode_batch, pack_headers
 from walrusmq.client.errors import BrokerError, ClientError
@@ -59,7 +59,7 @@ class PartitionCopy:
     """One partition on both sides. The journal has a mark for it."""
 
     def __init__(
-        self, topic: TopicPair, number: int, source: Side, target: Side, journal: Journal, progress: Progress
+        self, topic: TopicPair, number: int, source: Side, target: Side, journal: Journal, progress: CopyProgress
     ) -> None:
         self.where = TopicPartition(topic.name, number)
         self.key: Key = topic.key(number)

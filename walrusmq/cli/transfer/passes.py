@@ -12,7 +12,7 @@ from walrusmq.cli.transfer import journal
 from walrusmq.cli.transfer.groups import Groups, Offsets
 from walrusmq.cli.transfer.marks import Mark
 from walrusmq.cli.transfer.partitions import SPOILT, START_AGAIN, PartitionCopy, spoilt_in_words
-from walrusmq.cli.transfer.progress import Progress
+from walrusmq.cli.transfer.progress import CopyProgress
 from walrusmq.cli.transfer.sides import Side, SideFailed, for_each
 from walrusmq.cli.transfer.topics import Keeping, TopicPair, check_partitions, copy_settings, make_room
 from walrusmq.client.descriptions import TopicDescription
@@ -42,7 +42,7 @@ class Transfer:
         topics: Collection[str],
         groups: Collection[str] | None,
         replicas: int,
-        progress: Progress,
+        progress: CopyProgress,
     ) -> None:
         self.topics: dict[str, TopicPair] = {}
         self._source = source

@@ -23,7 +23,7 @@ MAX_NOTES = 10_000
 """How many different notes are remembered. Further ones are still printed."""
 
 
-class Progress:
+class CopyProgress:
     """Everything here goes to standard error."""
 
     def __init__(self) -> None:

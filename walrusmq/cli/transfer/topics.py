@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from walrusmq.cli.commands import Failed, count
 from walrusmq.cli.transfer.marks import Key
-from walrusmq.cli.transfer.progress import Progress
+from walrusmq.cli.transfer.progress import CopyProgress
 from walrusmq.cli.transfer.sides import Side, SideFailed
 from walrusmq.client.descriptions import Config, TopicDescription
 from walrusmq.protocol.error_codes import ErrorCode
@@ -83,7 +83,7 @@ def check_partitions(source: TopicDescription, target: TopicDescription) -> None
 
 
 async def make_room(
-    target: Side, topic: TopicDescription, existing: TopicDescription | None, replicas: int, progress: Progress
+    target: Side, topic: TopicDescription, existing: TopicDescription | None, replicas: int, progress: CopyProgress
 ) -> TopicDescription:
     """Create the topic on the target, or add the partitions that it lacks."""
     name, partitions = topic.name, len(topic.partitions)
@@ -102,7 +102,7 @@ async def make_room(
     return made
 
 
-async def copy_settings(source: Side, target: Side, name: str, progress: Progress) -> None:
+async def copy_settings(source: Side, target: Side, name: str, progress: CopyProgress) -> None:
     """Give the target's topic the source's settings, except for those that it has set itself."""
     theirs = await source.call(source.describe_configs(name))
     ours = await target.retried(f"asking for the settings of {name}", lambda: target.describe_configs(name))

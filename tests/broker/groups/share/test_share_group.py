@@ -8,7 +8,15 @@ from walrusmq.broker.groups.assigned.turns import Request
 from walrusmq.broker.groups.consumer.consumer_requests import Client
 from walrusmq.broker.groups.members import GroupLimits, GroupsMemory
 from walrusmq.broker.groups.share import share_requests
-from walrusmq.broker.groups.share.share_state import MAX_RUNS, Claim, RecordState, Run, ShareState, Update, pack_runs
+from walrusmq.broker.groups.share.share_state import (
+    MAX_RUNS,
+    Claim,
+    RecordState,
+    ShareState,
+    StoredRun,
+    Update,
+    pack_runs,
+)
 from walrusmq.protocol.errors import ErrorCode, FencedStateEpoch, GroupMaxSizeReached, InvalidRequest, NotCoordinator
 from walrusmq.protocol.messages.share_group_heartbeat import ShareGroupHeartbeatRequest
 
@@ -97,13 +105,16 @@ def test_states_are_bounded(count, error):
     world = World(1, limits=GroupLimits(memory=GroupsMemory(200_000)))
     beat(world, "a")
     epoch = run(world, world.group.apply(FIRST, Claim(0))).state_epoch
-    update = Update(epoch, 1, 0, pack_runs([Run(0, 0, 0, 1)]) * count)
+    update = Update(epoch, 1, 0, pack_runs([StoredRun(0, 0, 0, 1)]) * count)
     assert isinstance(run(world, world.group.apply(FIRST, update)), error)
     world.unload()
 
 
 def test_the_lag_counts_what_exists_and_isnt_done():
-    runs = [Run(at, at + 1, state, 1) for at, state in zip((10, 12, 14, 16), RecordState, strict=True)]
+    runs = [StoredRun(at, at + 1, state, 1) for at, state in zip((10, 12, 14, 16), RecordState, strict=True)]
     state = ShareState(1, start_offset=10, packed_runs=pack_runs(runs))
     assert [state.lag(*ends) for ends in ((0, 20), (13, 20), (0, 17), (0, 5), (20, 20))] == [6, 4, 4, 0, 0]
-    assert (state.cut_at(13).runs, state.cut_at(5)) == ([runs[0], Run(12, 12, 2, 1)], ShareState(1, start_offset=5))
+    assert (state.cut_at(13).runs, state.cut_at(5)) == (
+        [runs[0], StoredRun(12, 12, 2, 1)],
+        ShareState(1, start_offset=5),
+    )

@@ -2,7 +2,7 @@ from __future__ import annotations
 
 import pytest
 
-from walrusmq.broker.replication.closing import End, Members, safe_end, why_waiting
+from walrusmq.broker.replication.failover_end import End, Members, safe_end, why_waiting
 
 ALL = (1, 2, 3)
 

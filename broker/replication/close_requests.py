@@ -1,4 +1,8 @@
-"""This node's part when another one closes a segment: it says where its copy ends, completes it, or takes an offer."""
+"""Both ends of the CloseSegments request, which a leader's seal and a failover send to the segment's members.
+
+There are three questions. DESCRIBE: where does your copy end? HOLD: complete it to this size, and sync it.
+OFFER: will you be a member of the next segment?
+"""
 
 from __future__ import annotations
 
@@ -8,6 +12,7 @@ import struct
 from collections.abc import Callable
 from functools import partial
 
+from walrusmq.broker.cluster.peer_handlers import CallPeer
 from walrusmq.broker.metadata.image import PartitionImage, TopicImage
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.segment_offers import Offer, take_offer
@@ -29,6 +34,7 @@ from walrusmq.protocol.messages.internal.close_segments import (
     Step,
 )
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
+from walrusmq.runtime.batcher import NodeBatcher
 from walrusmq.runtime.tasks import SharedWork
 from walrusmq.segments.follower.follower_log import FollowerLog, GotBadBytes
 from walrusmq.segments.log.partition_folder import LOG, PRODUCERS
@@ -43,14 +49,23 @@ logger = logging.getLogger("walrusmq.replication")
 BORROW_S = 1.0
 """How long another member has to send its producer state."""
 MAX_QUESTIONS = 500
+"""The most that this node answers in one request."""
 LONGEST_MS = 60_000
 """The limit on the wait for an answer."""
+MAX_SENT_QUESTIONS = 50
+"""The most that this node sends in one request. Each may carry the state of thousands of producers."""
+TRAVEL_MS = 100
+"""What the network may add to the time that a follower has."""
+REPORTS = 4
+"""How often a busy node reports its progress in that time."""
+ASK_AGAIN_S = 0.005
+"""A node that is stopping answers at once that it isn't done."""
 
 _UNFINISHED = Answer(error_code=ErrorCode.REQUEST_TIMED_OUT, error_message="it is still at work")
 
 
-class Answers:
-    """Used on the event loop."""
+class CloseHandler:
+    """Does this node's part in closing a segment. A copy takes no more from the leader once its end was told."""
 
     def __init__(
         self, parts: NodeParts, store: SegmentStore, reads: CopyReads, log_config: Callable[[TopicImage], LogConfig],
@@ -192,6 +207,63 @@ class Answers:
                 await self._reads.doubt(source, name)
             if failure is not None:
                 raise KafkaStorageError(str(failure))
+
+
+class CloseRequests:
+    """Asks nodes for their part in closing a segment. The questions of many partitions share a request.
+
+    It waits for an answer as long as the node makes progress, so a long queue at its disk is no failure.
+    """
+
+    def __init__(
+        self, parts: NodeParts, call_peer: CallPeer, handler: CloseHandler, max_lag_ms: Callable[[], int]
+    ) -> None:
+        self._image = parts.image
+        self._call_peer = call_peer
+        self._handler = handler
+        self._max_lag_ms = max_lag_ms
+        self._batchers = {int(step): NodeBatcher(self._send, MAX_SENT_QUESTIONS) for step in Step}
+        """By step, so that a slow step doesn't hold up a quick one."""
+        self._advanced_s: dict[int, float] = {}
+        """When each node last reported that its disk gets work done."""
+
+    async def ask(self, node_id: int, question: Question) -> Answer:
+        """Ask any node, even this one. If it makes no progress for the time that a follower has, that is the error."""
+        loop = asyncio.get_running_loop()
+        asked_s = loop.time()
+        while loop.time() < (until_s := self._deadline_s(node_id, asked_s)):
+            try:
+                async with asyncio.timeout_at(until_s):
+                    answer = await self._batchers[question.step].call(node_id, question)
+            except TimeoutError:
+                continue  # the deadline may have moved
+            except TransportError as error:
+                return Answer(error_code=ErrorCode.BROKER_NOT_AVAILABLE, error_message=str(error))
+            if answer.error_code != ErrorCode.REQUEST_TIMED_OUT or not self._image.is_live(node_id):
+                return answer
+            await asyncio.sleep(ASK_AGAIN_S)
+        return Answer(error_code=ErrorCode.REQUEST_TIMED_OUT, error_message="it didn't answer in time")
+
+    def _deadline_s(self, node_id: int, asked_s: float) -> float:
+        since_s = max(asked_s, self._advanced_s.get(node_id, asked_s))
+        return min(since_s + self._patience_ms / 1000, asked_s + LONGEST_MS / 1000)
+
+    @property
+    def _patience_ms(self) -> int:
+        return min(self._max_lag_ms(), LONGEST_MS) + TRAVEL_MS
+
+    async def _send(self, node_id: int, questions: list[Question]) -> list[Answer]:
+        request = CloseSegmentsRequest(
+            applied_index=self._image.applied_index, timeout_ms=self._patience_ms // REPORTS, questions=questions
+        )
+        here = partial(self._handler.answer_in_time, closer=node_id)
+        try:
+            response: CloseSegmentsResponse = await self._call_peer(node_id, request, self._patience_ms, here)
+        except KafkaError as error:
+            return [Answer(error_code=error.code, error_message=str(error))] * len(questions)
+        if response.has_advanced:
+            self._advanced_s[node_id] = asyncio.get_running_loop().time()
+        return response.answers
 
 
 def _whole_batches(data: bytearray) -> int:
