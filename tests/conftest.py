@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 from interop.compat.programs import Workshop
-from support import through_gateway
+from support import seeds, through_gateway
 from support.waiting import PATIENCE_S
 
 import walrusmq
@@ -44,6 +44,8 @@ def pytest_configure(config: pytest.Config) -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)
     if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
         signal.signal(signal.SIGHUP, lambda *_: None)
+    marks = config.getoption("markexpr")
+    seeds.has_soak_seeds = "not soak" not in marks.split(" and ") or " or " in marks
     sys.dont_write_bytecode = False
     if not hasattr(config, "workerinput"):
         for part in Path(walrusmq.__path__[0]).iterdir():

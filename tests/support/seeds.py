@@ -6,7 +6,11 @@ from typing import Any
 
 import pytest
 
+has_soak_seeds = True
+"""False if this run leaves soak tests out: collecting their seeds would take longer than collecting all other tests."""
+
 
 def seeds(quick: int, soak: int, *known: int) -> list[Any]:
     """The first ``quick`` seeds, those ``known`` to have found bugs, and in soak runs all up to ``soak``."""
-    return [*range(quick), *known, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(quick, soak))]
+    more = range(quick, soak if has_soak_seeds else quick + 1)  # without any parameter, pytest would report a skip
+    return [*range(quick), *known, *(pytest.param(seed, marks=pytest.mark.soak) for seed in more)]
