@@ -51,7 +51,10 @@ WHAT = "be used"
 
 
 class ObjectStore:
-    """Used on the event loop. Raises SettingError if obstore is missing, or the URL is unsafe."""
+    """Owns the parts that use the object store, runs their periodic work, and passes applied commands on to them.
+
+    Making one raises SettingError if obstore is missing, or the URL is unsafe.
+    """
 
     def __init__(
         self, parts: NodeParts, store: SegmentStore, partitions: PartitionServices, data_dir: str, bucket: Bucket | None

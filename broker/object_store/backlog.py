@@ -34,7 +34,10 @@ WHAT = "keep up"
 
 
 class Backlog:
-    """Knows all sealed segments that wait for the store, and this node's open ones. Used on the event loop."""
+    """Measures how old the oldest record is that isn't in the store, and stores what it can before a stop.
+
+    It counts the cluster's sealed segments, and the open ones that this node leads.
+    """
 
     def __init__(self, parts: NodeParts, partitions: PartitionServices, health: Health) -> None:
         self._parts = parts
@@ -53,7 +56,7 @@ class Backlog:
 
     @property
     def age_s(self) -> float:
-        """That of the oldest unstored record, as of the last `measure`. 0 if there is none."""
+        """The age of the oldest unstored record, as of the last `measure`. 0 if there is none."""
         return 0 if self._oldest_ms is None else max(0, self._parts.clock.now_ms() - self._oldest_ms) / 1000
 
     def catch_up(self) -> None:
@@ -67,7 +70,10 @@ class Backlog:
                 self._sealed_since_ms.setdefault(name, self._open_since_ms.get(name, self._parts.clock.now_ms()))
 
     async def _scan(self, _: None) -> None:
-        """A segment's age isn't recorded, so its newest timestamp stands in. A compacted one may have been stored."""
+        """Find the unstored segments. The metadata doesn't have their age, so their newest timestamp stands in.
+
+        A compacted one counts from now, since its records may be in the store with an earlier generation.
+        """
         now_ms = self._parts.clock.now_ms()
         async for each in self._parts.slicer.each(sealed_segments(self._image)):
             if each is not None and self._waits(each):
@@ -85,7 +91,7 @@ class Backlog:
             yield each if each.config.is_stored and each.log.position and each.topic != TRANSACTIONS_TOPIC else None
 
     async def measure(self) -> None:
-        """Internal topics' open segments don't count: the age of the last snapshot is theirs."""
+        """Update `age_s`. Open segments of internal topics don't count, because the snapshot's age covers them."""
         slicer, sealed = self._parts.slicer, self._sealed_since_ms
         self._open_since_ms = {
             SegmentName(each.topic_id, each.index, each.log.segment.id): each.log.started_ms

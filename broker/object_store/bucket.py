@@ -161,7 +161,7 @@ def without_secrets(text: str, secrets: Sequence[str]) -> str:
 
 
 class _Obstore:
-    """See `Bucket`."""
+    """The `Bucket` for S3, Azure, Google Cloud Storage and folders. All of obstore's errors become StoreErrors."""
 
     def __init__(self, url: str, settings: Settings) -> None:
         self._url = url.rstrip("/")

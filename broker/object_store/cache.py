@@ -54,7 +54,11 @@ class CachedBlock:
 
 
 class BlockCache:
-    """Used on the event loop. It never takes more than half of the room that the disk has for it."""
+    """Keeps downloaded blocks in files, and decides which ones make room for others.
+
+    A block gets its room from `reserve` before it is downloaded. The cache stays within ``remote.storage.cache.bytes``
+    and half of the disk's free space, unless a single block is larger.
+    """
 
     def __init__(self, shared: StoreResources, folder: str, max_bytes: Callable[[], int]) -> None:
         self._shared = shared

@@ -56,7 +56,11 @@ def named_objects(image: ClusterImage, folder: str) -> Steps[dict[str, LocalSegm
 
 
 class Claim:
-    """Nothing is deleted, here or on a node, without a turn that was taken after the decision. Used on the loop."""
+    """Finds or makes the cluster's folder in the store, and makes sure that no other cluster uses it.
+
+    Between the decision to delete an object or a node's copy and the deletion itself, the cluster takes a turn (see
+    ``turns``). So a clone of its disks never deletes what this cluster needs.
+    """
 
     def __init__(self, parts: NodeParts, bucket: Bucket, health: Health) -> None:
         self._parts = parts
@@ -100,7 +104,10 @@ class Claim:
             raise _as_store_error(error) from None
 
     async def confirm(self, index: int) -> str:
-        """Shut out all clones that lack this entry of the metadata log. Returns the folder. Raises StoreError."""
+        """Take a turn, unless one was taken since this entry of the metadata log. Returns the folder.
+
+        No clone that lacks the entry can use the folder then. Raises StoreError.
+        """
         while self._confirmed[0] != self._image.store.folder or self._confirmed[1] < index:
             await self._work.outcome("taking a turn in the object store", self._take_turn)
         return self._confirmed[0]
@@ -201,7 +208,7 @@ class Claim:
             await self._bucket.create(OWNER, f"{image.store.owner}\n".encode())
 
     async def _do_all_miss_it(self) -> bool:
-        """If only some live nodes find nothing, their URL is wrong."""
+        """Whether all live nodes find the folder empty. If only some do, their URL is wrong."""
         image, me = self._image, self._parts.me.node_id
         others = {node.id for node in image.live_nodes} - {me}
         if others and image.feature_level >= TURNS_LEVEL and me not in image.store_line.missed_by:
@@ -227,7 +234,10 @@ class Claim:
             )
 
     async def _make_folder(self, replaced: str) -> None:
-        """The owner is recorded before it is stored, and the folder after: so any step may be the last."""
+        """Record the owner, store it, store the folder's marker, and record the folder.
+
+        In this order, the next attempt can go on after a crash at any step.
+        """
         parts, image, bucket = self._parts, self._image, self._bucket
         url, name = parts.settings.remote_storage_url, f"{parts.me.cluster_id}-{random_name()}"
         if not image.store.owner:

@@ -27,7 +27,11 @@ COPIED_BYTES = 4 << 20
 
 
 class Downloads:
-    """Used on the event loop."""
+    """Reads stored segments from the store, and keeps the tables that were used last.
+
+    Tables and blocks are checked against their checksums, but the bytes from `read_log` aren't. An object that turns
+    out to be missing or damaged is reported to `on_fault`.
+    """
 
     def __init__(self, bucket: Bucket, open_other: Callable[[str], Bucket], metrics: Metrics) -> None:
         self._bucket = bucket

@@ -16,7 +16,10 @@ FORGET_S = 120.0
 
 
 class Health:
-    """``what`` completes the sentence "the object store can't ...". Used on the event loop."""
+    """Remembers which kinds of work with the store are failing, and logs each at most once a minute.
+
+    ``what`` names a kind. It completes the sentence "the object store can't ...".
+    """
 
     def __init__(self, clock: Clock, metrics: Metrics) -> None:
         self._clock = clock

@@ -20,7 +20,7 @@ class Origin(NamedTuple):
     snapshot: str
     """The key of the snapshot that was restored."""
     passed: str
-    """That of the newest one that it took the place of: itself, or a damaged one."""
+    """The key of the newest snapshot that was asked for. It differs from ``snapshot`` if it was damaged."""
     is_whole: bool
     """Whether nothing was missing."""
     last_upload: int
@@ -32,7 +32,7 @@ class Origin(NamedTuple):
 
 
 class Description(NamedTuple):
-    """A snapshot of an earlier release has none."""
+    """The line at the start of a snapshot. Snapshots of earlier releases lack it."""
 
     writer: str
     """The name under which its cluster had the turn."""

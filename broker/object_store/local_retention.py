@@ -37,7 +37,10 @@ Due = tuple[SegmentName, str]
 
 
 class LocalRetention:
-    """Used on the event loop."""
+    """Drops the nodes' copies of old stored segments, for the partitions that this node leads.
+
+    A copy is only dropped after its object was read whole, from the cluster's own folder.
+    """
 
     def __init__(
         self, parts: NodeParts, partitions: PartitionServices, claim: Claim, downloads: Downloads, health: Health

@@ -55,7 +55,10 @@ class Block(NamedTuple):
 
 
 class Table:
-    """What follows the log. Index entries are relative to their block."""
+    """The end of a stored segment: its blocks, their sparse index, and the aborted transactions.
+
+    Index entries are relative to their block.
+    """
 
     def __init__(self) -> None:
         self.blocks: list[Block] = []

@@ -1,4 +1,4 @@
-"""The folder that a cluster was restored from: what it still has, and whether it can go. Every doubt says no."""
+"""The folder that a cluster was restored from: what it still has, and whether it can go. In doubt, it must stay."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ async def why_needed(origin: Origin, downloads: Downloads, slicer: TimeSlicer) -
 
 
 class OldFolders:
-    """Says in the log when the cluster has copied all that it needs from other folders. Used on the event loop."""
+    """Logs when a restored or cloned cluster has copied all that it needs from its old folder. It deletes nothing."""
 
     def __init__(self, parts: NodeParts, downloads: Downloads) -> None:
         self._parts = parts

@@ -45,7 +45,7 @@ Place = tuple[str, int]
 
 
 class StoredReads:
-    """A `RemoteReader` for stored segments. Used on the event loop."""
+    """The `RemoteReader` for stored segments. Consumers only get bytes from the cache, whose blocks were verified."""
 
     def __init__(self, shared: StoreResources, downloads: Downloads, cache: BlockCache, health: Health) -> None:
         self._shared = shared

@@ -58,7 +58,10 @@ WHAT = "be repaired"
 
 
 class Repairs:
-    """An object is only forgotten while a live node has its segment's file. Used on the event loop."""
+    """Has missing and damaged objects stored again, and scrubs the store to find them.
+
+    The metadata only forgets an object while a live node has the segment's file, or after its batches were salvaged.
+    """
 
     def __init__(
         self, parts: NodeParts, files: Files, changes: HolderChanges, claim: Claim, downloads: Downloads, health: Health
@@ -135,7 +138,11 @@ class Repairs:
             await self._take_back(current, fault, current)
 
     async def _store_again(self, current: LocalSegment, fault: StoreError) -> None:
-        """A damaged holder first mends its copy, with what the object still has. An archived one may have all."""
+        """Have the metadata forget the object, so that a holder uploads the segment again.
+
+        If the holders' copies are damaged too, the object stays until they have mended them from it. Only an object
+        that is missing for good can't help them.
+        """
         answers = await self._changes.ask(current, live_holders(self._image, current.segment), must_verify=True)
         enough = (Confirmation, CorruptMessage) if type(fault) is ObjectMissing else Confirmation
         if not any(isinstance(answer, enough) for answer in answers.values()):

@@ -34,7 +34,7 @@ _HEAD = Struct(">HQ")
 
 
 class SnapshotName(NamedTuple):
-    """Those of one folder sort from the oldest to the newest, whatever the clocks say."""
+    """Where a snapshot is. The names in one folder sort from the oldest to the newest, whatever the clocks say."""
 
     folder: str
     log_index: int
@@ -64,7 +64,7 @@ class SnapshotContent(NamedTuple):
         return bytes(self.rest)
 
     def keys(self) -> Steps[list[str]]:
-        """Those of the segments that it names."""
+        """The keys of the stored segments that it names."""
         found: list[str] = []
         begun = b""
         for at in range(0, len(self.key_lines), STEP_BYTES):
@@ -117,7 +117,7 @@ async def snapshots_in(bucket: Bucket, folder: str) -> list[SnapshotName]:
 
 
 async def snapshots_by_folder(bucket: Bucket) -> dict[str, list[SnapshotName]]:
-    """Those of all clusters that have used the URL. Raises StoreError."""
+    """The snapshots of all clusters that have used the URL. Raises StoreError."""
     folders = [folder for folder in await bucket.folders() if re.fullmatch(FOLDER, folder)]
     return {folder: names for folder in folders if (names := await snapshots_in(bucket, folder))}
 

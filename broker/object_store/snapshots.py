@@ -65,7 +65,11 @@ WHAT = "keep a recent snapshot of the metadata"
 
 
 class Snapshots:
-    """Used on the event loop."""
+    """Takes the snapshots that a restore begins with, and deletes the expired ones.
+
+    An old snapshot is only deleted after a new one was read back. `protected` gives all keys that any snapshot names,
+    also the one that is being taken.
+    """
 
     def __init__(
         self, parts: NodeParts, partitions: PartitionServices, bucket: Bucket, claim: Claim, health: Health,
@@ -93,7 +97,7 @@ class Snapshots:
         self._taking = asyncio.Lock()
 
     def take_soon(self) -> None:
-        """A restore mustn't undo what was just applied, or the cluster's folder has no snapshot."""
+        """Don't wait for the interval: users or ACLs have changed, or the cluster's folder has no snapshot."""
         self._wanted_index = self._image.applied_index
         self._due_ms = min(self._due_ms, self._parts.clock.now_ms() + EARLY_MS)
 
@@ -102,7 +106,7 @@ class Snapshots:
 
     @property
     def age_s(self) -> float:
-        """That of the newest snapshot. 0 unless this node takes them."""
+        """The age of the newest snapshot. 0 unless this node takes them."""
         return 0 if self._newest_ms is None else max(0, self._parts.clock.now_ms() - self._newest_ms) / 1000
 
     @property
@@ -144,7 +148,7 @@ class Snapshots:
             self._health.worked(WHAT)
 
     async def take_last(self) -> None:
-        """Before a stop, on any node: it may be the last one that can. Raises KafkaError."""
+        """Take a snapshot before a stop. Any node does, since the controller may be gone. Raises KafkaError."""
         if self._interval_ms:
             async with self._taking:
                 kept = await snapshots_in(self._bucket, await self._claim.folder())
@@ -276,7 +280,7 @@ class Snapshots:
     async def protected(self) -> Collection[str]:
         """The keys that snapshots name, also those of clusters that were restored from this one. Raises StoreError."""
         slicer, folder = self._parts.slicer, self._image.store.folder
-        # first, because a snapshot leaves the memory only once it can be listed
+        # before the listing: a snapshot that is being taken stays in `_chains` until it can be listed
         keys = {key async for key in slicer.each(_keys_of(list(self._chains.values())))}
         names = [name for some in (await snapshots_by_folder(self._bucket)).values() for name in some]
         self._named = {name: self._named[name] for name in names if name in self._named}
@@ -303,7 +307,10 @@ class Snapshots:
 
 
 def expired_among(names: list[SnapshotName], count: int, interval_ms: int) -> list[SnapshotName]:
-    """One that was taken early goes when the next comes, so that a burst of them doesn't push out the history."""
+    """The snapshots to delete, so that ``count`` stay.
+
+    Those that stay are an interval apart, except for the newest. So a burst of early ones doesn't push out the history.
+    """
     spaced: list[SnapshotName] = []
     for name in names[:-1]:
         if not (spaced and 0 <= name.taken_ms - spaced[-1].taken_ms < interval_ms):

@@ -28,7 +28,7 @@ class Turn(NamedTuple):
 
 
 class StandIns:
-    """The segments that this node holds, and others should upload."""
+    """Tracks how long this node has waited for other holders to upload each of the segments that it holds too."""
 
     def __init__(self) -> None:
         self._since_s: dict[SegmentName, tuple[Turn, float]] = {}

@@ -33,7 +33,10 @@ WHAT = "be swept"
 
 
 class Sweeper:
-    """Used on the event loop."""
+    """Compares the objects in the cluster's folder with the image: deletes the unused, and has the missing repaired.
+
+    It never deletes an object that the image or one of the `protectors` names.
+    """
 
     def __init__(self, parts: NodeParts, repairs: Repairs, bucket: Bucket, claim: Claim, health: Health) -> None:
         self._parts = parts

@@ -39,7 +39,10 @@ def random_name() -> str:
 
 
 class Turns:
-    """A turn is only begun once the one before it is known to be this cluster's. All calls may raise KafkaError."""
+    """Takes and checks the cluster's turns in its folder. All calls may raise KafkaError.
+
+    A turn is only begun once the one before it is known to be this cluster's.
+    """
 
     def __init__(self, parts: NodeParts, bucket: Bucket) -> None:
         self._parts = parts

@@ -60,7 +60,10 @@ WHAT = "take segments"
 
 
 class Uploads:
-    """Used on the event loop."""
+    """Uploads the sealed segments that are this node's to store, and retries until each is stored or gone.
+
+    A key is only recorded after its object was read back whole.
+    """
 
     def __init__(
         self, parts: NodeParts, files: Files, partitions: PartitionServices, bucket: Bucket, claim: Claim,

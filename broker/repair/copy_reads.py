@@ -29,7 +29,7 @@ class LogName(NamedTuple):
 
 
 class CopyReads:
-    """Used on the event loop."""
+    """Both ends of ReadCopy. It neither verifies nor changes the bytes: that is left to the reader."""
 
     def __init__(self, store: SegmentStore, call_peer: CallPeer) -> None:
         self._store = store

@@ -32,7 +32,10 @@ Answers = dict[int, "Confirmation | KafkaError"]
 
 
 class HolderChanges:
-    """``current`` is always the segment as the change found it. Used on the event loop."""
+    """Asks nodes to hold a sealed segment, and records who does.
+
+    ``current`` is always the segment as the caller found it. If it has changed since, the command is refused.
+    """
 
     def __init__(
         self, parts: NodeParts, transfers: Transfers, before_copies: BeforeCopies, call_peer: CallPeer

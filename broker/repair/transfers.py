@@ -110,7 +110,11 @@ def find_sealed(image: ClusterImage, name: SegmentName) -> LocalSegment | None:
 
 
 class Transfers:
-    """Used on the event loop."""
+    """Completes and verifies this node's copies of sealed segments.
+
+    A copy that this node has confirmed is kept until the segment changes. All work on one segment's files runs on one
+    thread, in order.
+    """
 
     def __init__(self, parts: NodeParts, store: SegmentStore, copy_reads: CopyReads, check_room: CheckRoom) -> None:
         self._check_room = check_room

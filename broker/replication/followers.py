@@ -56,7 +56,10 @@ class _Reply:
 
 
 class Followers:
-    """Used on the event loop."""
+    """Stores the frames that leaders stream to this node, each leader's in order.
+
+    A frame is answered once each of its chunks is stored or refused.
+    """
 
     def __init__(
         self, parts: NodeParts, store: SegmentStore, log_config: Callable[[TopicImage], LogConfig],
@@ -94,7 +97,10 @@ class Followers:
         backlog.append((request, answer))
 
     def _is_ready_for(self, request: StreamBatchesRequest) -> bool:
-        """An old image does no harm if it knows the segments: what it acknowledges is in its later answer."""
+        """A follower may take batches while its metadata lags, if it knows their segments.
+
+        A failover still asks it for its log's end, which includes those batches.
+        """
         if not self._has_opened.is_set():
             return False
         return self._image.applied_index >= request.applied_index or all(map(self._is_known, request.chunks))

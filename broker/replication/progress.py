@@ -40,7 +40,10 @@ class Frame(Generic[Segment, Mark]):
 
 
 class FollowerProgress(Generic[Segment, Mark]):
-    """Nothing is ever sent twice. A follower that misses something has lost the segment."""
+    """Packs one follower's batches into frames, and counts what it hasn't acknowledged.
+
+    Nothing is ever sent twice: a follower that misses a batch no longer follows that segment.
+    """
 
     def __init__(self) -> None:
         self.unacknowledged_bytes = 0
@@ -97,7 +100,7 @@ class FollowerProgress(Generic[Segment, Mark]):
         return next((now_s - frame.sent_s for frame in self._in_flight), 0.0)
 
     def excuse(self, now_s: float, is_pending: Callable[[Segment, Mark], bool]) -> None:
-        """Restart the clock of each frame that the leader hasn't stored yet itself: slow disks often come together."""
+        """Don't count a frame as late while the leader hasn't synced it either: the two may share slow storage."""
         for frame in self._in_flight:
             if any(is_pending(run.segment, run.end) for run in frame.runs):
                 frame.sent_s = now_s

@@ -33,7 +33,10 @@ WARNINGS_PER_S = 5
 
 
 class ReplicatedSegment:
-    """The `Followers` of one segment that this node leads."""
+    """The `Followers` of one segment that this node leads.
+
+    `copied` is the end that all followers have acknowledged, including the lost ones. It never goes back.
+    """
 
     __slots__ = ("_acknowledged", "_caught_up", "_followers", "_stream", "copied", "log", "lost", "partition")
 
@@ -69,7 +72,7 @@ class ReplicatedSegment:
             self._check_caught_up()
 
     def lose(self, node_id: int) -> bool:
-        """Send a follower nothing more. Returns False if that is no news."""
+        """Send a follower nothing more. Returns False if it was lost before, or the segment is closed."""
         left = [follower for follower in self._followers if follower.node_id != node_id]
         if len(left) == len(self._followers):
             return False
@@ -119,13 +122,16 @@ class Follower:
         self.node_id = node_id
         self.progress: FollowerProgress[ReplicatedSegment, Mark] = FollowerProgress()
         self.held: dict[ReplicatedSegment, None] = {}
-        """The segments that wait for it."""
+        """The segments whose partitions take no batches until it has caught up."""
         self.unconnected_s: float | None = None
         """Since when bytes have waited for a connection."""
 
 
 class Stream:
-    """Used on the event loop."""
+    """Sends the batches of all replicated segments that this node leads, and notices followers that fail or lag.
+
+    A follower that is lost for a segment gets no more of it, and ``on_lost`` is told once.
+    """
 
     def __init__(
         self, parts: NodeParts, appends: AppendQueue, send: Callable[[int, Any], asyncio.Future[Any]],

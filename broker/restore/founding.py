@@ -164,7 +164,7 @@ async def _write(plan: _Plan, files: Files, folder: str, thread: Background, now
 
 
 def write_open_segment(files: Files, folder: PartitionFolder, opened: OpenSegment, log: bytes) -> None:
-    """It knows no producers, and says so: the node would otherwise look for them in the earlier logs."""
+    """Write its log, and an empty producer state. Without that, the node would look for one in the earlier logs."""
     files.mkdir(folder.path)
     write_producers(files, folder, opened.id, opened.first_offset, [])
     if log:
@@ -182,7 +182,7 @@ def write_metadata(files: Files, folder: str, image: ClusterImage) -> None:
 
 
 def _report(plan: _Plan, survey: Survey, identity: NodeIdentity, now_ms: int) -> None:
-    """It ends with what is missing."""
+    """Log what came back, and last what is missing."""
     name, missing = survey.source.name, survey.missing
     logger.warning("restored cluster %s as %s, from %s", name.cluster_id, identity.cluster_id, survey.summary(now_ms))
     logger.warning(

@@ -1,4 +1,4 @@
-"""A restore has no second round, so each of its requests is repeated until the store answers. It only reads."""
+"""A restore has only one attempt, so it repeats each request while the store throttles or stumbles."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ REPORT_S = 30.0
 
 
 class PatientBucket:
-    """A `Bucket` that refuses to write."""
+    """A read-only `Bucket` that repeats a failed request for a while. A missing object or a refusal is final."""
 
     def __init__(self, bucket: Bucket) -> None:
         self._bucket = bucket

@@ -37,7 +37,7 @@ CLOCKS_APART_MS = 60_000
 
 
 class NotRestorable(DataFolderError):
-    """The message says why, and what to do."""
+    """No cluster can be restored from this URL. The message says why, and what to do."""
 
 
 class Source(NamedTuple):
@@ -80,7 +80,10 @@ class Folder(NamedTuple):
 
 
 class Sources:
-    """The snapshots at one URL. All calls may raise NotRestorable and StoreError."""
+    """Lists the snapshots at one URL, and picks and loads the one to restore.
+
+    All calls may raise NotRestorable and StoreError.
+    """
 
     def __init__(self, bucket: Bucket, slicer: TimeSlicer) -> None:
         self._bucket = bucket

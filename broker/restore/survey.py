@@ -48,7 +48,10 @@ class Missing(NamedTuple):
 
 
 class Survey:
-    """After `run`, the source's image has only segments that can be read."""
+    """Compares a snapshot with the objects in the store, and adds the segments that were stored after it.
+
+    After `run`, the source's image has only segments that can be read, and `missing` lists the others.
+    """
 
     def __init__(self, source: Source, downloads: Downloads, slicer: TimeSlicer, *, reads_all: bool) -> None:
         """Unless it ``reads_all``, it reads the table at the end of each object, and all of the committed offsets."""
@@ -62,7 +65,7 @@ class Survey:
         """By partition of ``__consumer_offsets``."""
         self.later_segments = 0
         self.last_upload = -1
-        """No upload that began later is in the survey for certain."""
+        """The index of the metadata log at which the newest upload began. The survey may have missed later ones."""
         self._dropped: Collection[bytes] = ()
         """The ids of the internal topics that are never restored."""
 
@@ -103,7 +106,7 @@ class Survey:
         return faults
 
     async def _own_fault(self, error: StoreError) -> StoreError:
-        """Raise the error unless it concerns only one object."""
+        """Return the error if it concerns only one object. Raises StoreError if the whole store fails."""
         if isinstance(error, Throttled):
             raise error
         if type(error) is StoreError:

@@ -65,9 +65,10 @@ class _Unpacked:
 
 
 class BatchCuts:
-    """One per node. It keeps the batches that were cut last, since the next fetch takes the next records.
+    """Makes a small batch of a few records of a large one. There is one per node.
 
-    A cut keeps the batch's header with its range of offsets, like a batch that compaction has thinned out.
+    A cut keeps the batch's header with its range of offsets, like a batch that compaction has thinned out. The batches
+    that were cut last stay unpacked, since the next fetch takes their next records.
     """
 
     def __init__(self) -> None:

@@ -61,7 +61,11 @@ Contents = dict[int, tuple[bytes | None, bytes | None]]
 
 
 class DeadLetters:
-    """One per node. A letter is written at least once: again if its outcome is unknown, or the leader changes."""
+    """Writes the dead letters of a node's queues to their groups' dead-letter topics.
+
+    `write` returns only once its letters are acknowledged. A letter may be written twice: if the outcome of a write is
+    unknown, or the leader changes before the record is stored as done.
+    """
 
     def __init__(self, node: NodeParts, led: LedPartitions, counts: Counts) -> None:
         self._node = node
@@ -74,7 +78,7 @@ class DeadLetters:
         self, group_id: str, source: Partition, dead: Sequence[tuple[int, int, State]], rules: Rules
     ) -> list[int]:
         """Write the letters of the first of these records, as one batch. Returns their offsets. Raises KafkaError."""
-        # the group may have stopped asking for them; and a letter about a letter would come back for ever
+        # The group may no longer have a dead-letter topic. And one that reads its own would get each letter for ever.
         if rules.dead_letter_topic in ("", source.topic):
             return [offset for offset, _, _ in dead]
         topic = await self._topic(rules.dead_letter_topic)

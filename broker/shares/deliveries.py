@@ -60,7 +60,10 @@ class QueueStatus(NamedTuple):
 
 
 class Deliveries:
-    """One per node, made for its first ShareFetch. Used on the event loop."""
+    """Connects a node's share sessions with its queues. It is made for the node's first ShareFetch.
+
+    A group has at most one open queue for each partition. When a session ends, its records are released.
+    """
 
     def __init__(self, node: NodeParts, led: LedPartitions, store: ShareStore) -> None:
         self.sessions = Sessions(lambda: node.settings.group_share_max_share_sessions, Member)

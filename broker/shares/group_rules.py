@@ -14,9 +14,9 @@ _UNIT_MS = {"D": 86_400_000, "H": 3_600_000, "M": 60_000, "S": 1000}
 
 
 class GroupRules:
-    """One per node. Every request needs them, so they are cached until the image changes.
+    """Reads share groups' configs as `Rules`. Every request needs them, so they are cached until the image changes.
 
-    Groups without configs share one entry. So ids that a client makes up take no memory.
+    Groups without configs share one entry, so ids that a client makes up take no memory.
     """
 
     def __init__(self, node: NodeParts) -> None:

@@ -78,9 +78,9 @@ class LedQueue:
         """None until it is loaded, and its start offset is stored."""
         self.state_epoch = -1
         self.members: set[str] = set()
-        """Those whose sessions use it."""
+        """The members whose sessions use the queue."""
         self.waiters: dict[Waiter, None] = {}
-        """The first in line comes first."""
+        """The fetches that wait for records, in the order in which they are served."""
         self.is_due = False
         """Whether the waiters are about to be offered records."""
         self.error: KafkaError | None = None
@@ -144,7 +144,8 @@ class LedQueue:
     def join(self, member_id: str) -> None:
         """A session begins to use the queue.
 
-        The group may have been reset or deleted before its member came, and the news lost. A write finds that out.
+        This writes the state even if it is unchanged. If the group was reset or deleted, and this node wasn't told,
+        that write is fenced.
         """
         self.members.add(member_id)
         if self.state is not None:
@@ -217,7 +218,7 @@ class LedQueue:
             try:
                 self.state = await self._claim(latest)
             except GroupIdNotFound as error:
-                self.close(KafkaError(str(error)))  # as in Kafka: its clients fail on this code in a fetch
+                self.close(KafkaError(str(error)))  # not GROUP_ID_NOT_FOUND: in a fetch, Kafka's clients fail on that
             except FENCED as error:
                 self.close(NotLeaderOrFollower(str(error)))
             except KafkaError as error:
@@ -287,7 +288,7 @@ class LedQueue:
         self._changed()
 
     def _changed(self) -> None:
-        """Do what the state calls for now."""
+        """After each change: report, store, write dead letters, wake fetches, or close if nobody uses the queue."""
         state = self.state
         assert state is not None
         if state.given_up:
@@ -311,7 +312,7 @@ class LedQueue:
             self.close(NotLeaderOrFollower(f"{self} has no sessions"))
 
     def _when_stored(self, done: Acknowledged) -> None:
-        """Call back once the present state is stored. Even a repeated verdict must wait for its original."""
+        """Call back once the present state is stored. If nothing has changed, that may be with the write in flight."""
         assert self.state is not None
         if self.state.has_changed:
             self._in_next_write.append(done)
@@ -343,7 +344,7 @@ class LedQueue:
         self._changed()
 
     def _write_failed(self, error: KafkaError) -> None:
-        """Try again, and deliver nothing meanwhile: all of it might be delivered twice."""
+        """Retry, and deliver nothing meanwhile: while no verdict can be stored, each record might come again."""
         if isinstance(error, FENCED):
             self._give_up(NotLeaderOrFollower(f"the state of {self} was changed elsewhere: {error}"))
             return
@@ -381,7 +382,7 @@ class LedQueue:
             done(error)
 
     async def _write_dead_letters(self, state: SharePartition) -> None:
-        """Write dead letters. A record's fate is stored before its letter, and the letter before the record is done."""
+        """Store that the records were given up, then write their dead letters, and only then mark them as done."""
         backoff = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S)
         while state.has_dead and self.error is None:
             dead = state.dead(MAX_LETTERS_AT_ONCE)

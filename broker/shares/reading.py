@@ -77,7 +77,11 @@ class _Walk:
 
 
 class Reader:
-    """One per node. It keeps what other nodes have sent, because a fetch takes only a few records of that."""
+    """Reads a queue's next batches from the log, and acquires their records for a member. There is one per node.
+
+    It keeps what other nodes have sent, because a fetch takes only a few records of that. What was read for one
+    isolation level is never given to a group with the other.
+    """
 
     def __init__(self) -> None:
         self._kept: OrderedDict[Partition, list[_Piece]] = OrderedDict()

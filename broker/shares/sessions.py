@@ -59,7 +59,7 @@ class MemberSession(Generic[T]):
 
 
 class Sessions(Generic[T]):
-    """The sessions of a node, or of its gateway."""
+    """The share sessions of a node, or of its gateway. A member has at most one, which belongs to one connection."""
 
     def __init__(self, max_sessions: Callable[[], int], new_own: Callable[[], T]) -> None:
         self._max_sessions = max_sessions

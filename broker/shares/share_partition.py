@@ -21,13 +21,16 @@ from walrusmq.protocol.messages.share_fetch import AcknowledgementBatch
 MAX_WINDOW = 10_000
 """The largest window that the settings allow."""
 MAX_BATCH_REACH = 4000
-"""A whole batch may pass a smaller window, but only up to here. Each scattered verdict costs four microseconds."""
+"""A batch is acquired whole even if it exceeds the window, up to this many unfinished records.
+
+More would hold up the event loop: each scattered verdict costs four microseconds.
+"""
 MAX_PASSED_RECORDS = 200
 """An answer is one piece of the log. It ends where more records than this would be sent only to be ignored."""
 
 
 class State(IntEnum):
-    """The numbers are Kafka's. It has only one for the two states that wait for a dead letter."""
+    """With Kafka's numbers. EXHAUSTED and REJECTED wait for a dead letter, and are both stored as 3."""
 
     AVAILABLE = 0
     ACQUIRED = 1
@@ -73,7 +76,7 @@ class Rules(NamedTuple):
 
 @dataclass(slots=True)
 class Counts:
-    """Records, for the metrics of a node."""
+    """What has happened to the records of a node's queues, for its metrics."""
 
     delivered: int = 0
     verdicts: Counter[Verdict] = field(default_factory=Counter)
@@ -82,7 +85,7 @@ class Counts:
     deleted: int = 0
     dead_letters: int = 0
     failures: int = 0
-    """Not of records: tries to load, to store or to write dead letters."""
+    """Failed attempts to load a state, to store it, or to write dead letters."""
 
 
 @dataclass(slots=True)
@@ -211,10 +214,10 @@ class SharePartition:
             if run.state is not AVAILABLE:
                 continue
             size = min(run.end, end) - run.first
-            if (few := self._few(run.deliveries, size)) is not None:
+            if (limit := self._redelivery_limit(run.deliveries, size)) is not None:
                 if acquired:
                     break
-                left = min(left, few)
+                left = min(left, limit)
             size = min(size, left)
             self._split(run.first + size)
             run.state, run.holder, run.expires_ms = ACQUIRED, holder, now_ms + self.rules.lock_ms
@@ -225,10 +228,11 @@ class SharePartition:
         self._tidy()
         return acquired
 
-    def _few(self, deliveries: int, size: int) -> int | None:
-        """How many records that keep coming back may go out together, or None if they aren't suspect yet.
+    def _redelivery_limit(self, deliveries: int, size: int) -> int | None:
+        """How many records with this delivery count one fetch may get. No limit until about half are used up.
 
-        As in Kafka, the last delivery is of one record. So one that kills its worker doesn't take its neighbours along.
+        As in Kafka, the last delivery is of one record. So a record that crashes its worker doesn't use up the
+        deliveries of its neighbours.
         """
         limit = self.rules.delivery_limit
         halvings = deliveries + 1 - max(2, (limit + 1) // 2)

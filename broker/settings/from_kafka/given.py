@@ -28,7 +28,7 @@ FROM_FILES = (
     "tls.client.auth",
     "tls.type",
 )
-#: In these, `` #`` may be a part of the value. Elsewhere it begins a comment, which Kafka itself would stumble over.
+#: In these settings, `` #`` may be a part of the value. In others it begins a comment, although Kafka has none there.
 _VERBATIM = re.compile(r"password|secret|jaas\.config")
 _NAME = re.compile(r"[\w.-]*+", re.ASCII)
 _PLACEHOLDER = re.compile(r"\$\{\w++:[^}]*+\}")
@@ -51,9 +51,18 @@ class Entry(NamedTuple):
     where: str
     source: Source
 
+    @property
+    def named(self) -> str:
+        """What an error calls it. A variable's name already says where it is."""
+        return f"{self.label} ({self.where})" if self.source is Source.FILE else self.label
+
 
 class KafkaSetup:
-    """The entries that are still to be dealt with, by dotted name. ``own`` has the settings that win over them."""
+    """Kafka's settings while they are being translated.
+
+    ``entries`` has those that are still to be dealt with, by dotted name. Each step takes or drops its own, and
+    `report` says what became of them. ``own`` has the settings that were given in our way, which win.
+    """
 
     def __init__(self, own: Mapping[str, str], is_known: Callable[[str], bool]) -> None:
         self.entries: dict[str, Entry] = {}
@@ -75,8 +84,7 @@ class KafkaSetup:
                     dotted(name), Entry(value, name if is_name else f"line {number}", f"file {named}", Source.FILE)
                 )
         except (OSError, UnreadableText) as error:
-            why = error.strerror if isinstance(error, OSError) else error
-            raise SettingError(f"can't read the settings file {named}: {why}") from None
+            raise unreadable(f"the settings file {named}", error) from None
 
     def read_variables(self, environ: Mapping[str, str]) -> None:
         """Add the variables, which win over a file. Raises SettingError."""
@@ -151,8 +159,7 @@ class KafkaSetup:
     @staticmethod
     def refusal(entry: Entry, why: str) -> SettingError:
         """The error for an entry that stops the start. It doesn't show the value, which may be a secret."""
-        where = f" ({entry.where})" if entry.source is Source.FILE else ""
-        return SettingError(f"{entry.label}{where} {why}")
+        return SettingError(f"{entry.named} {why}")
 
     @property
     def has_unknown(self) -> bool:
@@ -196,5 +203,9 @@ def secret_in(path: str, cause: Entry) -> str:
     try:
         return read_password(path)
     except (OSError, UnreadableText) as error:
-        why = error.strerror if isinstance(error, OSError) else error
-        raise SettingError(f"can't read the file that {cause.label} names: {why}") from None
+        raise unreadable(f"the file that {cause.label} names", error) from None
+
+
+def unreadable(what: str, error: OSError | UnreadableText) -> SettingError:
+    """The error for a file that can't be read. It leaves out the path that an OSError has."""
+    return SettingError(f"can't read {what}: {error.strerror if isinstance(error, OSError) else error}")

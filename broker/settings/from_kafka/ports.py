@@ -46,7 +46,7 @@ def protocols_in(setup: KafkaSetup) -> dict[str, str]:
 
 
 def imply_controller_listener(setup: KafkaSetup) -> None:
-    """Some images name it in their own file, so their services have a listener CONTROLLER and no word about it."""
+    """Take a listener CONTROLLER on the quorum's port for the controller's. Some images set that in their own file."""
     quorum = f"{setup.text('controller.quorum.voters')},{setup.text('controller.quorum.bootstrap.servers')}"
     for port in ports_in(setup) if "listeners" in setup.entries else ():
         if port.name == "CONTROLLER" and str(port.address.port) in re.findall(r":([0-9]++)", quorum):
@@ -78,7 +78,7 @@ def name_advertised_hosts(setup: KafkaSetup, host: str | None) -> None:
 
 
 def _parsed(text: str) -> tuple[NamedAddress, ...]:
-    """As the settings read it. A listener that only they understood would lose its protection."""
+    """Parse it just as the setting does. A listener that was missed here would start without its protection."""
     try:
         return _LISTENERS.parse(plain_text("listeners", _LISTENERS, text))
     except ValueError:

@@ -7,7 +7,7 @@ import re
 from typing import NamedTuple
 
 from walrusmq.broker.settings.from_kafka import jaas
-from walrusmq.broker.settings.from_kafka.given import Entry, KafkaSetup, dotted, secret_in
+from walrusmq.broker.settings.from_kafka.given import Entry, KafkaSetup, dotted, secret_in, unreadable
 from walrusmq.broker.settings.from_kafka.ports import Port, ports_in
 from walrusmq.broker.settings.listeners import OVERRIDE, PLAINTEXT, PROTOCOL_MAP
 from walrusmq.broker.settings.logins import MECHANISMS, TOKEN_MECHANISM, mechanisms_in
@@ -82,7 +82,7 @@ class Section(NamedTuple):
 
 
 def asks_for_security(setup: KafkaSetup) -> bool:
-    """Whether the set-up has an authorizer, or a say in listeners of which any has TLS or logins.
+    """Whether the set-up has an authorizer, or has settings for listeners while one of them has TLS or logins.
 
     This only chooses defaults that are as closed as Kafka's. `protection_of` decides whether the node is protected.
     """
@@ -108,8 +108,8 @@ def refuse_protection_without_listeners(setup: KafkaSetup) -> None:
     asks |= {name: setup.text(name).lower() == "required" for name in setup.entries if name.endswith(".client.auth")}
     if setup.has("listen"):  # that port is open on purpose, and this is our own setting too
         asks.pop("ssl.client.auth", None)
-    for name in (name for name, does in asks.items() if does and name in setup.entries):
-        raise setup.refusal(setup.entries[name], "asks for TLS or logins, but no listener has them: set listeners")
+    if asking := [setup.entries[name] for name, does in asks.items() if does and name in setup.entries]:
+        raise setup.refusal(asking[0], "asks for TLS or logins, but no listener has them: set listeners")
 
 
 def refuse_misspelt_protection(setup: KafkaSetup, unknown: dict[str, Entry]) -> None:
@@ -277,8 +277,7 @@ def _jaas_file(setup: KafkaSetup) -> dict[str, Section]:
     try:
         text = read_text(path)
     except (OSError, UnreadableText) as error:
-        why = error.strerror if isinstance(error, OSError) else error
-        raise SettingError(f"can't read {named}: {why}") from None
+        raise unreadable(named, error) from None
     try:
         return {dotted(name): Section(named, modules) for name, modules in jaas.read_sections(text).items()}
     except UnreadableText as error:
@@ -301,7 +300,7 @@ def _jaas_users(setup: KafkaSetup, port: Port, sections: dict[str, Section]) -> 
 
 def _inline(setup: KafkaSetup, entry: Entry) -> Section:
     try:
-        return Section(str(setup.refusal(entry, "")).rstrip(), jaas.read_modules(unquoted(entry.text)))
+        return Section(entry.named, jaas.read_modules(unquoted(entry.text)))
     except UnreadableText as error:
         raise setup.refusal(entry, str(error)) from None
 
@@ -357,7 +356,7 @@ def _check_overrides(setup: KafkaSetup) -> None:
 
 
 def _has_open_tls(setup: KafkaSetup) -> bool:
-    """Whether a listener with TLS has no word of its own on certificates, so that a misspelt name may mean it."""
+    """Whether a listener with TLS lacks its own ``ssl.client.auth``, so that a misspelt name may mean it."""
     ports = (each for each in ports_in(setup) if each.protocol.endswith("SSL") and not each.is_for_controllers)
     return not all(setup.has(f"{_prefix(each)}ssl.client.auth") for each in ports)
 

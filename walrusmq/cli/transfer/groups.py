@@ -16,7 +16,10 @@ Offsets = dict[TopicPartition, int]
 
 
 class Groups:
-    """The groups that have offsets in the copied topics. ``names`` limits them; None means all."""
+    """Copies the offsets of the groups that read the copied topics. ``names`` limits them; None means all.
+
+    A group that has read further on the target is never moved back.
+    """
 
     def __init__(
         self, names: Collection[str] | None, source: Side, target: Side, journal: Journal, progress: CopyProgress

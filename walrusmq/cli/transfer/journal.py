@@ -60,6 +60,8 @@ class Chain:
 
 @dataclass(slots=True)
 class _Search:
+    """Looks for the mark that plans a source offset, and for the next mark, in a range of the journal."""
+
     source_offset: int
     first: int
     end: int
@@ -75,10 +77,13 @@ class _Search:
 
 
 class Journal:
-    """The marks count only as they are read back in order. So a repeated or late one changes nothing.
+    """Writes marks to the journal, reads them back, and translates offsets by them.
 
-    It also keeps two runs apart. A partition belongs to the run that has its last mark, and a run that sees another's
-    mark for one of its partitions stops.
+    A mark counts only if it is read back with the next number of its partition, so a repeated or late one changes
+    nothing.
+
+    The journal also keeps two runs apart. A partition belongs to the run that has its last mark, and a run that sees
+    another's mark for one of its partitions stops.
     """
 
     def __init__(self, target: Side) -> None:

@@ -56,7 +56,7 @@ def spoilt_in_words(where: TopicPartition) -> str:
 
 
 class PartitionCopy:
-    """One partition on both sides. The journal has a mark for it."""
+    """Copies one partition. No batch is sent before the journal has a mark that plans its records."""
 
     def __init__(
         self, topic: TopicPair, number: int, source: Side, target: Side, journal: Journal, progress: CopyProgress
@@ -190,13 +190,12 @@ class PartitionCopy:
         self._has_missed_offsets = False
 
     async def _delete(self, keys: list[bytes]) -> None:
-        """After a surprise, a batch is sent again whole: a second tombstone does no harm."""
+        """Write tombstones. If a batch's outcome is unknown, it is sent again whole: a second one does no harm."""
+        largest_bytes = RECORD_OVERHEAD_BYTES + max(map(len, keys), default=0)
+        per_batch = max(1, min(MAX_BATCH_RECORDS, MAX_BATCH_BYTES // largest_bytes))
         self._is_repairing = True
         try:
-            step = max(
-                1, min(MAX_BATCH_RECORDS, MAX_BATCH_BYTES // (RECORD_OVERHEAD_BYTES + max(map(len, keys or [b""]))))
-            )
-            for some in (keys[at : at + step] for at in range(0, len(keys), step)):
+            for some in (keys[at : at + per_batch] for at in range(0, len(keys), per_batch)):
                 records: Unsent = []
                 for key in some:
                     records += (time.time_ns() // 1_000_000, key, None, NO_HEADERS)
@@ -205,7 +204,7 @@ class PartitionCopy:
             self._is_repairing = False
 
     async def _write(self, offsets: list[int], records: Unsent, codec: Codec) -> None:
-        """Store records. After any surprise, the target is asked what it has, and only the rest is sent."""
+        """Store records. After an error, the target is asked what it has, and only the rest is sent."""
         must_compare, first = self._may_get_late_batch and bool(offsets), self.target_end
         await self._write_rest(offsets, records, codec)
         if must_compare:
@@ -213,7 +212,10 @@ class PartitionCopy:
             await self._compare(first, records)
 
     async def _compare(self, first: int, records: Unsent) -> None:
-        """A late batch of the last run may be in these records' place. It differs if the source was compacted."""
+        """Raise Failed unless the target has these very records from offset ``first`` on.
+
+        A late batch of the last run may have taken their place. It has other records if the source was compacted since.
+        """
         start = max(first, (await self._target.offsets([self.where], EARLIEST, READ_UNCOMMITTED))[self.where])
         end = min(first + len(records) // FIELDS, self.target_end)
         async for _, batch in self._target.batches(self.where, self._topic.target_id, start, end, READ_UNCOMMITTED):

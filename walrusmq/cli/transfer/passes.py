@@ -33,7 +33,10 @@ LAST_PASSES = 3
 
 
 class Transfer:
-    """Copies the named topics, or all if there are no names."""
+    """One run of ``walrusmq copy``, for the named topics, or for all if there are no names.
+
+    A pass reads the groups' offsets before it copies records, so that the records before those offsets get copied.
+    """
 
     def __init__(
         self,

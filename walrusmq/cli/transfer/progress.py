@@ -24,7 +24,7 @@ MAX_NOTES = 10_000
 
 
 class CopyProgress:
-    """Everything here goes to standard error."""
+    """Counts the copied records, and tells the user about them and about each difference, on standard error."""
 
     def __init__(self) -> None:
         self.records: Counter[str] = Counter()
