@@ -75,6 +75,19 @@ class PartitionFolder:
         self._files.sync_folder(self.path)
         self.sync_name()
 
+    def sync_log(self, fd: int, segment_id: int) -> None:
+        """Sync a segment's log. Raises OSError, and has then left the mark `UNSYNCED`, if it could."""
+        try:
+            self._files.fdatasync(fd)
+        except OSError:
+            self.mark_unsynced(segment_id)
+            raise
+
+    def mark_unsynced(self, segment_id: int) -> None:
+        """Have the next one who syncs this log write it again first. A power loss drops both the mark and the cache."""
+        with suppress(OSError):  # the caller reports the failed sync
+            self._files.close(self._files.open(self.file(segment_id, UNSYNCED), create=True))
+
     def sync_name(self) -> None:
         """Put its own name on disk. Raises OSError."""
         self._files.sync_folder(self._parent)

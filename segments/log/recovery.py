@@ -309,7 +309,7 @@ class LogRecovery:
                 piece = self._files.pread(fd, min(COPY_BYTES, self._log.position - position), position)
                 write_exactly(self._files, fd, piece, position)
             self.recovery.rebuilt.append("data that a failed sync may have lost")
-        self._files.fdatasync(fd)
+        self._folder.sync_log(fd, segment_id)
         self._files.sync_folder(self._folder.path)
         if has_failed:
             self._folder.remove_file(segment_id, UNSYNCED)

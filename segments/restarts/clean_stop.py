@@ -55,7 +55,7 @@ def _sync_last_log(files: Files, folder: PartitionFolder) -> None:
     for segment_id, generation in sorted(folder.logs() if files.exists(folder.path) else ())[-1:]:
         fd = files.open(folder.file(segment_id, LOG, generation))
         try:
-            files.fdatasync(fd)
+            folder.sync_log(fd, segment_id)
         finally:
             files.close(fd)
         folder.sync()

@@ -205,11 +205,7 @@ class LogCopy:
         if written_ms >= 0:
             files.set_modified_ms(self.path, written_ms)
         with _opened(files, self.path) as fd:
-            try:
-                files.fdatasync(fd)
-            except OSError:
-                files.close(files.open(folder.file(segment.id, UNSYNCED), create=True))
-                raise
+            folder.sync_log(fd, segment.id)
         index_files = IndexFiles(files, folder, segment.id, segment.generation)
         if index_files.are_behind(self.position):
             index_files.write(index_files.take(self._indexes, self.position, segment.end_offset))

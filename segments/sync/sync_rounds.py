@@ -16,7 +16,6 @@ from walrusmq.runtime.whole_files import read_exactly
 from walrusmq.segments.counters import StoreCounters
 from walrusmq.segments.log.handles import OpenFile
 from walrusmq.segments.log.open_log import MAX_JOURNALED_BYTES, OpenLog
-from walrusmq.segments.log.partition_folder import UNSYNCED
 from walrusmq.segments.sync.journal import LOGS_PER_SYNC_THREAD, MAX_FILE_BYTES, Appended, Journal, in_parallel
 
 logger = logging.getLogger("walrusmq.segments")
@@ -167,14 +166,10 @@ class SyncRounds:
         sync.seconds = self._last_sync_s = self._counters.end_sync(started)
 
     def _note_failure(self, log: OpenLog) -> None:
-        """Count a failed sync, and record it for the next start, in case this process is killed.
-
-        A power loss drops both this mark and the cache.
-        """
+        """Count a failed sync, and record it for the next start, in case this process is killed."""
         self._counters.failed_syncs += 1
-        with suppress(OSError):
-            if not isinstance(log.sync_error, FileNotFoundError):  # a new file would stop the removal of its folder
-                self._files.close(self._files.open(log.folder.file(log.segment.id, UNSYNCED), create=True))
+        if not isinstance(log.sync_error, FileNotFoundError):  # a new file would stop the removal of its folder
+            log.folder.mark_unsynced(log.segment.id)
 
     @contextmanager
     def _opened(self, sync: LogSync) -> Iterator[int]:

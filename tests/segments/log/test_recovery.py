@@ -408,3 +408,21 @@ async def test_a_small_log_missing_after_a_crash_is_reported_too(
 def a_log_of(store: SegmentStore) -> str:
     (partition,) = store
     return partition.log.file.path
+
+
+@pytest.mark.parametrize("seed", range(4))
+async def test_a_recovery_whose_sync_has_failed_leaves_the_next_one_to_write_the_log_again(tmp_path: Path, seed):
+    crashed = Crashed(tmp_path, durable=1, behind=2)
+    await crashed.crash()
+    disk = crashed.disk
+    disk.chance.seed(seed)
+    disk.fail("fdatasync", path="0000000002.log")
+    store = a_store(tmp_path, disk)
+    with pytest.raises(OSError, match="Input/output"):
+        a_partition(store, crashed.image)
+    assert values(read_all(a_partition(store, crashed.image))) == crashed.written
+    disk.power_off()
+    await store.stop()
+    disk.power_on()
+    crashed.durable_entries = len(crashed.written)  # consumers have seen them
+    await crashed.check()
