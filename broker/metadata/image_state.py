@@ -80,10 +80,10 @@ class ImageState:
         return node is not None and node.is_live and node.incarnation == incarnation
 
     def is_fenced(self, partition: PartitionImage) -> bool:
-        """Whether the open segment is shared, and has lost its leader. Nothing is ever appended to it again."""
-        return partition.open.is_replicated and not self.is_current(
-            partition.open.leader, partition.member_incarnations[0]
-        )
+        """Whether the open segment is replicated, and has lost its leader. Nothing is ever appended to it again."""
+        if not partition.open.is_replicated:
+            return False
+        return not self.is_current(partition.open.leader, partition.member_incarnations[0])
 
     def has_leader(self, partition: PartitionImage) -> bool:
         """Whether the open segment's leader is live, and may still write it."""
