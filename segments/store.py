@@ -68,6 +68,7 @@ class SegmentStore:
         self.node_id: int | None = None
         """The node that owns these files. None if no other node holds any."""
         self._topics_folder = f"{folder}/{TOPICS_FOLDER}"
+        self._unwritten_marks: set[str] = set()
         self._producer_id_expiration_ms = producer_id_expiration_ms
         self._producer_totals = ProducerTotals()
         self._offers = Offers(shared)
@@ -255,11 +256,11 @@ class SegmentStore:
 
     def folder_of(self, topic: str, topic_id: bytes, index: int) -> PartitionFolder:
         """Where a partition's files are, or would be."""
-        return PartitionFolder(self.files, self._topics_folder, topic, topic_id, index)
+        return PartitionFolder(self.files, self._topics_folder, topic, topic_id, index, self._unwritten_marks)
 
     def own_folder(self, topic: str, topic_id: bytes, index: int) -> PartitionFolder:
         """Like `folder_of`. A folder that was set aside comes back. Raises OSError."""
-        folder = PartitionFolder(self.files, self._topics_folder, topic, topic_id, index)
+        folder = self.folder_of(topic, topic_id, index)
         self.shared.commit.journal.check_replayed(folder)
         name = folder_name(topic_id, index)
         if name in self._was_set_aside and name not in self._found:
@@ -437,7 +438,7 @@ class SegmentStore:
             self.files.remove_tree(path)
 
     def _folder(self, held: LocalSegment) -> PartitionFolder:
-        return PartitionFolder(self.files, self._topics_folder, held.topic, held.topic_id, held.index)
+        return self.folder_of(held.topic, held.topic_id, held.index)
 
     def _make_held_log(self, held: LocalSegment) -> SealedLog:
         return self.shared.make_sealed_log(self._folder(held), held.segment)

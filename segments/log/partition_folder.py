@@ -47,10 +47,18 @@ def parse_folder_name(name: str) -> tuple[bytes, int] | None:
 class PartitionFolder:
     """Where one partition's files are. The folder is only created by the first append."""
 
-    __slots__ = ("_files", "_has_name", "_parent", "index", "is_durable", "is_made", "path", "topic", "topic_id")
+    __slots__ = (
+        "_files", "_has_name", "_parent", "_unwritten_marks", "index", "is_durable", "is_made", "path", "topic",
+        "topic_id",
+    )  # fmt: skip
 
-    def __init__(self, files: Files, parent: str, topic: str, topic_id: bytes, index: int) -> None:
+    def __init__(
+        self, files: Files, parent: str, topic: str, topic_id: bytes, index: int,
+        unwritten_marks: set[str] | None = None,
+    ) -> None:  # fmt: skip
+        """``unwritten_marks`` are the `UNSYNCED` files that the disk has refused. A store has one such set."""
         self._files = files
+        self._unwritten_marks = set() if unwritten_marks is None else unwritten_marks
         self._parent = parent
         self._has_name = False
         self.topic = topic
@@ -76,7 +84,7 @@ class PartitionFolder:
         self.sync_name()
 
     def sync_log(self, fd: int, segment_id: int) -> None:
-        """Sync a segment's log. Raises OSError, and has then left the mark `UNSYNCED`, if it could."""
+        """Sync a segment's log. Raises OSError, and the log then `is_unsynced`."""
         try:
             self._files.fdatasync(fd)
         except OSError:
@@ -85,8 +93,21 @@ class PartitionFolder:
 
     def mark_unsynced(self, segment_id: int) -> None:
         """Have the next one who syncs this log write it again first. A power loss drops both the mark and the cache."""
-        with suppress(OSError):  # the caller reports the failed sync
-            self._files.close(self._files.open(self.file(segment_id, UNSYNCED), create=True))
+        path = self.file(segment_id, UNSYNCED)
+        try:
+            self._files.close(self._files.open(path, create=True))
+        except OSError:  # the caller reports the failed sync
+            self._unwritten_marks.add(path)
+
+    def is_unsynced(self, segment_id: int) -> bool:
+        """Whether a sync of the segment's log has failed, and it hasn't been written again since. Raises OSError."""
+        path = self.file(segment_id, UNSYNCED)
+        return path in self._unwritten_marks or self._files.exists(path)
+
+    def unmark_unsynced(self, segment_id: int) -> None:
+        """The log has been written again, and synced. Raises OSError."""
+        self.remove_file(segment_id, UNSYNCED)
+        self._unwritten_marks.discard(self.file(segment_id, UNSYNCED))
 
     def sync_name(self) -> None:
         """Put its own name on disk. Raises OSError."""

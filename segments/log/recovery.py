@@ -32,7 +32,7 @@ from walrusmq.segments.log.damage import (
 from walrusmq.segments.log.index_files import IndexFiles
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.open_log import OpenLog
-from walrusmq.segments.log.partition_folder import ABORTS, CHECKPOINT, INDEXES, LOG, UNSYNCED
+from walrusmq.segments.log.partition_folder import ABORTS, CHECKPOINT, INDEXES, LOG
 from walrusmq.segments.log.producer_files import load_producers
 from walrusmq.segments.log.producer_snapshots import decode_snapshot
 from walrusmq.segments.log.producers import Producers, Snapshot
@@ -188,7 +188,7 @@ class LogRecovery:
         """
         self.scan(limit=self._files.size_of(self._path) or 0)
         log = self._log
-        if self.recovery.verdict.is_loss or self._files.exists(self._folder.file(log.segment.id, UNSYNCED)):
+        if self.recovery.verdict.is_loss or self._folder.is_unsynced(log.segment.id):
             return True
         left = self.recovery.cut_bytes
         if left < HEADER_BYTES or self._has_lost_power:
@@ -303,7 +303,7 @@ class LogRecovery:
         After a failed sync, the kernel marks the pages as clean, so the next sync would succeed without writing them.
         """
         segment_id = self._log.segment.id
-        has_failed = self._files.exists(self._folder.file(segment_id, UNSYNCED))
+        has_failed = self._folder.is_unsynced(segment_id)
         if has_failed:
             for position in range(begin, self._log.position, COPY_BYTES):
                 piece = self._files.pread(fd, min(COPY_BYTES, self._log.position - position), position)
@@ -312,7 +312,7 @@ class LogRecovery:
         self._folder.sync_log(fd, segment_id)
         self._files.sync_folder(self._folder.path)
         if has_failed:
-            self._folder.remove_file(segment_id, UNSYNCED)
+            self._folder.unmark_unsynced(segment_id)
 
     def _note(self, verdict: Verdict, size: int) -> None:
         """A replicated segment loses nothing with one copy, so the caller of `scan_prefix` says what happens."""

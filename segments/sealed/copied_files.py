@@ -26,7 +26,6 @@ from walrusmq.segments.log.partition_folder import (
     LOG,
     OF_A_LOG,
     PRODUCERS,
-    UNSYNCED,
     PartitionFolder,
 )
 from walrusmq.segments.log.transactions import AbortFinder, marker_at
@@ -153,7 +152,7 @@ class LogCopy:
         first_offset = first_offset_in(files, self.path)
         if first_offset is not None and not segment.first_offset <= first_offset < segment.end_offset:
             folder.set_aside_unknown(segment.id, segment.generation)
-        self._is_unsynced = files.exists(folder.file(segment.id, UNSYNCED))
+        self._is_unsynced = folder.is_unsynced(segment.id)
 
     def write_unverified(self, position: int, data: bytes) -> None:
         """Store bytes that `check` must verify later."""
@@ -215,7 +214,7 @@ class LogCopy:
         folder.remove_file(segment.id, CHECKPOINT)
         # the mark doesn't say which generation's sync failed, and this pass has only rewritten its own
         if self._is_unsynced and [each for each, _ in folder.logs()].count(segment.id) == 1:
-            folder.remove_file(segment.id, UNSYNCED)
+            folder.unmark_unsynced(segment.id)
         folder.sync()
 
     def _advance(self, read: Read, end: int, enough: int) -> str | None:

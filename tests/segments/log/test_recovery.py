@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import logging
 import os
 from pathlib import Path
@@ -410,13 +411,15 @@ def a_log_of(store: SegmentStore) -> str:
     return partition.log.file.path
 
 
-@pytest.mark.parametrize("seed", range(4))
-async def test_a_recovery_whose_sync_has_failed_leaves_the_next_one_to_write_the_log_again(tmp_path: Path, seed):
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("is_full", [False, True], ids=["room for the mark", "no room for the mark"])
+async def test_a_recovery_whose_sync_has_failed_leaves_the_next_one_to_write_the_log_again(tmp_path, seed, is_full):
     crashed = Crashed(tmp_path, durable=1, behind=2)
     await crashed.crash()
     disk = crashed.disk
     disk.chance.seed(seed)
     disk.fail("fdatasync", path="0000000002.log")
+    disk.fail("open", errno.ENOSPC, path=".unsynced", times=is_full)
     store = a_store(tmp_path, disk)
     with pytest.raises(OSError, match="Input/output"):
         a_partition(store, crashed.image)

@@ -152,6 +152,8 @@ class Checks:
             for each in () if batch.header.is_control else batch.records:
                 found[each.offset] = record = next(self.records.found_in(each.value))
                 self.promise(record, each.offset, how)
+                if how == "sealed":
+                    record.spare.clear()
         end = position if end is None else end
         for offset, record in self._promised(where).by_offset.items():
             if start <= offset < end and offset not in found and not (record.is_forfeit or self._is_replaced(record)):
@@ -214,15 +216,23 @@ class Checks:
     def written(self, machine: Machine, path: str, data: bytes) -> None:
         if path.startswith(METADATA):
             return
+        named = OPEN_LOG.fullmatch(path)
         for record in self.records.found_in(data):
-            if not record.written and (named := OPEN_LOG.fullmatch(path)) and len(data) >= HEADER_BYTES:
+            if not record.written and named and len(data) >= HEADER_BYTES:
                 self._appended(machine, record, named, parse_header(data).partition_leader_epoch)
+            elif named and machine.number not in record.written and self._is_no_member(machine, named):
+                record.spare.add(machine.number)
             if machine.number not in record.written or machine.number in record.lost:
                 record.at_risk.add(machine.number)
             record.written.add(machine.number)
             record.lost.discard(machine.number)
             if (machine.number, path) in self._unsyncable:
                 self.records.lose(machine, [record])
+
+    def _is_no_member(self, machine: Machine, named: re.Match[str]) -> bool:
+        """Whether this is the log of an open segment, and the machine isn't among its members."""
+        opened = self.image.partition(bytes.fromhex(named[1]), int(named[2])).open
+        return opened.id == int(named[3]) and machine.node_id not in opened.members
 
     def _appended(self, machine: Machine, record: Sent, named: re.Match[str], epoch: int) -> None:
         """A record reaches its first disk."""

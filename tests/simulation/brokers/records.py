@@ -51,6 +51,8 @@ class Sent:
     at_risk: set[int] = field(default_factory=set)
     """The machines on which it isn't synced now."""
     lost: set[int] = field(default_factory=set)
+    spare: set[int] = field(default_factory=set)
+    """The machines that have pulled it for a seal that isn't recorded yet. No failover knows of their copies."""
     is_forfeit: bool = False
     """Whether so many disks have lost it that nothing is promised about it."""
     keeps_offset_spent: bool = False
@@ -98,7 +100,7 @@ class Records:
         for record in records:
             if machine.number in record.written and not record.is_forfeit:
                 record.lost.add(machine.number)
-                if record.lost == record.written and len(record.lost) >= self._min_insync:
+                if record.lost >= record.written - record.spare and len(record.lost) >= self._min_insync:
                     record.is_forfeit = True
                     self.forfeits += 1
                     if promised := self.promised.get(record.where):
