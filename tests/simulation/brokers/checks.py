@@ -231,8 +231,9 @@ class Checks:
 
     def _is_no_member(self, machine: Machine, named: re.Match[str]) -> bool:
         """Whether this is the log of an open segment, and the machine isn't among its members."""
-        opened = self.image.partition(bytes.fromhex(named[1]), int(named[2])).open
-        return opened.id == int(named[3]) and machine.node_id not in opened.members
+        topic = self.image.topics.get(bytes.fromhex(named[1]))
+        opened = topic and topic.partitions[int(named[2])].open
+        return bool(opened) and opened.id == int(named[3]) and machine.node_id not in opened.members
 
     def _appended(self, machine: Machine, record: Sent, named: re.Match[str], epoch: int) -> None:
         """A record reaches its first disk."""
