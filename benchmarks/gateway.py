@@ -17,7 +17,7 @@ from confluent_kafka.admin import NewTopic
 from benchmarks.local_cluster import LocalNode, local_cluster
 from benchmarks.one_in_flight import repeat
 from benchmarks.process import cpu_s
-from benchmarks.requests import produce_one
+from benchmarks.requests import produce_one, produce_to_each
 from benchmarks.target import PATIENCE_S, Target
 from benchmarks.throughput import CONSUMED_AT_ONCE, consume, produce
 
@@ -27,6 +27,7 @@ SETTINGS = {"gateway.listen": "127.0.0.1:0", "segment.rotation": "off", "auto.le
 #: With its defaults, librdkafka pauses for a second whenever its queue is full, which would hide any difference.
 EAGER = {"fetch.queue.backoff.ms": 1}
 REPEAT_S = 2.0
+MANY_PARTITIONS = 150
 
 Case = Callable[[Target, float], tuple[float, float]]
 """Takes a scale, and returns the number of records and their rate per second."""
@@ -60,6 +61,12 @@ def _one_by_one(connections: int) -> Case:
     return case
 
 
+def _one_for_each(target: Target, scale: float) -> tuple[float, float]:
+    request = produce_to_each(TOPIC, range(MANY_PARTITIONS), acks=-1)
+    rate = (repeat(target, [request], 1, REPEAT_S * scale)["requests_per_s"] or 0) * MANY_PARTITIONS
+    return rate * REPEAT_S * scale, rate
+
+
 #: Each group of cases has a fresh topic, so a consumer reads what the case before it wrote.
 CASES: list[dict[str, Case]] = [
     {"produce 100 B records": _producing(500_000, 100, {}), "consume 100 B records": _consuming(500_000)},
@@ -72,6 +79,7 @@ CASES: list[dict[str, Case]] = [
         "one record per request, 32 connections": _one_by_one(32),
     },
 ]
+WIDE_CASES: dict[str, Case] = {f"one record for each of {MANY_PARTITIONS} partitions per request": _one_for_each}
 
 
 def _row(case: Case, nodes: list[LocalNode], scale: float, rounds: int) -> str:
@@ -97,8 +105,8 @@ def main(arguments: list[str]) -> None:
     print("| --- |" + " ---: |" * 5)
     with local_cluster(settings=SETTINGS) as nodes:
         admin = nodes[0].target.admin
-        for cases in CASES:
-            nodes[0].create([NewTopic(TOPIC, 1, replica_assignment=[[LEADER]])])
+        for partitions, cases in [*((1, each) for each in CASES), (MANY_PARTITIONS, WIDE_CASES)]:
+            nodes[0].create([NewTopic(TOPIC, partitions, replica_assignment=[[LEADER]] * partitions)])
             for name, case in cases.items():
                 print(f"| {name} | {_row(case, nodes, options.scale, options.rounds)} |", flush=True)
             admin.delete_topics([TOPIC])[TOPIC].result(PATIENCE_S)

@@ -7,6 +7,7 @@ response's error code depends only on the topic name.
 from __future__ import annotations
 
 import time
+from collections.abc import Iterable
 
 from benchmarks.one_in_flight import Request
 from walrusmq.protocol.frames import encode_request
@@ -37,9 +38,14 @@ SET = 0
 
 def produce_one(topic: str, partition: int, acks: int) -> Request:
     """A Produce request with one batch of one record of 100 bytes."""
+    return produce_to_each(topic, [partition], acks)
+
+
+def produce_to_each(topic: str, partitions: Iterable[int], acks: int) -> Request:
+    """The same with such a batch for each partition. Only the first one's error code is looked at."""
     record = Record(0, int(time.time() * 1000), None, bytes(VALUE_BYTES))
-    data = PartitionProduceData(index=partition, records=encode_batch([record]))
-    topic_data = [TopicProduceData(name=topic, partition_data=[data])]
+    data = [PartitionProduceData(index=partition, records=encode_batch([record])) for partition in partitions]
+    topic_data = [TopicProduceData(name=topic, partition_data=data)]
     body = ProduceRequest(acks=acks, timeout_ms=30_000, topic_data=topic_data)
     return Request(encode_request(body, PRODUCE_VERSION, 1, CLIENT_ID), PRODUCE_ERROR_AT + len(topic.encode()))
 

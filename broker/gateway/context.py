@@ -97,6 +97,7 @@ class GatewayContext(ForwardingContext):
 
     share_sessions: Sessions[Relayed]
     newest_connections: NewestConnections
+    is_gateway = True
 
     def only_broker(self) -> NodeAddress:
         """The cluster as one broker. It has the lowest node id, so gateways behind a load balancer all agree."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, Protocol, TypeVar
 
 from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.handlers.cluster_view.failover_waits import FailoverWaits
@@ -206,6 +206,8 @@ class Context:
     """A handler's cache for this connection and version. The handler must limit its size."""
     access: Access = field(init=False)
     """What the client may do."""
+    is_gateway: ClassVar[bool] = False
+    """Whether the request came to the gateway's port."""
 
     def __post_init__(self) -> None:
         self.access = self.node.access_of(self.connection.principal, self.connection.client_host)

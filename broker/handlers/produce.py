@@ -251,16 +251,15 @@ class PendingProduce:
     def forward_or_refuse(self, topic: TopicKey, data: PartitionProduceData, part: PartitionProduceResponse) -> None:
         """Handle a batch whose partition this node doesn't lead."""
         context, led = self._context, self._context.node.led
-        error, known = led.why_not_led(topic, data.index), context.node.image.topic(topic)
-        if known is not None and isinstance(error, NotLeaderOrFollower):
-            is_for_gateway = context.only_broker() is not None
-            if is_for_gateway or (
+        known = context.node.image.topic(topic)
+        if known is not None and 0 <= data.index < len(known.partitions):
+            if context.is_gateway or (
                 stands_in(context, topic, data.index) and not is_batch_redirected(context, data.records)
             ):
                 self.forward(known.id, data, part)
                 return
             led.earlier.note(known.id, data.index, data.records)
-        refuse_unread(part, error.code)
+        refuse_unread(part, led.why_not_led(topic, data.index).code)
 
     def forward(self, topic_id: bytes, data: PartitionProduceData, part: PartitionProduceResponse) -> None:
         """Send the batch to its leader. Until that has answered, it counts as the memory of its connection."""
@@ -272,7 +271,7 @@ class PendingProduce:
         except KafkaError as refused:
             fail(part, refused, -1)
             return
-        done = partial(self._forwarded, topic_id, len(batch), is_idempotent(batch), part)
+        done = partial(self._forwarded, topic_id, batch, part)
         queued = QueuedBatch(batch, done, connection.sender, self._origin)
         connection.memory.kept_bytes += len(batch) + BATCH_OVERHEAD_BYTES
         node.metrics.forwarded["Produce",] += 1
@@ -280,16 +279,11 @@ class PendingProduce:
         node.led.hand_overs.forward((topic_id, data.index), queued)
 
     def _forwarded(
-        self,
-        topic_id: bytes,
-        size: int,
-        keeps_order: bool,
-        part: PartitionProduceResponse,
-        outcome: Appended | KafkaError,
+        self, topic_id: bytes, batch: memoryview, part: PartitionProduceResponse, outcome: Appended | KafkaError
     ) -> None:
-        """Handle the outcome of a forwarded batch. ``keeps_order`` says whether it has sequence numbers."""
+        """Handle the outcome of a forwarded batch."""
         memory, topic = self._context.connection.memory, self._context.node.image.topics.get(topic_id)
-        was_short = memory.is_short
+        size, was_short = len(batch), memory.is_short
         memory.kept_bytes -= size + BATCH_OVERHEAD_BYTES
         if was_short:
             memory.resume()
@@ -300,7 +294,8 @@ class PendingProduce:
             self._refused(part, outcome, log_start_offset)
         else:
             self._stored(outcome, size, part, log_start_offset)
-            self._has_moved |= count_forwarded(self._context, size) or keeps_order
+            if not self._context.is_gateway:
+                self._has_moved |= count_forwarded(self._context, size) or is_idempotent(batch)
         self._finish_if_done()
 
     def outcome(self, timeout_ms: int) -> Any:
@@ -465,7 +460,7 @@ def finished(response: ProduceResponse, acks: int, context: Context) -> Any:
                 context.node.metrics.count_error(PRODUCE_KEY, code, count)
         if context.api_version >= FIRST_PRODUCE_WITH_LEADERS:
             add_leader_hints(response, context)
-        if not acks and not (codes.keys() <= WHILE_A_NODE_IS_DOWN and context.only_broker()):
+        if not acks and not (codes.keys() <= WHILE_A_NODE_IS_DOWN and context.is_gateway):
             return CLOSE_CONNECTION
     return response if acks else NO_RESPONSE
 
@@ -476,7 +471,7 @@ def add_leader_hints(response: ProduceResponse, context: Context) -> None:
     Do so even if the new leader has stored the batch. librdkafka then switches to it at once, whereas it would back off
     after an error. The gateway's clients know only one broker.
     """
-    if context.only_broker() is not None:
+    if context.is_gateway:
         return
     leaders = set()
     for topic in response.responses:

@@ -33,6 +33,8 @@ STORE_LEVEL = 4
 """From this level on, the object store can hold segments."""
 TURNS_LEVEL = 5
 """From this level on, a cluster takes turns in its folder of the object store, which tells it apart from a clone."""
+SHARED_HAND_OVERS_LEVEL = 5
+"""A request that forwards batches may have several partitions."""
 SNAPSHOTS_LEVEL = 5
 """From this level on, the coordinators' topics have snapshots, and the deadlines of silent members."""
 AUTO_COPIES = 0

@@ -9,6 +9,9 @@ partition has a *lane*, and four rules keep it in order while leaders change:
 - A batch is sent again only if its node said that it wrote nothing, and has stored no later one of the same sender.
 
 So no record is stored twice. If a leader dies with batches in flight, their clients decide whether to retry.
+
+What a lane sends at once is a *flight*. The flights of one turn of the loop share a request, if they have the same
+leader and the same senders. The response waits for the slowest of them, which is why other senders' flights stay out.
 """
 
 from __future__ import annotations
@@ -18,8 +21,9 @@ import logging
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
+from walrusmq.broker.metadata.commands import SHARED_HAND_OVERS_LEVEL
 from walrusmq.consensus.transport.errors import NotSent, RequestTooLarge, TransportError
 from walrusmq.protocol.errors import (
     ErrorCode,
@@ -37,6 +41,8 @@ from walrusmq.protocol.messages.internal.hand_over_batches import (
     HandedOverBatch,
     HandOverBatchesRequest,
     HandOverBatchesResponse,
+    PartitionBatches,
+    PartitionOutcomes,
 )
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.runtime.tasks import Tasks
@@ -54,6 +60,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.partitions")
 
+MAX_PARTITIONS = 64
 MAX_BATCHES = 500
 MAX_BYTES = 1 << 22
 """The limits of one request, not counting its first batch. It is encoded and appended in one turn of the loop."""
@@ -79,9 +86,12 @@ MOVED = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_TOPIC_OR_
 UNKNOWN_OUTCOMES = frozenset({ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND})
 """Errors for a batch that a failover may keep or drop."""
 
+Part = TypeVar("Part", HandOverBatchesRequest, PartitionBatches)
 Key = tuple[bytes, int]
 """Topic id and partition."""
 Outcome = Appended | KafkaError
+_Answer = HandOverBatchesResponse | PartitionOutcomes
+"""What a leader says about one flight."""
 
 
 class _Gap(NamedTuple):
@@ -93,11 +103,29 @@ class _Gap(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class _Flight:
-    """One request to a leader."""
+    """The batches of one lane that are in one request."""
 
-    batches: list[QueuedBatch]
-    size_bytes: int
+    lane: _Lane
+    batches: list[QueuedBatch] = field(default_factory=list)
+    size_bytes: int = 0
+    is_sent: bool = False
     outcomes: Sequence[Outcome] | None = None
+
+
+@dataclass(slots=True, eq=False)
+class _Request:
+    """Flights of different lanes to one leader. More may join until it is sent, in the next turn of the loop."""
+
+    flights: list[_Flight] = field(default_factory=list)
+    batches: int = 0
+    size_bytes: int = 0
+
+    def has_room_for(self, flight: _Flight) -> bool:
+        return (
+            len(self.flights) < MAX_PARTITIONS
+            and self.batches + len(flight.batches) <= MAX_BATCHES
+            and self.size_bytes + flight.size_bytes <= MAX_BYTES
+        )
 
 
 @dataclass(slots=True, eq=False)
@@ -128,6 +156,8 @@ class _Load:
     requests: int = 0
     size_bytes: int = 0
     lanes: dict[_Lane, None] = field(default_factory=dict)
+    unsent: dict[frozenset[int], _Request] = field(default_factory=dict)
+    """The requests that flights may still join, by their senders."""
 
     @property
     def is_full(self) -> bool:
@@ -137,10 +167,12 @@ class _Load:
 class Forwarded:
     """One sender's forwarded batches that have no outcome yet."""
 
-    __slots__ = ("counts", "settled")
+    __slots__ = ("checked_index", "counts", "settled")
 
     def __init__(self) -> None:
-        self.counts: Counter[Key] = Counter()
+        self.counts: dict[Key, int] = {}
+        self.checked_index = -1
+        """An entry of the metadata log as of which this node led none of their partitions."""
         self.settled = asyncio.Event()
         """Set once each has its outcome."""
 
@@ -188,7 +220,8 @@ class HandOvers:
             lane = self._lanes[key] = _Lane(key)
         if batch.sender not in self.forwarded:
             self.forwarded[batch.sender] = Forwarded()
-        self.forwarded[batch.sender].counts[key] += 1
+        counts = self.forwarded[batch.sender].counts
+        counts[key] = counts.get(key, 0) + 1
         self.held_bytes += batch.size + BATCH_OVERHEAD_BYTES
         self.earlier.note(*key, batch.batch)
         lane.waiting.append(batch)
@@ -230,10 +263,7 @@ class HandOvers:
                 return
             flight = self._next_flight(lane)
             if flight.batches:
-                lane.flights.append(flight)
-                load.requests += 1
-                load.size_bytes += flight.size_bytes
-                self._tasks.run(self._fly(lane, flight), "forwarding batches")
+                self._add_to_request(flight, load)
         if not (lane.waiting or lane.flights or lane.refused) and self._lanes.get(lane.key) is lane:
             del self._lanes[lane.key]
 
@@ -260,7 +290,7 @@ class HandOvers:
         return False
 
     def _next_flight(self, lane: _Lane) -> _Flight:
-        flight = _Flight([], 0)
+        flight = _Flight(lane)
         while lane.waiting and len(flight.batches) < MAX_BATCHES:
             if flight.batches and flight.size_bytes + lane.waiting[0].size > MAX_BYTES:
                 break
@@ -274,12 +304,63 @@ class HandOvers:
                 flight.size_bytes += batch.size
         return flight
 
-    async def _fly(self, lane: _Lane, flight: _Flight) -> None:
-        load = self._loads[lane.leader]
-        flight.outcomes = await self._outcomes(lane, flight.batches)
+    def _add_to_request(self, flight: _Flight, load: _Load) -> None:
+        """Requests are sent in the order in which they were made. So a flight behind an unsent one needs a new one."""
+        lane, senders = flight.lane, frozenset([each.sender for each in flight.batches])
+        may_join = self._image.feature_level >= SHARED_HAND_OVERS_LEVEL and (
+            not lane.flights or lane.flights[-1].is_sent
+        )
+        request = load.unsent.get(senders)
+        if request is None or not may_join or not request.has_room_for(flight):
+            request = load.unsent[senders] = _Request()
+            load.requests += 1
+            self._tasks.run(self._fly(lane.leader, senders, request), "forwarding batches")
+        lane.flights.append(flight)
+        request.flights.append(flight)
+        request.batches += len(flight.batches)
+        request.size_bytes += flight.size_bytes
+        load.size_bytes += flight.size_bytes
+
+    async def _fly(self, leader: int, senders: frozenset[int], request: _Request) -> None:
+        load = self._loads[leader]
+        if load.unsent.get(senders) is request:
+            del load.unsent[senders]
+        outcomes = await self._outcomes(leader, request.flights)
         load.requests -= 1
-        load.size_bytes -= flight.size_bytes
-        while lane.flights and (outcomes := lane.flights[0].outcomes) is not None:  # responses come in any order
+        load.size_bytes -= request.size_bytes
+        for flight, each in zip(request.flights, outcomes, strict=True):
+            flight.outcomes = each
+            self._judge_answered(flight.lane)
+        while load.lanes and not load.is_full:
+            del load.lanes[waiting := next(iter(load.lanes))]
+            self._advance(waiting)
+        for flight in request.flights:
+            self._advance(flight.lane)
+
+    async def _outcomes(self, leader: int, flights: list[_Flight]) -> list[Sequence[Outcome]]:
+        """Send one request, and return the outcomes of each flight's batches."""
+        for flight in flights:
+            flight.is_sent = flight.lane.is_connected = True
+        self.requests[leader] += 1
+        try:
+            response: HandOverBatchesResponse = await self._send_request(leader, _request_for(flights), TIMEOUT_MS)
+        except RequestTooLarge as reason:
+            error: KafkaError = MessageTooLarge(f"the batch can't be forwarded to node {leader}: {reason}")
+        except NotSent as reason:
+            for flight in flights:
+                flight.lane.is_connected = False
+            error = NotLeaderOrFollower(f"node {leader} leads the partition: nothing was written ({reason})")
+        except TransportError as reason:
+            self.failures[leader] += 1
+            error = RequestTimedOut(f"node {leader} leads the partition, and didn't say what it wrote: {reason}")
+        else:
+            answers: Sequence[_Answer] = response.partitions or [response] * len(flights)
+            return [_outcomes_in(answer, flight) for answer, flight in zip(answers, flights, strict=True)]
+        return [[error] * len(flight.batches) for flight in flights]
+
+    def _judge_answered(self, lane: _Lane) -> None:
+        """Judge a lane's flights in order, although responses come in any order."""
+        while lane.flights and (outcomes := lane.flights[0].outcomes) is not None:
             lane.is_confirmed = True
             for batch, outcome in zip(lane.flights.popleft().batches, outcomes, strict=True):
                 self._judge(lane, batch, outcome)
@@ -287,38 +368,6 @@ class HandOvers:
             lane.tries = 0
         elif not lane.flights:
             self._retry_later(lane)
-        while load.lanes and not load.is_full:
-            del load.lanes[waiting := next(iter(load.lanes))]
-            self._advance(waiting)
-        self._advance(lane)
-
-    async def _outcomes(self, lane: _Lane, batches: list[QueuedBatch]) -> Sequence[Outcome]:
-        leader, lane.is_connected = lane.leader, True
-        request = HandOverBatchesRequest(
-            topic_id=lane.key[0],
-            partition=lane.key[1],
-            applied_index=lane.applied_index,
-            leader_epoch=lane.leader_epoch,
-            batches=[_message(each) for each in batches],
-        )
-        self.requests[leader] += 1
-        try:
-            response: HandOverBatchesResponse = await self._send_request(leader, request, TIMEOUT_MS)
-        except RequestTooLarge as reason:
-            error: KafkaError = MessageTooLarge(f"the batch can't be forwarded to node {leader}: {reason}")
-        except NotSent as reason:
-            lane.is_connected = False
-            error = NotLeaderOrFollower(f"node {leader} leads the partition: nothing was written ({reason})")
-        except TransportError as reason:
-            self.failures[leader] += 1
-            error = RequestTimedOut(f"node {leader} leads the partition, and didn't say what it wrote: {reason}")
-        else:
-            if not response.error_code:
-                return [_outcome(each) for each in response.outcomes]
-            error = error_for(response.error_code, response.error_message or "")
-            if error.code == ErrorCode.INVALID_REQUEST:  # it is starting, or doesn't know this node yet
-                error = NotLeaderOrFollower(f"node {leader} leads the partition: nothing was written ({error})")
-        return [error] * len(batches)
 
     def _judge(self, lane: _Lane, batch: QueuedBatch, outcome: Outcome) -> None:
         if isinstance(outcome, KafkaError):
@@ -406,6 +455,24 @@ def _place_in_sequence(batch: QueuedBatch) -> tuple[tuple[int, int, int], int] |
     return (batch.sender, header.producer_id, header.producer_epoch), header.base_sequence
 
 
+def _request_for(flights: list[_Flight]) -> HandOverBatchesRequest:
+    """A single flight goes in the request's own fields, which nodes of any feature level read."""
+    if len(flights) == 1:
+        return _part(HandOverBatchesRequest, flights[0])
+    return HandOverBatchesRequest(partitions=[_part(PartitionBatches, flight) for flight in flights])
+
+
+def _part(kind: type[Part], flight: _Flight) -> Part:
+    lane = flight.lane
+    return kind(
+        topic_id=lane.key[0],
+        partition=lane.key[1],
+        applied_index=lane.applied_index,
+        leader_epoch=lane.leader_epoch,
+        batches=[_message(each) for each in flight.batches],
+    )
+
+
 def _message(waiting: QueuedBatch) -> HandedOverBatch:
     origin = waiting.origin
     message = HandedOverBatch(sender=waiting.sender, records=bytes(waiting.batch), is_marker=origin is MARKER)
@@ -425,6 +492,15 @@ def origin_of(message: HandedOverBatch) -> Origin | None:
         return MARKER if message.is_marker else None
     ticket = Ticket(sent.producer_id, sent.producer_epoch, sent.number, sent.expires_ms) if sent.number >= 0 else None
     return Origin(sent.transactional_id, sent.adds_partition, ticket)
+
+
+def _outcomes_in(answer: _Answer, flight: _Flight) -> Sequence[Outcome]:
+    if not answer.error_code:
+        return [_outcome(each) for each in answer.outcomes]
+    error = error_for(answer.error_code, answer.error_message or "")
+    if error.code == ErrorCode.INVALID_REQUEST:  # it is starting, or doesn't know this node yet
+        error = NotLeaderOrFollower(f"node {flight.lane.leader} leads the partition: nothing was written ({error})")
+    return [error] * len(flight.batches)
 
 
 def _outcome(reported: BatchOutcome) -> Outcome:

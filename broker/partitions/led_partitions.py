@@ -167,7 +167,11 @@ class LedPartitions:
         forwarded = self.hand_overs.forwarded.get(sender)
         if forwarded is None:
             return False
-        return self.hand_overs.is_full or any(self.get(*key) is not None for key in forwarded.counts)
+        if forwarded.checked_index != self._image.applied_index:  # only the metadata log brings a partition back
+            if any(self.get(*key) is not None for key in forwarded.counts):
+                return True
+            forwarded.checked_index = self._image.applied_index
+        return self.hand_overs.is_full
 
     def find(self, topic: str, index: int, current_leader_epoch: int) -> Partition:
         """The partition, if this node leads it and the client's leader epoch is current or unset.

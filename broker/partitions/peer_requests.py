@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import struct
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 from walrusmq.broker.cluster.peer_handlers import PeerHandler
@@ -20,6 +20,8 @@ from walrusmq.protocol.messages.internal.hand_over_batches import (
     HandedOverBatch,
     HandOverBatchesRequest,
     HandOverBatchesResponse,
+    PartitionBatches,
+    PartitionOutcomes,
     RecordFault,
 )
 from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentRequest, OfferSegmentResponse
@@ -32,6 +34,9 @@ from walrusmq.segments.leader.queued_batches import QueuedBatch
 from walrusmq.segments.sealed.local_segments import LocalSegment
 from walrusmq.segments.segment import place_of
 from walrusmq.segments.store import SegmentStore
+
+_Part = HandOverBatchesRequest | PartitionBatches
+"""One partition's batches."""
 
 
 class PeerRequests:
@@ -73,21 +78,45 @@ class PeerRequests:
         return OfferSegmentResponse()
 
     async def take_over(self, request: HandOverBatchesRequest, peer: Peer) -> HandOverBatchesResponse:
-        """Append the batches that another node forwards, in order. Each is answered once it is acknowledged."""
-        partition = self._led.get(request.topic_id, request.partition)
-        if partition is None or partition.leader_epoch != request.leader_epoch:
-            await self._has_applied(request.applied_index)
-            partition = self._led.get(request.topic_id, request.partition)
+        """Append the batches that another node forwards, in order. Each is answered once it is acknowledged.
+
+        The partitions that this node leads already get theirs before any wait, or the next request would overtake them.
+        """
+        parts: Sequence[_Part] = request.partitions or [request]
+        taken = [self._append(part) if self._leads(part) else None for part in parts]
+        if None in taken:
+            await self._has_applied(max(part.applied_index for part in parts))
         if request.early_batch is not None:
             has_none = self._led.earlier.has_none_before(request.topic_id, request.partition, request.early_batch)
-            return HandOverBatchesResponse(has_none_earlier=has_none and partition is None)
-        if partition is None or request.leader_epoch not in (NO_EPOCH, partition.leader_epoch):
-            error = self._led.why_not_led(request.topic_id, request.partition)
-            return HandOverBatchesResponse(error_code=int(error.code), error_message=str(error))
+            is_leader = self._led.get(request.topic_id, request.partition) is not None
+            return HandOverBatchesResponse(has_none_earlier=has_none and not is_leader)
+        pending = [self._append(part) if each is None else each for part, each in zip(parts, taken, strict=True)]
+        answers = [
+            PartitionOutcomes(error_code=int(each.code), error_message=str(each))
+            if isinstance(each, KafkaError)
+            else PartitionOutcomes(outcomes=[await outcome for outcome in each])
+            for each in pending
+        ]
+        if request.partitions:
+            return HandOverBatchesResponse(partitions=answers)
+        (only,) = answers
+        return HandOverBatchesResponse(
+            error_code=only.error_code, error_message=only.error_message, outcomes=only.outcomes
+        )
+
+    def _leads(self, part: _Part) -> bool:
+        partition = self._led.get(part.topic_id, part.partition)
+        return partition is not None and partition.leader_epoch == part.leader_epoch
+
+    def _append(self, part: _Part) -> list[asyncio.Future[BatchOutcome]] | KafkaError:
+        """The outcome of each batch, or why this node takes none."""
+        partition = self._led.get(part.topic_id, part.partition)
+        if partition is None or part.leader_epoch not in (NO_EPOCH, partition.leader_epoch):
+            return self._led.why_not_led(part.topic_id, part.partition)
         loop = asyncio.get_running_loop()
         outcomes: list[asyncio.Future[BatchOutcome]] = []
         refused: dict[int, asyncio.Future[BatchOutcome]] = {}
-        for each in request.batches:
+        for each in part.batches:
             if each.sender in refused:  # it would overtake the one that is sent again
                 outcomes.append(refused[each.sender])
                 continue
@@ -96,7 +125,7 @@ class PeerRequests:
                 queued.is_from_peer = True
             elif outcome.done() and outcome.result().error_code == NotLeaderOrFollower.code:
                 refused[each.sender] = outcome
-        return HandOverBatchesResponse(outcomes=[await each for each in outcomes])
+        return outcomes
 
     async def read(self, request: ReadSegmentRequest, peer: Peer) -> ReadSegmentResponse:
         """Read a sealed segment that this node holds."""

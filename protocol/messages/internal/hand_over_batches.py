@@ -37,6 +37,17 @@ class EarlyBatch:
     base_sequence: int = field(Int32, "0+")
 
 
+@struct
+class PartitionBatches:
+    """One partition's part of a request for several. The fields mean what the request's own do."""
+
+    topic_id: bytes = field(Uuid, "0+")
+    partition: int = field(Int32, "0+")
+    applied_index: int = field(Int64, "0+")
+    leader_epoch: int = field(Int32, "0+")
+    batches: list[HandedOverBatch] = field(Array(HandedOverBatch), "0+")
+
+
 @message(api_key=10013, kind="request", versions="0", flexible="0+")
 class HandOverBatchesRequest:
     """``applied_index`` is the rollover's place in the metadata log: the receiver leads once it has applied that.
@@ -51,6 +62,8 @@ class HandOverBatchesRequest:
     early_batch: EarlyBatch | None = field(EarlyBatch, "0+", tag=0, nullable="0+", default=None)
     leader_epoch: int = field(Int32, "0+", tag=1, default=-1)
     """The receiver takes the batches only while it leads in this epoch. Older nodes neither send nor check it."""
+    partitions: list[PartitionBatches] = field(Array(PartitionBatches), "0+", tag=2)
+    """From feature level 5 on: the batches of several partitions, in place of the fields above."""
 
 
 @struct
@@ -73,6 +86,15 @@ class BatchOutcome:
     record_faults: list[RecordFault] = field(Array(RecordFault), "0+", tag=0)
 
 
+@struct
+class PartitionOutcomes:
+    """One partition's part of a response for several. The fields mean what the response's own do."""
+
+    error_code: int = field(Int16, "0+")
+    error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)
+    outcomes: list[BatchOutcome] = field(Array(BatchOutcome), "0+")
+
+
 @message(api_key=10013, kind="response", versions="0", flexible="0+")
 class HandOverBatchesResponse:
     """One outcome per batch, in request order. A stored batch is as durable as its topic requires."""
@@ -82,3 +104,5 @@ class HandOverBatchesResponse:
     outcomes: list[BatchOutcome] = field(Array(BatchOutcome), "0+")
     has_none_earlier: bool = field(Bool, "0+", tag=0)
     """The answer about ``early_batch``. Older nodes leave it out."""
+    partitions: list[PartitionOutcomes] = field(Array(PartitionOutcomes), "0+", tag=1)
+    """One for each of the request's ``partitions``."""

@@ -13,10 +13,15 @@ from support.embedded import batch_of
 from support.segment_stores import TOPIC_ID
 from support.waiting import until
 
+from walrusmq.broker.metadata.commands import SHARED_HAND_OVERS_LEVEL
 from walrusmq.broker.partitions import hand_overs
 from walrusmq.consensus.transport.errors import ConnectionLost, PeerUnreachable
 from walrusmq.protocol.errors import ErrorCode, KafkaError
-from walrusmq.protocol.messages.internal.hand_over_batches import BatchOutcome, HandOverBatchesResponse
+from walrusmq.protocol.messages.internal.hand_over_batches import (
+    BatchOutcome,
+    HandOverBatchesResponse,
+    PartitionOutcomes,
+)
 from walrusmq.protocol.records.batch import Producer, decode_batches
 from walrusmq.segments.leader.queued_batches import QueuedBatch
 
@@ -26,7 +31,9 @@ STORED, NOT_LEADER, TIMED_OUT = ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER
 class Stage:
     """One producer's lane. Node 1 leads at first."""
 
-    def __init__(self) -> None:
+    def __init__(self, feature_level: int = SHARED_HAND_OVERS_LEVEL) -> None:
+        self.requests: list[list[int]] = []
+        """The partitions of each."""
         self.got: dict[int, list[int]] = {1: [], 2: []}
         self.unanswered: deque[asyncio.Future[Any]] = deque()
         self.codes: list[int | None] = []
@@ -34,11 +41,14 @@ class Stage:
         self.has_leader, self.is_failing_over = True, False
         topic = SimpleNamespace(partitions=[SimpleNamespace(open=self.segment)] * 3)
         image: Any = SimpleNamespace(topics={TOPIC_ID: topic}, applied_index=1, has_leader=lambda _: self.has_leader)
+        image.feature_level = feature_level
         self.lanes = hand_overs.HandOvers(image, self._ask, Mock())
         self.lanes.is_failing_over = lambda _: self.is_failing_over
 
     def _ask(self, node_id: int, request: Any, timeout_ms: float) -> asyncio.Future[Any]:
-        for each in request.batches:
+        parts = request.partitions or [request]
+        self.requests.append([part.partition for part in parts])
+        for each in (batch for part in parts for batch in part.batches):
             self.got[node_id] += [int(batch.records[0].value or b"") for batch in decode_batches(each.records)]
         self.unanswered.append(asyncio.get_running_loop().create_future())
         return self.unanswered[-1]
@@ -50,15 +60,19 @@ class Stage:
     async def send(self, *sequences: int, partition: int = 0) -> None:
         """Each batch comes in a turn of its own."""
         for each in sequences:
-            self.codes.append(None)
-
-            def done(outcome: Any, place: int = len(self.codes) - 1) -> None:
-                assert self.codes[place] is None
-                self.codes[place] = outcome.code if isinstance(outcome, KafkaError) else STORED
-
-            batch = memoryview(batch_of(b"%d" % each, producer=Producer(7, 0, each)))
-            self.lanes.forward((TOPIC_ID, partition), QueuedBatch(batch, done, 1, None))
+            self.forward(each, partition)
             await self.settle()
+
+    def forward(self, sequence: int, partition: int, sender: int = 1) -> None:
+        place = len(self.codes)
+        self.codes.append(None)
+
+        def done(outcome: Any) -> None:
+            assert self.codes[place] is None
+            self.codes[place] = outcome.code if isinstance(outcome, KafkaError) else STORED
+
+        batch = memoryview(batch_of(b"%d" % sequence, producer=Producer(7, 0, sequence)))
+        self.lanes.forward((TOPIC_ID, partition), QueuedBatch(batch, done, sender, None))
 
     async def answer(self, *codes: ErrorCode, place: int = 0) -> None:
         """Answer one request, with a code for each of its batches."""
@@ -166,3 +180,50 @@ async def test_lanes_take_turns_while_a_leader_has_all_the_requests_that_it_may(
         assert len(stage.unanswered) == 1
         await stage.answer(STORED)
     assert (stage.got[1], stage.codes) == ([0, 1, 3, 2], [STORED] * 4)
+
+
+@pytest.mark.parametrize(
+    ("senders", "feature_level", "max_partitions", "requests"),
+    [
+        ((1, 1, 1), SHARED_HAND_OVERS_LEVEL, 3, [[0, 1, 2]]),
+        ((1, 1, 1), SHARED_HAND_OVERS_LEVEL, 2, [[0, 1], [2]]),
+        ((1, 2, 1), SHARED_HAND_OVERS_LEVEL, 3, [[0, 2], [1]]),
+        ((1, 1, 1), SHARED_HAND_OVERS_LEVEL - 1, 3, [[0], [1], [2]]),
+    ],
+)
+async def test_the_partitions_of_one_sender_share_a_request_if_all_nodes_can_read_that(
+    monkeypatch: pytest.MonkeyPatch, senders: tuple[int, ...], feature_level: int, max_partitions: int,
+    requests: list[list[int]],
+) -> None:  # fmt: skip
+    monkeypatch.setattr(hand_overs, "MAX_PARTITIONS", max_partitions)
+    stage = Stage(feature_level)
+    for partition, sender in enumerate(senders):
+        stage.forward(0, partition, sender)
+    await stage.settle()
+    assert stage.requests == requests
+    while stage.unanswered:
+        await stage.fail(ConnectionLost("killed"))
+    assert (stage.codes, stage.lanes.held_bytes, stage.lanes._lanes) == ([TIMED_OUT] * 3, 0, {})
+
+
+async def test_only_the_refused_partition_of_a_shared_request_is_sent_again() -> None:
+    stage = Stage()
+    stage.forward(0, partition=0)
+    stage.forward(0, partition=1)
+    await stage.settle()
+    answers = [PartitionOutcomes(error_code=NOT_LEADER), PartitionOutcomes(outcomes=[BatchOutcome()])]
+    stage.unanswered.popleft().set_result(HandOverBatchesResponse(partitions=answers))
+    await until(lambda: stage.unanswered)
+    assert (stage.codes, stage.requests) == ([None, STORED], [[0, 1], [0]])
+
+
+async def test_a_flight_does_not_join_a_request_that_leaves_before_its_lanes_earlier_one(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(hand_overs, "MAX_BATCHES", 2)
+    stage = await with_two_in_flight()
+    stage.forward(0, partition=1, sender=1)
+    for sequence, sender in ((3, 1), (4, 2), (5, 1)):
+        stage.forward(sequence, partition=0, sender=sender)
+    await stage.settle()
+    assert stage.got[1][3:] == [0, 3, 4, 5]

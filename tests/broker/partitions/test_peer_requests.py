@@ -14,7 +14,11 @@ from walrusmq.broker.partitions.peer_requests import PeerRequests
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.internal import Purpose
-from walrusmq.protocol.messages.internal.hand_over_batches import HandedOverBatch, HandOverBatchesRequest
+from walrusmq.protocol.messages.internal.hand_over_batches import (
+    HandedOverBatch,
+    HandOverBatchesRequest,
+    PartitionBatches,
+)
 from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentRequest
 from walrusmq.protocol.records.markers import Marker, encode_marker
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
@@ -42,6 +46,28 @@ async def test_an_invalid_segment_offer_is_rejected_and_leaves_no_files(tmp_path
         producers = encode_snapshot([ProducerSnapshot(7, 0, 0, ())])
         assert await outcome(producers=producers) == ErrorCode.NONE
         assert len(list((tmp_path / "topics").glob("*-0"))) == 1
+
+
+async def test_a_partition_whose_epoch_is_unknown_lets_no_request_overtake_the_others(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        topic_id, is_applied = await create_topic(wire, "t"), asyncio.Event()
+        epoch = node.image.partition(topic_id, 0).open.leader_epoch
+
+        async def has_applied(index: int) -> None:
+            await is_applied.wait()
+
+        def request(*epochs: int) -> HandOverBatchesRequest:
+            batches = [HandedOverBatch(records=batch_of(b"x"))]
+            parts = [PartitionBatches(topic_id=topic_id, leader_epoch=each, batches=batches) for each in epochs]
+            return HandOverBatchesRequest(partitions=parts)
+
+        peers = PeerRequests(node._parts, node.store, node.led, has_applied)
+        first = asyncio.create_task(peers.take_over(request(epoch + 1, epoch), PEER))
+        (later,) = (await asyncio.create_task(peers.take_over(request(epoch), PEER))).partitions
+        is_applied.set()
+        refused, earlier = (await first).partitions
+        assert (refused.error_code, refused.outcomes) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, [])
+        assert (earlier.outcomes[0].base_offset, later.outcomes[0].base_offset) == (0, 1)
 
 
 async def test_a_handed_over_marker_is_synced_before_it_is_acknowledged(tmp_path: Path) -> None:
