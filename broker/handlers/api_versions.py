@@ -42,6 +42,8 @@ IDENTIFY_TIMEOUT_MS = 2000
 MAX_KEPT_SOFTWARE_LENGTH = 64
 #: Most wrappers of librdkafka name it in their version. Confluent's for Go and .NET don't, and neither does ClickHouse.
 BUILT_ON_LIBRDKAFKA = ("confluent-kafka", "ClickHouse")
+#: These releases check a consumer's position at a new leader, and then forget to wake the thread that fetches.
+_STALLING_LIBRDKAFKA = re.compile(r"v?2\.[1-9]\.")
 
 #: What Kafka accepts as the name or version of a client's software (KIP-511).
 _SOFTWARE = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9.-]*[a-zA-Z0-9])?")
@@ -63,8 +65,10 @@ def api_versions(request: ApiVersionsRequest, context: Context) -> Any:
         name, version = request.client_software_name, request.client_software_version
         if not _SOFTWARE.fullmatch(name) or not _SOFTWARE.fullmatch(version):
             return ApiVersionsResponse(error_code=ErrorCode.INVALID_REQUEST)
-        context.connection.is_librdkafka = "rdkafka" in name + version or name.startswith(BUILT_ON_LIBRDKAFKA)
-        context.connection.software = name[:MAX_KEPT_SOFTWARE_LENGTH]
+        connection, release = context.connection, version.rpartition("rdkafka-")[2]
+        connection.is_librdkafka = "rdkafka" in name + version or name.startswith(BUILT_ON_LIBRDKAFKA)
+        connection.stalls_at_new_leader = connection.is_librdkafka and bool(_STALLING_LIBRDKAFKA.match(release))
+        connection.software = name[:MAX_KEPT_SOFTWARE_LENGTH]
     if context.api_version >= FIRST_VERSION_WITH_EXPECTATIONS:
         error = _unmet_expectation(request, context)
         if error is not ErrorCode.NONE:

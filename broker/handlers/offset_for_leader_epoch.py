@@ -5,7 +5,7 @@ from __future__ import annotations
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import CLUSTER_ACTION, DESCRIBE, each_topic
 from walrusmq.broker.handlers.records.fetch_sessions import PartitionKey
-from walrusmq.broker.handlers.records.stale_clients import Entry, epoch_to_check, forward_refused
+from walrusmq.broker.handlers.records.stale_clients import Entry, epoch_to_check, epoch_to_end, forward_refused
 from walrusmq.broker.partitions.epoch_ends import end_of_epoch
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import KafkaError
@@ -28,6 +28,7 @@ async def offset_for_leader_epoch(
     async for topic in context.slicer.each(request.topics):
         response.topics.append(result := OffsetForLeaderTopicResult(topic=topic.topic))
         async for requested in context.slicer.each(topic.partitions):
+            requested.leader_epoch = epoch_to_end(context, topic.topic, requested.partition, requested.leader_epoch)
             result.partitions.append(answer := await _answer(topic.topic, requested, context))
             if answer.error_code:
                 key = topic.topic, requested.partition

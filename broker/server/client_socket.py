@@ -41,6 +41,7 @@ class ClientSocket(asyncio.BufferedProtocol):
         "principal",
         "sender",
         "software",
+        "stalls_at_new_leader",
     )
 
     def __init__(self, port: Port, clock: Clock, closing_lines: LogBudget) -> None:
@@ -53,6 +54,8 @@ class ClientSocket(asyncio.BufferedProtocol):
         self.client_host = ""
         self.is_from_gateway = False
         self.is_librdkafka = False
+        #: Whether it is a release of librdkafka whose consumer sleeps for up to a second after it has changed leaders.
+        self.stalls_at_new_leader = False
         #: The name that the client has given in ApiVersions, cut short.
         self.software = ""
         self._is_on_this_machine: bool | None = None

@@ -41,6 +41,7 @@ class FakeConnection:
     sender: int = 1
     login: None = None
     is_librdkafka: bool = False
+    stalls_at_new_leader: bool = False
     software: str = ""
     reports: list[str] = field(default_factory=list)
 

@@ -98,13 +98,25 @@ def has_only_rotated(context: Context, requested: WantedPartition, leader_epoch:
 def is_fetch_redirected(context: Context, leader_epoch: int) -> bool:
     """Whether the consumer is better off at the leader.
 
-    librdkafka is, as soon as it knows epochs. If it learns of a new one while a fetch moves its position, it sees a
-    truncation, and reads records again.
+    librdkafka is, as soon as it knows epochs, unless its release stalls there. If it learns of a new epoch while a
+    fetch moves its position, it may see a truncation, and read records again: see `epoch_to_end`.
     """
     connection = context.connection
     if connection.is_librdkafka:
-        return leader_epoch >= 0
+        return leader_epoch >= 0 and not connection.stalls_at_new_leader
     return context.api_version >= FIRST_FETCH_WITH_LEADERS and _is_busy_follower(context)
+
+
+def epoch_to_end(context: Context, topic: TopicKey, index: int, leader_epoch: int) -> int:
+    """The epoch whose end tells a consumer whether the log was cut after its last record, which has this epoch.
+
+    A librdkafka that isn't redirected may read on into a later epoch while it waits for that answer, and then compares
+    its new position with the old end. So if nothing can have been cut, it gets the end of the log.
+    """
+    known = context.node.image.topic(topic) if context.connection.stalls_at_new_leader else None
+    if known is None or not context.node.led.moves.is_intact_since(known.id, index, leader_epoch):
+        return leader_epoch
+    return max(leader_epoch, known.partitions[index].open.leader_epoch)
 
 
 def is_idempotent(batch: memoryview | None) -> bool:

@@ -36,8 +36,6 @@ ROTATION_S = 2.0
 LINES_PER_TICK = 25
 TICK_S = 0.1
 MAX_PAUSE_S = 1.0
-#: The exception, which the page names: once it has checked its position at a new leader, it may sleep for a second.
-LONGER_PAUSES_S = {"confluent-kafka (2023)": 2.0}
 PATIENCE_S = 90.0
 #: kcat reads its input in blocks of 1 KB.
 LINE_BYTES = 64
@@ -188,8 +186,7 @@ def measure_rotation(
             try:
                 await trial.run()
                 print(f"{name}: the longest pause was {trial.longest_pause_s:.2f} s", flush=True)
-                limit_s = LONGER_PAUSES_S.get(name, MAX_PAUSE_S)
-                require(not judges_pauses or trial.longest_pause_s < limit_s, f"a pause of {limit_s:g} s or more")
+                require(not judges_pauses or trial.longest_pause_s < MAX_PAUSE_S, "a pause of a second or more")
             except Missing as reason:
                 print(f"{name}: {reason}", flush=True)
                 return Outcome(Verdict.MISSING, str(reason))

@@ -72,8 +72,8 @@ def epoch_of(nodes: Nodes, topic: str) -> int:
     return nodes[0].image.topics_by_name[topic].partitions[0].open.leader_epoch
 
 
-async def introduce(wire: Wire, software: str) -> None:
-    await wire.ask(ApiVersionsRequest(client_software_name=software, client_software_version="1"), 3)
+async def introduce(wire: Wire, software: str, release: str = "1") -> None:
+    await wire.ask(ApiVersionsRequest(client_software_name=software, client_software_version=release), 3)
 
 
 def fetch_with_epoch(nodes: Nodes, topic: str, offset: int, epoch: int) -> Any:
@@ -277,6 +277,36 @@ async def test_only_consumers_that_are_known_to_follow_are_redirected_and_most_o
     await put(nodes, topic, b"x")
     await introduce(wire, software)
     assert [only_partition(await wire.ask(request, version)).error_code for _ in codes] == codes
+
+
+@pytest.mark.parametrize(
+    ("software", "release", "is_forwarded"),
+    [
+        ("librdkafka", "2.1.0", True),
+        ("confluent-kafka-go", "v2.8.0", True),
+        ("confluent-kafka-python", "2.3.0-rdkafka-2.3.0", True),
+        ("node-rdkafka", "3.2.1-librdkafka-2.6.1", True),
+        ("node-rdkafka", "2.9.0-librdkafka-2.10.0", False),
+        ("librdkafka", "2.10.0", False),
+    ],
+)
+async def test_a_librdkafka_that_would_stall_is_forwarded_and_sees_a_truncation_only_if_there_may_be_one(
+    nodes: Nodes, wire: Wire, software: str, release: str, is_forwarded: bool
+) -> None:
+    topic = await led_by_one(nodes, wire)
+    await put(nodes, topic, b"first")
+    old = epoch_of(nodes, topic)
+    wanted = epochs.OffsetForLeaderPartition(current_leader_epoch=-1, leader_epoch=old)
+    ask_end = epochs.OffsetForLeaderEpochRequest(topics=[epochs.OffsetForLeaderTopic(topic=topic, partitions=[wanted])])
+    await introduce(wire, software, release)
+    for node_id in (2, 1):
+        await roll(nodes, topic, node_id)
+        offset = await put(nodes, topic, b"next")
+        part = only_partition(await wire.ask(fetch_with_epoch(nodes, topic, offset, old), 11))
+        assert found_in(part) == ([(offset, b"next")] if is_forwarded else [])
+        assert only_partition(await wire.ask(ask_end, 4)).end_offset == (offset + 1 if is_forwarded else 1)
+    await nodes[0].rollovers.begin(nodes[0].led.find(topic, 0, -1), "recovery")
+    assert only_partition(await wire.ask(ask_end, 4)).end_offset == 1
 
 
 async def test_librdkafka_is_told_the_leader_without_an_error_unless_it_keeps_asking(nodes: Nodes, wire: Wire) -> None:
