@@ -7,8 +7,9 @@ of any one partition.
 librdkafka waits for a frozen leader until its own request times out, whatever the cluster does. So there the figure is
 the time until other nodes take records for all of its partitions.
 
-The second table has large failovers. One producer writes to all partitions in turns. Between two turns, a node that
-isn't the controller is killed. The figure is the time of the next turn.
+The second table has large failovers. One producer writes a record to each partition, in turns. Once all copies are in
+sync, a node that isn't the controller is killed between two turns. The table has the times of these two turns.
+Apache Kafka needs minutes to create thousands of partitions.
 """
 
 from __future__ import annotations
@@ -21,9 +22,11 @@ import socket
 import statistics
 import sys
 import time
+from collections import Counter
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from typing import NamedTuple
 
 from confluent_kafka import KafkaError, Message, Producer
 from confluent_kafka.cimpl import NewTopic
@@ -46,8 +49,8 @@ CALM_S = 1.0
 """How long all partitions take records before the fault, and again after it."""
 LARGE = "a large failover"
 LARGE_PARTITIONS = 3000
-LARGE_PATIENCE_S = 240.0
-WARM_UP_TURNS = 10
+LARGE_PATIENCE_S = 290.0
+"""The limit on a turn. librdkafka gives up on a record after 300 s."""
 
 Cluster = Callable[[], contextlib.AbstractContextManager[list[LocalNode]]]
 
@@ -149,20 +152,41 @@ def pauses_s(nodes: Sequence[LocalNode], victim: int, fault: signal.Signals, tot
     return [led.pause_s, followed.pause_s]
 
 
-def large_failover_s(cluster: Cluster, partitions: int) -> float:
-    """The time from a kill until all partitions take records again."""
+class LargeFailover(NamedTuple):
+    """The figures of one run."""
+
+    led: int
+    """How many partitions the killed node led."""
+    before_s: float
+    """The last turn before the kill."""
+    after_s: float
+    """From the kill until all partitions have taken a record."""
+
+
+def large_failover(cluster: Cluster, partitions: int) -> LargeFailover:
+    """Of the two nodes that aren't the controller, kill the one that leads more partitions."""
     with cluster() as nodes:
+        target = nodes[0].target
         nodes[0].create([NewTopic(TOPIC, partitions)])
         writer = Writer(",".join(node.target.bootstrap for node in nodes), range(partitions))
-        for _ in range(WARM_UP_TURNS):
-            writer.write_all()
-        controller = asyncio.run(describe_quorum(nodes[0].target)).leader_id
-        with nodes[-1 if controller != NODES else -2].failing(signal.SIGKILL):
-            return writer.write_all()
+        writer.write_all()  # this turn waits for the partitions' files
+        until_s = time.monotonic() + LARGE_PATIENCE_S
+        while True:
+            before_s = writer.write_all()
+            known = target.admin.list_topics(TOPIC, PATIENCE_S).topics[TOPIC].partitions.values()
+            if all(len(each.isrs) == NODES for each in known):
+                break
+            if time.monotonic() > until_s:
+                raise RuntimeError("some copies don't get in sync")
+        controller = asyncio.run(describe_quorum(target)).leader_id
+        ((victim, led),) = Counter(each.leader for each in known if each.leader != controller).most_common(1)
+        with nodes[victim - 1].failing(signal.SIGKILL):
+            return LargeFailover(led, before_s, writer.write_all())
 
 
 def write_large_table(partitions: int, runs: int) -> None:
-    sys.stdout.write(f"\n| {LARGE} | partitions | s until all take records |\n|---|---|---|\n")
+    columns = [LARGE, "partitions", "led by the killed node", "s for a turn before", "s until all take records"]
+    sys.stdout.write(f"\n| {' | '.join(columns)} |\n{'|---' * len(columns)}|\n")
     rows: list[tuple[str, Cluster, int]] = [
         ("WalrusMQ", local_cluster, max(NODES, partitions // 10)),
         ("WalrusMQ", local_cluster, partitions),
@@ -170,11 +194,12 @@ def write_large_table(partitions: int, runs: int) -> None:
     ]
     for name, cluster, count in rows:
         try:
-            times_s = [large_failover_s(cluster, count) for _ in range(runs)]
-            cell = f"{statistics.median(times_s):.2f} ({max(times_s):.2f} at most)"
+            led, before_s, after_s = zip(*(large_failover(cluster, count) for _ in range(runs)), strict=True)
+            cells = f"{statistics.median_low(led)} | {statistics.median(before_s):.2f} | "
+            cells += f"{statistics.median(after_s):.2f} ({max(after_s):.2f} at most)"
         except KafkaUnavailable as error:
-            cell = f"not measured: {error}"
-        sys.stdout.write(f"| {name} | {count} | {cell} |\n")
+            cells = f"| | not measured: {error}"
+        sys.stdout.write(f"| {name} | {count} | {cells} |\n")
         sys.stdout.flush()
 
 
