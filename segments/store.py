@@ -290,7 +290,11 @@ class SegmentStore:
         """Store what this node needs to lead or follow a partition's next segment. Raises OSError, struct.error."""
         key, folder = (topic_id, index), self.own_folder(topic, topic_id, index)
         in_use = self._partitions.get(key) or self.followed.get(key)
-        folder.is_made |= in_use is not None and in_use.log.folder.is_made
+        if in_use is not None:
+            log = in_use.log
+            folder.is_made |= log.folder.is_made
+            # while the journal has the log, it may also stand in for the sync of the folder's name
+            folder.is_durable |= log.folder.is_durable and not self.shared.commit.journal.has(log)
         await self._offers.take(key, folder, segment_id, first_offset, producers)
         if folder.is_made:
             self._found.add(folder_name(topic_id, index))

@@ -175,6 +175,25 @@ async def test_a_log_that_is_shorter_than_it_was_is_a_loss(
     await node.store.stop()
 
 
+@pytest.mark.parametrize("is_in_journal", [False, True])
+async def test_an_offer_syncs_the_name_of_its_folder_unless_the_log_has(tmp_path, monkeypatch, is_in_journal):
+    monkeypatch.setattr(follower_log, "SLOW_WRITE_S", 3600)
+    monkeypatch.setattr("walrusmq.segments.sync.commit.FLUSH_S", 3600)
+    node = Follower(tmp_path)
+    copy, other = node.follow(), node.store.follow("t", (TOPIC_ID, 1), SEGMENT, node.config)
+    await asyncio.gather(take(copy, BATCHES[0]), take(other, BATCHES[0]))
+    await asyncio.gather(take(copy, BATCHES[1]), take(other, BATCHES[1]))  # two logs in one round share the journal
+    if not is_in_journal:
+        await copy.finish(copy.log.position)
+    assert node.store.shared.commit.journal.has(copy.log) == is_in_journal
+    synced, sync_folder = [], node.disk.sync_folder
+    node.disk.sync_folder = lambda path: (synced.append(Path(path)), sync_folder(path))
+    await node.store.take_offer("t", *KEY, 2, 2, encode_snapshot(copy.producers.snapshot(0)))
+    assert node.path.parent in synced
+    assert (tmp_path / "topics" in synced) == is_in_journal
+    await node.store.stop()
+
+
 async def test_of_two_offers_the_one_that_was_recorded_counts_also_after_a_crash(tmp_path: Path) -> None:
     node = Follower(tmp_path, segment=OpenSegment(2, 1, 1, 10, (1, 2), is_synced=True))
     for first_offset in (10, 20):
