@@ -95,8 +95,8 @@ def test_nothing_is_lost_or_duplicated_and_other_partitions_keep_working_while_a
             recover()
             traffic.flow(*TOPICS)
         eventually(lambda: traffic.has_read(traffic.sent))
+        assert "the connection from" not in first.log_text()  # a client that leaves may make a response fail
     assert first.metric("walrus_gateway_failures_total", to="3") > 0
-    assert "the connection from" not in first.log_text()
 
 
 @pytest.mark.soak
