@@ -10,7 +10,7 @@ import pytest
 from support.embedded import Wire, create_topic, running_node
 from support.group_members import commit, committed, join_request, loaded, make_coordinator, stable_member
 
-from walrusmq.broker.groups.members import MAX_PENDING_MEMBERS, GroupsMemory, PendingMembers
+from walrusmq.broker.groups.members import GroupsMemory, PendingMembers
 from walrusmq.broker.groups.offsets import CommittedOffset
 from walrusmq.broker.node import Node
 from walrusmq.protocol.errors import ErrorCode, GroupMaxSizeReached, InvalidCommitOffsetSize
@@ -127,19 +127,20 @@ def test_the_out_of_memory_warning_repeats_only_after_memory_was_freed(caplog: p
     assert len(caplog.records) == 2
 
 
-def test_one_client_gets_half_of_the_pending_member_slots() -> None:
+def test_one_client_gets_half_of_the_pending_member_slots(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("walrusmq.broker.groups.members.MAX_PENDING_MEMBERS", 100)
     pending = PendingMembers(GroupsMemory())
 
     def added(host: str) -> int:
-        for number in range(MAX_PENDING_MEMBERS):
+        for number in range(100):
             try:
                 pending.add(f"{host} {number}", 1, host)
             except GroupMaxSizeReached:
                 return number
         raise AssertionError("nothing is refused")
 
-    assert added("a") == MAX_PENDING_MEMBERS // 2
-    assert added("b") == MAX_PENDING_MEMBERS // 4
+    assert added("a") == 50
+    assert added("b") == 25
 
 
 async def test_commits_count_while_they_wait_for_their_sync(tmp_path: Path) -> None:

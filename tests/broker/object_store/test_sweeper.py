@@ -31,10 +31,10 @@ async def test_only_what_nothing_has_named_for_the_delay_is_swept(tmp_path: Path
         removed, protected, named = bucket.segments()
         bucket.objects[f"{node.image.store.folder}/segments/notes.txt"] = b"not ours"
         await node.proposer.propose(MoveLogStart(topic_id=topic_id, log_start_offset=20))
-        before = set(bucket.objects)
+        before = set(lasting_objects(bucket))
         for _ in range(2):
             await sweeper.sweep()
-        assert set(bucket.objects) == before
+        assert set(lasting_objects(bucket)) == before
 
         async def failing() -> list[str]:
             raise StoreError("a snapshot can't be read")
@@ -45,10 +45,10 @@ async def test_only_what_nothing_has_named_for_the_delay_is_swept(tmp_path: Path
         node.settings.remote_storage_delete_delay_ms = 0
         sweeper.protectors[:] = [failing]
         await sweeper.sweep()
-        assert set(bucket.objects) == before
+        assert set(lasting_objects(bucket)) == before
         sweeper.protectors[:] = [protecting]
         await sweeper.sweep()
-        assert before - set(bucket.objects) == {removed}
+        assert before - set(lasting_objects(bucket)) == {removed}
         del bucket.objects[named]
         await sweeper.sweep()
         await stored([node])
@@ -71,9 +71,10 @@ async def test_an_upload_that_was_swept_is_never_recorded(tmp_path: Path) -> Non
             await node.partitions.sealed.changes.record(current, [], stored_key=late)
 
 
-def without_snapshots(bucket: MemoryBucket) -> dict[str, bytes]:
+def lasting_objects(bucket: MemoryBucket) -> dict[str, bytes]:
     """All objects, except for those that the owner may add at any time."""
-    own = bucket.segments()[0].partition("/")[0] + "/snapshots/"
+    folder = bucket.segments()[0].partition("/")[0]
+    own = f"{folder}/snapshots/", f"{folder}/turns/"
     return {key: data for key, data in bucket.objects.items() if not key.startswith(own)}
 
 
@@ -84,14 +85,14 @@ async def test_two_clusters_cannot_share_a_prefix_even_with_one_id(tmp_path: Pat
         await create([first])
         await write_segment([first])
         await stored([first])
-        before = without_snapshots(bucket)
+        before = lasting_objects(bucket)
         async with running_node(tmp_path / "second", **given) as second:
             await create([second], local_retention_bytes="0")
             await write_segment([second])
             await until(lambda: "can't take segments: file:///in-memory belongs to another" in warnings(second))
             await second.object_store.sweeper.sweep()
             assert holders(second) == [{1}]
-        assert without_snapshots(bucket) == before
+        assert lasting_objects(bucket) == before
 
 
 async def test_a_copy_of_the_data_folder_takes_its_segments_along_and_harms_nothing(tmp_path: Path) -> None:
