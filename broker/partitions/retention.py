@@ -1,6 +1,6 @@
 """Retention: deletes a partition's oldest segments once they exceed ``retention.ms`` or ``retention.bytes``.
 
-It only proposes the new log start. Once that command is applied, ``segments/leader/partition_log.py`` removes the
+It only proposes the new log start. Once that command is applied, ``segments/leader/partition.py`` removes the
 leader's files, and the ``inventory`` those on other nodes.
 """
 

@@ -18,9 +18,8 @@ from walrusmq.broker.replication.progress import FollowerProgress, Frame
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.messages.internal.stream_batches import Chunk, StreamBatchesRequest
 from walrusmq.runtime.log_budget import LogBudget
-from walrusmq.segments.leader.acknowledged_log import Mark
 from walrusmq.segments.leader.append_queue import AppendQueue
-from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition import Mark, Partition
 
 logger = logging.getLogger("walrusmq.replication")
 

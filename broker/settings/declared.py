@@ -10,7 +10,6 @@ from __future__ import annotations
 import dataclasses
 from typing import Literal
 
-from walrusmq.broker.settings.logins import LoginSettings
 from walrusmq.broker.settings.sources import (
     kafkas,
     ours,
@@ -42,9 +41,11 @@ from walrusmq.runtime.process import share_of_segments
 LEAST_SECRET_CHARACTERS = 16
 
 
-@dataclasses.dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class DeclaredSettings(LoginSettings):
+@dataclasses.dataclass(kw_only=True, eq=False, repr=False)
+class DeclaredSettings:
     """The values. `Settings` adds where they came from."""
+
+    __slots__ = ()
 
     # Where the node lives
     data_dir: str = ours(PathText("a folder"), "./walrus-data", "The folder that holds everything this node stores.")

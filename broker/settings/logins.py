@@ -5,7 +5,6 @@ from __future__ import annotations
 import dataclasses
 import re
 
-from walrusmq.broker.settings.share_settings import ShareSettings
 from walrusmq.broker.settings.sources import kafkas, ours
 from walrusmq.broker.settings.value_types import (
     MAX_INT32,
@@ -25,9 +24,11 @@ MECHANISMS = "sasl.enabled.mechanisms"
 KEYS = "sasl.oauthbearer.jwks.endpoint.url"
 
 
-@dataclasses.dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class LoginSettings(ShareSettings):
+@dataclasses.dataclass(kw_only=True, eq=False, repr=False)
+class LoginSettings:
     """They apply to all ports whose protocol is SASL_PLAINTEXT or SASL_SSL."""
+
+    __slots__ = ()
 
     first_user: str | None = ours(
         Text("a name of up to 255 printable characters", r"(?!.*[\x00-\x1f\ud800-\udfff])\S(.{0,253}\S)?"),

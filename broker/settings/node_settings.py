@@ -10,6 +10,7 @@ from typing import Any
 
 from walrusmq.broker.settings import listeners as listening
 from walrusmq.broker.settings.declared import DeclaredSettings
+from walrusmq.broker.settings.logins import LoginSettings
 from walrusmq.broker.settings.protection import (
     Protection,
     is_blank_guard,
@@ -17,6 +18,7 @@ from walrusmq.broker.settings.protection import (
     refuse_ignored_checks,
     refuse_open_default,
 )
+from walrusmq.broker.settings.share_settings import ShareSettings
 from walrusmq.broker.settings.sources import (
     CONFIG_VARIABLE,
     IMAGE_ORIGIN,
@@ -36,8 +38,9 @@ from walrusmq.broker.settings.sources import (
     settings_file_path,
     unknown_setting,
 )
-from walrusmq.broker.settings.store_settings import RestoreUrl
+from walrusmq.broker.settings.store_settings import RestoreUrl, StoreSettings
 from walrusmq.broker.settings.topic_defaults import TopicDefaults
+from walrusmq.broker.settings.transaction_settings import TransactionSettings
 from walrusmq.broker.settings.value_types import HIDDEN, HiddenText, missing_codec
 from walrusmq.runtime.address import Address
 
@@ -45,8 +48,11 @@ logger = logging.getLogger("walrusmq.settings")
 
 
 @dataclasses.dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Settings(DeclaredSettings):
-    """The settings of one node, checked; :meth:`load` makes them from text."""
+class Settings(DeclaredSettings, LoginSettings, ShareSettings, TransactionSettings, StoreSettings, TopicDefaults):
+    """The settings of one node, checked; :meth:`load` makes them from text.
+
+    Each base is a table of settings that knows no other table. Their slots are made here.
+    """
 
     #: The source of each non-default value, by dotted name.
     sources: dict[str, Source] = dataclasses.field(default_factory=dict)

@@ -5,16 +5,17 @@ from __future__ import annotations
 import dataclasses
 
 from walrusmq.broker.settings.sources import kafkas
-from walrusmq.broker.settings.transaction_settings import TransactionSettings
 from walrusmq.broker.settings.value_types import AnyText, Boolean, ConfigType, Integer
 
 #: The topic config that lets share groups write dead letters there (KIP-1191).
 TAKES_DEAD_LETTERS = "errors.deadletterqueue.group.enable"
 
 
-@dataclasses.dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class ShareSettings(TransactionSettings):
+@dataclasses.dataclass(kw_only=True, eq=False, repr=False)
+class ShareSettings:
     """The part of `Settings` for share groups."""
+
+    __slots__ = ()
 
     group_share_session_timeout_ms: int = kafkas(
         Integer(1), 45_000, "How long a member stays in its share group without a heartbeat."

@@ -9,7 +9,6 @@ from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from walrusmq.broker.settings.sources import ours
-from walrusmq.broker.settings.topic_defaults import TopicDefaults
 from walrusmq.broker.settings.value_types import HIDDEN, MAX_INT64, HiddenText, Integer, SecretText, Text, UrlText
 from walrusmq.runtime.saved_text import unquoted
 
@@ -77,9 +76,11 @@ class EndpointText(UrlText):
         return text
 
 
-@dataclasses.dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class StoreSettings(TopicDefaults):
+@dataclasses.dataclass(kw_only=True, eq=False, repr=False)
+class StoreSettings:
     """The part of `Settings` for the object store."""
+
+    __slots__ = ()
 
     remote_storage_url: str | None = ours(
         STORE_URL,

@@ -33,9 +33,11 @@ def default_of(
     return dataclasses.field(default=default, metadata={"row": row, "topic": (name, topic_type or value_type, meaning)})
 
 
-@dataclasses.dataclass(slots=True, kw_only=True, eq=False, repr=False)
+@dataclasses.dataclass(kw_only=True, eq=False, repr=False)
 class TopicDefaults:
     """The part of `Settings` that topics inherit."""
+
+    __slots__ = ()
 
     # New topics
     num_partitions: int = kafkas(Integer(1), 1, "The default number of partitions for new topics.")

@@ -5,13 +5,14 @@ from __future__ import annotations
 import dataclasses
 
 from walrusmq.broker.settings.sources import kafkas, ours
-from walrusmq.broker.settings.store_settings import StoreSettings
 from walrusmq.broker.settings.value_types import MAX_INT64, Integer, Short
 
 
-@dataclasses.dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class TransactionSettings(StoreSettings):
+@dataclasses.dataclass(kw_only=True, eq=False, repr=False)
+class TransactionSettings:
     """The part of `Settings` for transactions."""
+
+    __slots__ = ()
 
     transaction_max_timeout_ms: int = kafkas(
         Integer(1), 900_000, "The longest transaction.timeout.ms that a producer may ask for."

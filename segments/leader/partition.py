@@ -1,17 +1,21 @@
-"""One partition on the node that leads it: appends to the open segment, and the change to the next one.
+"""One partition on the node that leads it: its chain of sealed segments and the open one.
 
 An append has three steps: `validate` checks the batch and gives it its offsets, the batch is written, and
-`finish_append` makes it part of the log. Only the first step and the disk can refuse a batch. All calls are made on the
-event loop's thread, and most are synchronous.
+`finish_append` makes it part of the log. Only the first step and the disk can refuse a batch. A batch counts once it
+is synced as its topic asks, and all followers have it: that moves the high watermark, and answers the producer.
+All calls are made on the event loop's thread, and most are synchronous.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import logging
+from collections.abc import Callable, Sequence
+from enum import Enum
 from functools import partial
-from typing import NamedTuple, final
+from typing import Any, NamedTuple, Protocol, final
 
 from walrusmq.protocol.errors import (
+    FencedLeaderEpoch,
     InvalidRecord,
     InvalidTimestamp,
     InvalidTxnState,
@@ -19,11 +23,15 @@ from walrusmq.protocol.errors import (
     KafkaStorageError,
     MessageTooLarge,
     NotEnoughReplicas,
+    NotEnoughReplicasAfterAppend,
     NotLeaderOrFollower,
+    OffsetOutOfRange,
     OutOfOrderSequenceNumber,
     TransactionalIdAuthorizationFailed,
+    UnknownLeaderEpoch,
     UnknownTopicOrPartition,
 )
+from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.header import (
     CODEC_AT,
     CONTROL,
@@ -38,24 +46,41 @@ from walrusmq.protocol.records.header import (
     set_log_append_time,
 )
 from walrusmq.protocol.records.markers import read_marker
+from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.files import Files
 from walrusmq.segments.chain import Chain
-from walrusmq.segments.leader.acknowledged_log import DELETED, GONE, OPEN, AcknowledgedLog
 from walrusmq.segments.leader.preparation import time_to_check
 from walrusmq.segments.leader.thresholds import AT_ONCE, MAX_ENTRIES, Thresholds
 from walrusmq.segments.leader.tickets import MARKER, Origin, check_ticket, is_late
 from walrusmq.segments.lease import ENDLESS
 from walrusmq.segments.log.checkpoint import RecoveryPoint
 from walrusmq.segments.log.open_log import OpenLog
-from walrusmq.segments.log.partition_folder import CHECKPOINT
+from walrusmq.segments.log.partition_folder import CHECKPOINT, LOG
+from walrusmq.segments.log.producer_files import save_producers
 from walrusmq.segments.log.producers import UNKNOWN_SENDER, ProducerBatch, Producers, Snapshot
-from walrusmq.segments.log.recovery import Recovery
-from walrusmq.segments.log.transactions import MAX_OPEN_TRANSACTIONS
+from walrusmq.segments.log.recovery import LogRecovery, Recovery
+from walrusmq.segments.log.sealed_log import IndexBeingRebuilt
+from walrusmq.segments.log.transactions import MAX_OPEN_TRANSACTIONS, Aborts
 from walrusmq.segments.log_config import FOREVER, Durability, LogConfig, TimestampType
-from walrusmq.segments.reads.reading import ReadEnds
+from walrusmq.segments.reads.committed_reads import (
+    CommittedRead,
+    Cut,
+    cut_committed,
+    cut_remote,
+    cut_sealed_committed,
+    empty_batch,
+)
+from walrusmq.segments.reads.lookups import first_in_chain, first_in_log
+from walrusmq.segments.reads.reading import OffsetInGap, ReadEnds, UnreadableRanges, cut_region, read_sealed
 from walrusmq.segments.resources import StoreResources
-from walrusmq.segments.segment import NO_TIMESTAMP, OpenSegment, SealedSegment
+from walrusmq.segments.segment import NO_TIMESTAMP, Abort, OpenSegment, SealedSegment, place_of
+from walrusmq.segments.sync.commit import Acknowledged, Acknowledgements, LogSync
 from walrusmq.segments.sync_policy import begin_checkpoint, sync_later, syncs_each
+
+logger = logging.getLogger("walrusmq.segments")
+
+_NOTHING = CommittedRead(None)
 
 SLOW_WRITE_S = 0.05
 """A write that held the event loop for longer is counted: heartbeats and other clients waited for it."""
@@ -85,22 +110,85 @@ ValidatedBatch = tuple[int, int, int, int, int, int, int]
 log append time, and the producer's id, epoch and first sequence number."""
 
 
-class Partition(AcknowledgedLog):
-    """Made by `SegmentStore.open_partition`."""
+Mark = tuple[int, int, int]
+"""A place between two batches of the open log: its offset, its position, and the largest timestamp before it."""
+
+
+class PartitionState(Enum):
+    """A partition goes from OPEN to STOPPED and back with each rollover. GONE and DELETED are final."""
+
+    OPEN = "its open segment takes appends"
+    STOPPED = "its open segment is being sealed, and never takes another append"
+    GONE = "another node leads it, or this one is shutting down"
+    DELETED = "its topic was deleted"
+
+
+OPEN, STOPPED, GONE, DELETED = PartitionState
+
+
+class Followers(Protocol):
+    """The other members of a replicated segment, as its leader sees them."""
+
+    copied: Mark
+    """How far all of them have acknowledged the log. They call `raise_high_watermark` when it moves."""
+
+    def send(self, batch: memoryview) -> None:
+        """Send them the batch that has just become the log's last."""
+
+    def report_failed_sync(self) -> None:
+        """Have the segment fenced. They may have acknowledged batches that the leader has lost."""
+
+    def close(self) -> None:
+        """The segment was sealed or fenced."""
+
+
+class Partition:
+    """Appends, acknowledges, reads and removes a partition's records, in that order below.
+
+    The high watermark never passes the log's end, and consumers see nothing at or above it. A segment that has stopped
+    never takes another append. `SegmentStore.open_partition` makes it.
+    """
 
     __slots__ = (
         "_after_max_ms",
         "_before_max_ms",
+        "_config",
+        "_for_followers",
         "_lease",
         "_max_message_bytes",
         "_never_syncs",
         "_stamps",
+        "_syncs_each",
+        "_watchers",
+        "_why_gone",
+        "acknowledgements",
+        "cannot_load",
+        "chain",
+        "followers",
+        "high_position",
+        "high_timestamp",
+        "high_watermark",
+        "index",
+        "is_held",
+        "leader_epoch",
+        "log",
+        "log_start_offset",
+        "may_have_moved",
         "next_producers",
         "on_full",
+        "producers",
+        "read_ends",
         "recovery",
         "sealed",
         "share_groups",
+        "shared",
+        "state",
+        "takes_directly",
         "thresholds",
+        "topic",
+        "topic_id",
+        "unloaded",
+        "unreadable",
     )
 
     def __init__(
@@ -115,7 +203,46 @@ class Partition(AcknowledgedLog):
         producers: Producers,
         log_start_offset: int,
     ) -> None:
-        super().__init__(shared, topic, topic_id, index, config, chain, log, producers, log_start_offset)
+        self.shared = shared
+        self.topic = topic
+        self.topic_id = topic_id
+        self.index = index
+        self._config = config
+        self.chain = chain
+        self.log = log
+        self.producers = producers
+        self.log_start_offset = log_start_offset
+        self.leader_epoch = log.segment.leader_epoch
+        self.high_watermark = log.end_offset
+        """Consumers see nothing at or above it."""
+        self.high_position = log.position
+        """The high watermark's position in the open log, if it is in that log."""
+        self.high_timestamp = log.indexes.max_timestamp
+        """The open log's largest timestamp below the high watermark, while that is behind its end."""
+        self.unloaded: RecoveryPoint | None = None
+        """The open segment's state from a clean shutdown, until its first use loads the rest."""
+        self.cannot_load = False
+        """Whether the files of `unloaded` are missing or unreadable, so that the segment takes no records."""
+        self.unreadable: UnreadableRanges | None = None
+        """The offsets that consumers skip."""
+        self.read_ends = ReadEnds()
+        self._watchers: dict[Callable[[Any], None], None] = {}
+        self.state = OPEN
+        self.takes_directly = False
+        """Whether a producer's batch may go to `append_fields` at once.
+
+        `AppendQueue` sets it when an append wasn't blocked. Whatever could block the next one calls `queue_appends`.
+        """
+        self._why_gone: type[KafkaError] = UnknownTopicOrPartition
+        self.followers: Followers | None = None
+        """Set for each replicated segment, before its first append."""
+        self.is_held = False
+        """Whether batches must wait, because a follower is far behind. See `hold`."""
+        self.may_have_moved = False
+        """Whether this node has proposed another leader for the next segment. That one may be appending already."""
+        self.acknowledgements = Acknowledgements()
+        self._for_followers = Acknowledgements()
+        self._syncs_each = False
         self._lease = shared.lease
         self.on_full: Callable[[Partition, str], object] | None = None
         """Called when a rollover is urgent.
@@ -132,6 +259,9 @@ class Partition(AcknowledgedLog):
         self.share_groups = 0
         """How many share groups have sessions on it."""
         self.config = config
+
+    def __str__(self) -> str:
+        return f"{self.topic}-{self.index}"
 
     @property
     def rotates_leader(self) -> bool:
@@ -437,3 +567,487 @@ class Partition(AcknowledgedLog):
     def _when_synced_to(self, point: RecoveryPoint, then: Callable[[], None]) -> None:
         log = self.log
         self.when_synced(point.end_offset, lambda error: then() if error is None and self.log is log else None)
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the open segment takes appends."""
+        return self.state is OPEN
+
+    @property
+    def is_gone(self) -> bool:
+        """Whether this node has stopped serving it, for good."""
+        return self.state is GONE or self.state is DELETED
+
+    def queue_appends(self) -> None:
+        """Send the next append through `AppendQueue`, which finds out whether it must wait."""
+        self.takes_directly = False
+
+    def hold(self) -> None:
+        """Make batches wait until `release`."""
+        self.is_held = True
+        self.queue_appends()
+
+    def release(self) -> None:
+        """End a `hold`. The caller resumes the queue."""
+        self.is_held = False
+
+    def stop(self) -> None:
+        """Permanently stop appends to the open segment."""
+        if self.state is OPEN:
+            self._enter(STOPPED)
+
+    def _enter(self, state: PartitionState) -> None:
+        assert not self.is_gone or state in (GONE, DELETED), "a partition that has gone never returns"
+        self.state = state
+        self.queue_appends()
+
+    @property
+    def may_be_deposed(self) -> bool:
+        """Whether another member may have taken over. This node's ends and groups would then be out of date."""
+        return self.followers is not None and not self.shared.lease.is_valid
+
+    def when_acknowledged(self, end_offset: int, callback: Acknowledged) -> None:
+        """Like `when_synced`. In a replicated segment, wait until all members have acknowledged that much."""
+        if self.followers is None:
+            self.when_synced(end_offset, callback)
+        elif end_offset <= self.high_watermark:
+            callback(None)
+        else:
+            self._for_followers.add(end_offset, callback)
+
+    def when_durable(self, end_offset: int, callback: Acknowledged) -> None:
+        """Like `when_acknowledged`, but a segment with one member is synced first, unless `fsync` is `never`.
+
+        For markers and transaction state: a power loss that takes one of them would tear a transaction apart.
+        """
+        if self.followers is None and not self.is_gone:
+            if self._config.effective_durability is Durability.NEVER and end_offset <= self.high_watermark:
+                callback(None)
+                return
+            if end_offset > self.log.synced_offset and not self.log.is_rewound:
+                self.sync_soon()
+        self.when_acknowledged(end_offset, callback)
+
+    def raise_high_watermark(self) -> None:
+        """In a replicated segment: move it to the lowest end that all members have acknowledged."""
+        assert self.followers is not None
+        log, lowest = self.log, self.followers.copied
+        if self._syncs_each and log.synced_offset < lowest[0]:
+            lowest = log.synced_offset, log.synced_position, log.synced_max_timestamp
+        self._acknowledge(lowest)
+
+    def _acknowledge(self, mark: Mark) -> None:
+        if mark[0] > self.high_watermark:
+            assert mark[0] <= self.log.end_offset, "the high watermark never passes the log's end"
+            self.high_watermark, self.high_position, self.high_timestamp = mark
+            self._for_followers.release(mark[0])
+            if self._watchers:
+                self.notify()
+
+    def was_sealed(self, sealed: SealedSegment) -> None:
+        """The seal of a replicated segment is recorded: enough nodes hold all of it, though a member may not."""
+        if self.followers is not None and (sealed.id, sealed.end_offset) == (self.log.segment.id, self.log.end_offset):
+            self._acknowledge((sealed.end_offset, sealed.size_bytes, sealed.max_timestamp))
+
+    def give_up_waiting(self, error: KafkaError) -> None:
+        """Answer the producers of the batches that not all members have. Those stay, and may become visible."""
+        self._for_followers.fail(error)
+
+    def _end_stream(self) -> None:
+        followers, self.followers = self.followers, None
+        self.release()
+        if followers is not None:
+            followers.close()
+
+    def when_synced(self, end_offset: int, callback: Acknowledged) -> None:
+        """Call `callback` on the loop once the log is on disk up to `end_offset`. Callbacks run in order.
+
+        It gets None, or the error that says why durability can't be confirmed (see `unacknowledged`).
+        """
+        if self.is_gone:
+            callback(self.unacknowledged())
+        elif end_offset <= self.log.synced_offset:
+            callback(None)
+        elif self.log.is_rewound or (self.followers is not None and self.log.sync_error is not None):
+            callback(self.unacknowledged())
+        else:
+            self.acknowledgements.add(end_offset, callback)
+
+    def sync_soon(self) -> None:
+        """Sync the open segment to its present end, whatever `fsync` says; see `when_synced`."""
+        self.shared.commit.request(self.log, self._synced)
+
+    def gone(self) -> KafkaError:
+        """The error for clients that still use this node."""
+        return self._why_gone(f"{self} isn't led by this node any more")
+
+    def unacknowledged(self) -> KafkaError:
+        """The error for a written batch after a failed sync, or after the partition has gone.
+
+        Unless its topic was deleted, the batch may still be in the file. So the error doesn't say "not written".
+        """
+        if self.state is DELETED:
+            return self.gone()
+        cause = f"{self} was closed" if self.is_gone else f"a sync of {self} failed"
+        return NotEnoughReplicasAfterAppend(f"{cause}: what was appended may be lost")
+
+    def _synced(self, sync: LogSync) -> None:
+        """On the loop: the commit thread is done with a sync of one of our logs."""
+        log = self.log
+        if sync.log is not log or self.is_gone:
+            return
+        if sync.error is not None:
+            self._sync_failed(sync.error)
+            return
+        if sync.end_offset < log.synced_offset:  # an urgent sync has overtaken it
+            return
+        log.synced_to(sync.end_offset, sync.position, sync.max_timestamp)
+        if self.followers is not None:
+            self.raise_high_watermark()
+            self.acknowledgements.release(sync.end_offset)
+            return
+        has_moved = sync.end_offset > self.high_watermark
+        if has_moved:
+            self.high_watermark = sync.end_offset
+            self.high_position, self.high_timestamp = sync.position, sync.max_timestamp
+        self.acknowledgements.release(sync.end_offset)
+        if has_moved and self._watchers:
+            self.notify()
+
+    def _sync_failed(self, error: OSError) -> None:
+        """Handle a failed sync. The kernel may have dropped pages, so nothing after the last synced end is reliable."""
+        log = self.log
+        if log.is_rewound:
+            return
+        if self.followers is not None:
+            logger.error("%s: a sync failed (%s): the other members of its open segment take over", self, error)
+            self.stop()
+            self.acknowledgements.fail(self.unacknowledged())
+            self.followers.report_failed_sync()
+            return
+        if log.has_final_end:
+            logger.error("%s: a sync failed (%s): the segment being sealed may be damaged", self, error)
+            return
+        logger.error(
+            "%s: a sync failed (%s): the open segment ends at its last synced offset, %d, instead of %d",
+            self,
+            error,
+            log.synced_offset,
+            log.end_offset,
+        )
+        # nobody resends a batch that was acknowledged before its sync, so later ones mustn't wait for it
+        unanswered = log.synced_offset + 1 if self._syncs_each else self.acknowledgements.first_end
+        if unanswered is not None:
+            self.producers.refuse_lost(unanswered - 1, self.unacknowledged(), self.shared.clock.now_ms())
+        log.rewind()
+        self.unreadable = None  # its offsets may be reused for other records
+        self.stop()
+        if self.high_watermark > log.end_offset:
+            self.high_watermark = log.end_offset
+            self.high_position = log.position
+        self.acknowledgements.fail(self.unacknowledged())
+        self._ask_for_rollover("recovery")
+
+    @property
+    def log_end_offset(self) -> int:
+        """The offset that the next entry gets."""
+        return self.log.end_offset
+
+    @property
+    def last_stable_offset(self) -> int:
+        """read_committed consumers see nothing at or above it, because a transaction that begins there is open."""
+        stable = self.log.transactions.first_unstable(self.high_watermark)
+        return stable if stable == self.high_watermark else max(stable, self.log_start_offset)
+
+    def read(self, offset: int, max_bytes: int, minimum_one: bool) -> FileRegion | bytes | None:
+        """Read whole batches below the high watermark, from the one that holds `offset`, up to `max_bytes`.
+
+        Returns None if there is nothing yet. Without `minimum_one`, it also does so if the first batch exceeds
+        `max_bytes`, or while many files are pinned. The region's handle is pinned, and the caller must unpin it. Raises
+        OffsetOutOfRange, KafkaStorageError, and NotLeaderOrFollower for an offset past the end while another node may
+        have appended it.
+        """
+        if self.unreadable is not None:
+            offset = self.unreadable.past(offset)
+        if not self.log_start_offset <= offset < self.high_watermark:
+            if self.log_start_offset <= offset <= self.log.end_offset:
+                return None
+            if offset > self.log.end_offset and not self.shared.lease.is_valid:
+                # OffsetOutOfRange would make a consumer reset its position
+                raise NotLeaderOrFollower(f"{self} ends before offset {offset} here: another node may lead it by now")
+            held = f"{self.log_start_offset} to {self.log.end_offset}"
+            raise OffsetOutOfRange(f"{self} has no offset {offset}: it has {held}")
+        try:
+            if offset < self.log.segment.first_offset:
+                try:
+                    return self._read_sealed(offset, max_bytes, minimum_one)[1]
+                except OffsetInGap:
+                    offset = self.log.segment.first_offset
+                    if offset == self.high_watermark:  # readers must get across the gap, to the end
+                        return empty_batch(offset - 1, self.leader_epoch)
+            return self._read_open(offset, max_bytes, minimum_one) if offset < self.high_watermark else None
+        except OSError as error:
+            raise KafkaStorageError(f"{self} can't be read at offset {offset}: {error}") from error
+
+    def may_have_uncommitted(self, offset: int, stable_offset: int) -> bool:
+        """Whether `read_committed` is needed at this offset. If not, `read` gives the same, and is quicker."""
+        log = self.log
+        return (
+            stable_offset < self.high_watermark or log.transactions.abort_count > 0 or offset < log.segment.first_offset
+        )
+
+    def read_committed(self, offset: int, max_bytes: int, minimum_one: bool) -> CommittedRead:
+        """Like `read`, but below the last stable offset, and with the aborted transactions among the records."""
+        stable = self.last_stable_offset
+        if self.unreadable is not None:
+            offset = self.unreadable.past(offset)
+        if not self.log_start_offset <= offset < self.high_watermark:
+            return CommittedRead(self.read(offset, max_bytes, minimum_one))
+        if offset >= stable:
+            return _NOTHING
+        first_offset = self.log.segment.first_offset
+        try:
+            if offset < first_offset:
+                try:
+                    return self._read_sealed_committed(offset, stable, max_bytes, minimum_one)
+                except OffsetInGap:
+                    if stable <= first_offset:
+                        return CommittedRead(empty_batch(stable - 1, self.leader_epoch), is_all=True)
+            return self._read_open_committed(max(offset, first_offset), stable, max_bytes, minimum_one)
+        except OSError as error:
+            raise KafkaStorageError(f"{self} can't be read at offset {offset}: {error}") from error
+
+    def crossing_aborts(self) -> Aborts:
+        """A copy of all aborted transactions that span segments."""
+        return Aborts([*self.chain.crossing_aborts(), *self.log.transactions.crossing])
+
+    def _aborts_after(self, segment: SealedSegment, end_offset: int) -> list[Abort]:
+        """The aborted transactions that began before `end_offset`, and whose marker is in a later segment."""
+        sealed, opened = self.chain.crossing_aborts(), self.log.transactions.crossing
+        return sealed.overlapping(segment.end_offset, end_offset) + opened.overlapping(0, end_offset)
+
+    def _read_sealed_committed(self, offset: int, stable: int, max_bytes: int, minimum_one: bool) -> CommittedRead:
+        place, records = self._read_sealed(offset, max_bytes, minimum_one)
+        segment = self.chain.sealed[place]
+        if records is None:
+            return _NOTHING
+        if isinstance(records, bytes):
+            cut = cut_remote(records, stable, segment.end_offset, segment.leader_epoch)
+        elif not self.chain.holds(segment):
+            cut = Cut(records, [], segment.end_offset)
+        else:
+            try:
+                cut = cut_sealed_committed(self.shared.files, records, self.chain.log(place), offset, stable)
+            except IndexBeingRebuilt:
+                return _NOTHING
+        return CommittedRead(cut.records, cut.aborts + self._aborts_after(segment, cut.end_offset))
+
+    def _read_open_committed(self, offset: int, stable: int, max_bytes: int, minimum_one: bool) -> CommittedRead:
+        region = self._read_open(offset, max_bytes, minimum_one)
+        if region is None:
+            return _NOTHING
+        log, size = self.log, region.size
+        is_at_end = region.position + size == self.high_position
+        try:
+            if not log.transactions.has_all_aborts:
+                raise KafkaStorageError(f"{log.file.path} is damaged, and its aborted transactions aren't known")
+            cut = cut_committed(
+                self.shared.files, region, log.indexes.offsets, log.transactions.aborts, range(offset, stable),
+                self.high_watermark, self.leader_epoch,
+            )  # fmt: skip
+        except (KafkaStorageError, OSError) as error:
+            region.handle.unpin()
+            if isinstance(error, KafkaStorageError):
+                self._mark_open_log_suspect()
+            raise
+        return CommittedRead(cut.records, cut.aborts, cut.end_offset == stable and (is_at_end or region.size < size))
+
+    def _read_sealed(self, offset: int, max_bytes: int, minimum_one: bool) -> tuple[int, FileRegion | bytes | None]:
+        return read_sealed(self.shared.files, self.chain, self._read_remote, offset, max_bytes, minimum_one)
+
+    def _read_remote(
+        self, segment: SealedSegment, offset: int, max_bytes: int, minimum_one: bool
+    ) -> FileRegion | bytes | None:
+        return self.shared.elsewhere.read(self, segment, offset, max_bytes, minimum_one)
+
+    async def _search_remote(self, segment: SealedSegment, timestamp: int, start_offset: int) -> tuple[int, int] | None:
+        return await self.shared.elsewhere.first_since(self, segment, timestamp, start_offset)
+
+    def _read_open(self, offset: int, max_bytes: int, minimum_one: bool) -> FileRegion | None:
+        if self.unloaded is not None:
+            self.load()
+        log, ends, limit = self.log, self.read_ends, self.high_position
+        files, index = self.shared.files, log.indexes.offsets
+        try:
+            region = cut_region(files, log.file, index, offset, ends.get(offset), limit, max_bytes, minimum_one)
+        except OffsetInGap:
+            return None
+        except KafkaStorageError:
+            self._mark_open_log_suspect()
+            raise
+        if region is not None and region.position + region.size == limit:
+            ends.remember(self.high_watermark, limit)
+        return region
+
+    def mark_suspect(self, offset: int) -> None:
+        """The log is damaged at this offset: have it repaired. Other nodes check the segments that they hold."""
+        if offset >= self.log.segment.first_offset:
+            self._mark_open_log_suspect()
+        elif (place := self.chain.at_offset(offset)) >= 0 and self.chain.holds(self.chain.sealed[place]):
+            self.chain.log(place).mark_suspect()
+
+    def watch(self, callback: Callable[[Any], None]) -> None:
+        """Call `callback` with the partition each time the high watermark moves, and when the partition goes away."""
+        self._watchers[callback] = None
+
+    def unwatch(self, callback: Callable[[Any], None]) -> None:
+        self._watchers.pop(callback, None)
+
+    def notify(self) -> None:
+        """Notify all watchers."""
+        for callback in tuple(self._watchers):
+            callback(self)
+
+    async def offset_for_timestamp(self, timestamp: int) -> tuple[int, int] | None:
+        """(timestamp, offset) of the first record that consumers see with that time (ms) or a later one.
+
+        Raises KafkaStorageError if a log can't be read now.
+        """
+        self.load()
+        files, searches, start_offset = self.shared.files, self.shared.searches, self.log_start_offset
+        try:
+            found = await first_in_chain(files, searches, self.chain, self._search_remote, timestamp, start_offset)
+            log = self.log
+            if found is None and log.end_offset > start_offset:
+                end = log.position
+                try:
+                    found = await first_in_log(files, searches, log.file, log.indexes, end, timestamp, start_offset)
+                except (KafkaStorageError, DamagedLog):
+                    self.mark_suspect(log.segment.first_offset)
+                    raise
+        except (OSError, DamagedLog) as error:
+            raise KafkaStorageError(f"{self} can't be searched: {error}") from error
+        return found if found is not None and found[1] < self.high_watermark else None
+
+    async def max_timestamp(self) -> tuple[int, int] | None:
+        """(timestamp, offset) of the first record with the largest timestamp (KIP-734), or None.
+
+        Raises KafkaStorageError if a log can't be read now.
+        """
+        self.load()
+        sealed = [segment.max_timestamp for segment in self.chain.sealed if segment.end_offset > self.log_start_offset]
+        log = self.log
+        is_all_seen = self.high_watermark >= log.end_offset
+        latest = max(*sealed, log.indexes.max_timestamp if is_all_seen else self.high_timestamp, NO_TIMESTAMP)
+        return None if latest == NO_TIMESTAMP else await self.offset_for_timestamp(latest)
+
+    def check_leader_epoch(self, current_leader_epoch: int) -> None:
+        """Check a client's leader epoch against the partition's (KIP-320). -1 skips the check.
+
+        Raises FencedLeaderEpoch for an older one, UnknownLeaderEpoch for a newer one.
+        """
+        if 0 <= current_leader_epoch != self.leader_epoch:
+            text = f"epoch {current_leader_epoch} for {self}, whose leader epoch is {self.leader_epoch}"
+            raise FencedLeaderEpoch(text) if current_leader_epoch < self.leader_epoch else UnknownLeaderEpoch(text)
+
+    def end_offset_for_epoch(self, epoch: int) -> tuple[int, int] | None:
+        """(the largest known epoch up to `epoch`, its end offset), for OffsetForLeaderEpoch.
+
+        An epoch below all known ones ends where they begin. Returns None for a future or negative epoch.
+        """
+        if not 0 <= epoch <= self.leader_epoch:
+            return None
+        if epoch == self.leader_epoch:
+            return epoch, self.log.end_offset
+        place = self.chain.at_epoch(epoch)
+        following = self.chain.sealed[place] if place < len(self.chain) else self.log.segment
+        existed = self.chain.sealed[place - 1].leader_epoch if place else epoch
+        return existed, max(following.first_offset, self.log_start_offset)
+
+    async def written_ms(self, segment: SealedSegment) -> int:
+        """When a sealed segment's file was written. Raises KafkaStorageError."""
+        if not self.chain.holds(segment):
+            return await self.shared.elsewhere.written_ms(self, segment)
+        path = self.log.folder.file(segment.id, LOG, segment.generation)
+        try:
+            return await self.shared.searches.run(partial(self.shared.files.modified_ms, path))
+        except OSError as error:
+            raise KafkaStorageError(str(error)) from error
+
+    def open_written_ms(self) -> int | None:
+        """When the open segment's file was last written. None if it has no records, or its file is missing."""
+        log = self.log
+        try:
+            return self.shared.files.modified_ms(log.file.path) if log.position else None
+        except FileNotFoundError:
+            return None
+
+    def is_open_past(self, timestamp: int) -> bool:
+        """Whether the open segment has records, and all of them are older than `timestamp` (ms).
+
+        Without timestamps, they are as old as their file. Raises OSError.
+        """
+        log = self.log
+        if log.end_offset == log.segment.first_offset:
+            return False
+        newest_ms = log.indexes.max_timestamp if log.indexes.max_timestamp >= 0 else self.open_written_ms()
+        return newest_ms is not None and newest_ms < timestamp
+
+    def move_log_start(self, offset: int) -> list[SealedSegment]:
+        """Advance the log start to `offset`. Removes the sealed segments before it, and returns their metadata.
+
+        Nothing happens for an offset below the current start. The files are removed in the background.
+        """
+        if offset < self.log_start_offset:
+            return []
+        self.log_start_offset = offset
+        dropped = self.chain.drop_below(offset)
+        if dropped:
+            work = partial(_remove_segments, self.shared.files, self.log, dropped)
+            self.shared.removals.add(f"removing segments of {self}", work, self._config.file_delete_delay_ms)
+        return dropped
+
+    def compacted(self, segment_id: int, segment: SealedSegment | None) -> None:
+        """Switch reads to a sealed segment's new generation. None means that nothing is left of it."""
+        place = place_of(self.chain.sealed, segment_id)
+        if place is None:
+            return
+        old = self.chain.sealed[place]
+        if segment is None:
+            self.chain.remove(place)
+            work = partial(_remove_segments, self.shared.files, self.log, [old])
+        else:
+            self.chain.replace(place, segment)
+            work = partial(self.log.folder.remove_log, old.id, old.generation)
+        what = f"removing generation {old.generation} of {self}:{old.id}"
+        self.shared.removals.add(what, work, self._config.file_delete_delay_ms)
+
+    def moved(self, segment: SealedSegment) -> None:
+        """Switch reads to a sealed segment's new holders. The inventory removes a copy that isn't needed."""
+        place = place_of(self.chain.sealed, segment.id)
+        if place is not None:
+            self.chain.replace(place, segment)
+
+    def load(self) -> None:
+        """Load what a clean stop left of the open segment. Raises KafkaStorageError."""
+        if self.unloaded is not None:
+            try:
+                self._load(self.unloaded)
+            except OSError as error:
+                self.cannot_load = True
+                raise KafkaStorageError(f"the files of {self} can't be read: {error}") from error
+            self.unloaded = None
+
+    def _load(self, point: RecoveryPoint) -> None:
+        shared, log = self.shared, self.log
+        recovery = LogRecovery(shared.files, log, self.producers, self.chain.sealed, shared.clock.now_ms())
+        recovery.trust(point)
+        if recovery.recovery.rebuilt:
+            logger.warning("%s: rebuilt from the log: %s", log.file.path, ", ".join(recovery.recovery.rebuilt))
+
+
+def _remove_segments(files: Files, log: OpenLog, segments: Sequence[SealedSegment]) -> None:
+    """On the file thread, remove sealed segments that lie before the open one. Raises OSError."""
+    if log.unwritten_producers is not None:  # it can't be rebuilt without them
+        save_producers(files, log, log.unwritten_producers)
+    log.folder.remove_segments((segment.id, segment.generation) for segment in segments)
