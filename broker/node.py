@@ -24,9 +24,9 @@ from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.context import Context, OnDemand, Services
 from walrusmq.broker.handlers.guards.routes import checked_route
 from walrusmq.broker.metadata.acls import ChangeAcls
-from walrusmq.broker.metadata.commands import ALL_NODES, CreateTopic, Loss, RemoveNode, ResourceType, SetConfigs
+from walrusmq.broker.metadata.commands import ALL_NODES, Loss, RemoveNode, ResourceType, SetConfigs
 from walrusmq.broker.metadata.feature_levels import FeatureLevels
-from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.image import ClusterImage, ImageReplaced
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.metadata.quotas import SetQuotas
 from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials
@@ -51,7 +51,7 @@ from walrusmq.runtime.clock import Clock, SystemClock
 from walrusmq.runtime.disk_health import DiskHealth
 from walrusmq.runtime.files import Files, OsFiles
 from walrusmq.runtime.lifecycle import Lifecycle
-from walrusmq.runtime.time_slicer import Steps, TimeSlicer
+from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.runtime.waits import DEADLINE_GRAIN_S, Deadlines
 from walrusmq.segments.restarts.folder_use import TOPICS_FOLDER, Restored, note_use
 from walrusmq.segments.store import SegmentStore
@@ -454,7 +454,7 @@ class Node:
             self.disk.files,
             apply=self.image.begin_entry,
             take_snapshot=self.image.snapshot_in_steps,
-            restore=self._load_image,
+            restore=self.image.load_in_steps,
             config=RaftConfig(node_id=self.me.node_id, founders=founders),
             peers=self.cluster,
             on_failure=self.lifecycle.fail,
@@ -477,12 +477,14 @@ class Node:
         return restored
 
     def _follow(self, index: int, command: Any, result: Any) -> None:
-        """Follow the removal of a node, and apply settings that were changed for this node or for all."""
+        """Apply the settings, rules and users that a command or a snapshot has changed."""
         is_for_nodes = isinstance(command, SetConfigs) and command.resource_type == ResourceType.BROKER
-        if isinstance(command, RemoveNode):
-            self._catch_up()
-        elif self._has_opened and isinstance(command, CreateTopic):
-            self._coordinators.follow_transactions()
+        if isinstance(command, ImageReplaced):
+            if self.services.logins is not None:
+                self.services.logins.revoke_removed()
+            self._ports.follow_rules(has_new_quotas=True)
+        if self._has_opened and isinstance(command, ImageReplaced | RemoveNode):
+            self.take_changed_settings()
         elif isinstance(command, ChangeAcls | SetQuotas):
             self._ports.follow_rules(has_new_quotas=isinstance(command, SetQuotas))
         elif isinstance(command, DeleteCredential | SetCredentials) and self.services.logins is not None:
@@ -492,24 +494,6 @@ class Node:
                 self.services.logins.note_change(command.name, {each.mechanism for each in changed})
         elif self._has_opened and is_for_nodes and command.name in (ALL_NODES, str(self.me.node_id)):
             self.take_changed_settings()
-
-    def _load_image(self, snapshot: bytes) -> Steps[None]:
-        """Load the image from a snapshot, at startup or when this node has fallen far behind."""
-        yield from self.image.load_in_steps(snapshot)
-        if self.services.logins is not None:
-            self.services.logins.revoke_removed()
-        self.cluster.image_replaced()
-        self._ports.follow_rules(has_new_quotas=True)
-        self._catch_up()
-
-    def _catch_up(self) -> None:
-        """Follow a change that may concern anything in the image."""
-        if self._has_opened:
-            self.take_changed_settings()
-            self.partitions.catch_up()
-            self._coordinators.catch_up()
-            if self.object_store is not None:
-                self.object_store.catch_up()
 
     async def _stop_log(self) -> None:
         is_killed = self.lifecycle.is_killed

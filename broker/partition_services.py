@@ -33,7 +33,6 @@ if TYPE_CHECKING:
     from walrusmq.broker.repair.assembly import RepairServices
     from walrusmq.broker.repair.transfers import StoredLogs
     from walrusmq.broker.replication.assembly import ReplicationServices
-    from walrusmq.segments.leader.partition import Partition
     from walrusmq.segments.resources import RemoteReader
     from walrusmq.segments.restarts.folder_use import Restored
 
@@ -64,7 +63,7 @@ class PartitionServices:
         self._follows_image = False
         self.lacks_store: list[str] = []
         """A line for operators, if the start has found stored segments, and no object store."""
-        self.led.sharing = self
+        self.led.replicate = lambda partition: self._replication_parts().stream.share(partition)
         self.rollovers.seals = lambda: self._replication_parts().seals
         self.requested_rollovers.failover = lambda: self._replication_parts().failover
         cluster.register_handlers(self._peer_handlers)
@@ -98,7 +97,7 @@ class PartitionServices:
             opened.push_async_callback(tasks.end)
 
     def follow_image(self) -> None:
-        """Open and close partitions as the image changes."""
+        """Open and close partitions as the image changes. They subscribe before all that builds on them."""
         self._parts.image.subscribe(self.led.follow)
         self._parts.image.subscribe(self.leases.follow)
         self._parts.disk.on_unreadable = ReadErrors(self._parts, self._store).found
@@ -106,15 +105,6 @@ class PartitionServices:
         image = self._parts.image
         if self._replication is not None or len(image.nodes) > 1 or image.removed_nodes:
             self._replication_parts().start()
-
-    def share(self, partition: Partition) -> None:
-        """See `Sharing.share`."""
-        self._replication_parts().stream.share(partition)
-
-    def image_replaced(self) -> None:
-        """See `Sharing.image_replaced`."""
-        if self._replication is not None:
-            self._replication.catch_up()
 
     def _replication_parts(self) -> ReplicationServices:
         if self._replication is None:
@@ -171,13 +161,6 @@ class PartitionServices:
     def loaded_sealed(self) -> RepairServices | None:
         """Like `sealed`, but None on a node that hasn't needed it."""
         return self._sealed
-
-    def catch_up(self) -> None:
-        """Catch up after a snapshot has replaced the image."""
-        self.led.catch_up()
-        self._start_sealed()
-        if self._sealed is not None:
-            self._sealed.catch_up()
 
     @property
     def sealed(self) -> RepairServices:

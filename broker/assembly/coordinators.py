@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.metadata.commands import CreateTopic
+from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.protocol.errors import CoordinatorNotAvailable
 
@@ -43,21 +45,19 @@ class Coordinators:
         """Start those that have something to load or to end, once the partitions are open."""
         if OFFSETS_TOPIC in self._parts.image.topics_by_name:
             self.groups()
-        self.follow_transactions()
+        self._start_transactions()
+        self._parts.image.subscribe(self._follow)
         if any(each.log.transactions.open for each in self._services.led):  # a restore may have lost their coordinator
             self.transaction_peers()
 
-    def follow_transactions(self) -> None:
+    def _follow(self, index: int, command: object, result: object) -> None:
+        if isinstance(command, CreateTopic | ImageReplaced):
+            self._start_transactions()
+
+    def _start_transactions(self) -> None:
         """Start their coordinator once it has a topic: it must end transactions even if no client asks this node."""
         if not self._parts.lifecycle.is_stopping and TRANSACTIONS_TOPIC in self._parts.image.topics_by_name:
             self.transactions()
-
-    def catch_up(self) -> None:
-        """Catch up after a snapshot has replaced the image."""
-        for coordinator in (self.started_groups, self.started_transactions):
-            if coordinator is not None:
-                coordinator.catch_up()
-        self.follow_transactions()
 
     def groups(self) -> GroupCoordinator:
         """The group coordinator."""

@@ -310,11 +310,6 @@ class Cluster:
         if self._multi_node is not None:
             self._multi_node.peers.transport.drop_unproven()
 
-    def image_replaced(self) -> None:
-        """Called when a snapshot replaces the image."""
-        if self._multi_node is not None:
-            self._multi_node.image_replaced()
-
     def send(self, node_id: int, message: Message) -> None:
         """Send a Raft message. It may be lost."""
         if self._multi_node is not None:

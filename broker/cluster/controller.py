@@ -9,7 +9,7 @@ from typing import Any
 from walrusmq.broker.cluster.liveness import Dead, Refusal, SessionWatch
 from walrusmq.broker.cluster.sick_nodes import SickNodes
 from walrusmq.broker.metadata.commands import EndSession, RegisterNode, RemoveNode, UnregisterNode
-from walrusmq.broker.metadata.image import StaleIncarnation
+from walrusmq.broker.metadata.image import ImageReplaced, StaleIncarnation
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest, KafkaError
@@ -42,15 +42,14 @@ class Controller:
     def start(self) -> None:
         """Follow the image from here on."""
         self._image.subscribe(self._follow)
-        self.image_replaced()
+        self._watch_live_nodes()
 
     async def stop(self) -> None:
         """Cancel all tasks."""
         self._image.unsubscribe(self._follow)
         await self._tasks.end()
 
-    def image_replaced(self) -> None:
-        """Called when a snapshot replaces the image."""
+    def _watch_live_nodes(self) -> None:
         live = [(node.id, node.incarnation) for node in self._image.live_nodes]
         self._watch.restore(live, self._clock.monotonic())
 
@@ -144,6 +143,8 @@ class Controller:
                 self._watch.ended(command.node_id, command.incarnation)
             case UnregisterNode() | RemoveNode():
                 self._watch.removed(command.node_id)
+            case ImageReplaced():
+                self._watch_live_nodes()
 
 
 def _answer(future: asyncio.Future[NodeHeartbeatResponse], response: NodeHeartbeatResponse) -> None:

@@ -28,6 +28,7 @@ from walrusmq.broker.cluster.voters import next_change
 from walrusmq.broker.metadata.command_encoding import UnreadableCommand
 from walrusmq.broker.metadata.commands import RemoveNode, UnregisterNode
 from walrusmq.broker.metadata.forwarded_commands import check_forwarded
+from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
 from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.transport.counters import TransportCounters
@@ -161,14 +162,8 @@ class MultiNode:
         if self._is_started:
             self._crashes.look()
 
-    def image_replaced(self) -> None:
-        """Called when a snapshot replaces the image."""
-        if self._is_started:
-            self.controller.image_replaced()
-            self.membership.look()
-
     def _follow(self, index: int, command: Any, result: Any) -> None:
-        if isinstance(command, UnregisterNode | RemoveNode):
+        if isinstance(command, UnregisterNode | RemoveNode | ImageReplaced):
             self.membership.look()
 
     async def wait_for_promotion(self) -> None:

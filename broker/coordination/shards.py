@@ -19,8 +19,10 @@ from walrusmq.broker.metadata.commands import (
     DeleteTopic,
     EndSession,
     RegisterNode,
+    RemoveNode,
     RolloverSegment,
 )
+from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.protocol.errors import CoordinatorLoadInProgress, CoordinatorNotAvailable, KafkaError, NotCoordinator
 from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record
@@ -207,10 +209,8 @@ class Shards(Generic[S]):
             isinstance(command, RolloverSegment | DeleteTopic) and command.topic_id == self._topic_id
         ):
             self._follow_leadership(_keeps_writes)
-
-    def catch_up(self) -> None:
-        """Catch up after a snapshot replaced the image. The topic may have been created or deleted."""
-        self._follow_leadership(lambda old, new: old == new)  # writes with an unknown outcome may have been sealed
+        elif isinstance(command, ImageReplaced | RemoveNode):  # the topic may have been created or deleted
+            self._follow_leadership(lambda old, new: old == new)  # writes with an unknown outcome may have been sealed
 
     def _tenure_of(self, shard: S) -> _Tenure[S] | None:
         tenure = self._tenures.get(shard.index)

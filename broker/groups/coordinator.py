@@ -21,7 +21,8 @@ from walrusmq.broker.groups.shard import GroupShard
 from walrusmq.broker.groups.share.share_group import ShareGroup
 from walrusmq.broker.groups.share_groups import ShareGroups, TellLeaders
 from walrusmq.broker.metadata.acls import ChangeAcls
-from walrusmq.broker.metadata.commands import SNAPSHOTS_LEVEL, CreatePartitions, CreateTopic, DeleteTopic
+from walrusmq.broker.metadata.commands import SNAPSHOTS_LEVEL, CreatePartitions, CreateTopic, DeleteTopic, RemoveNode
+from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
@@ -271,12 +272,6 @@ class GroupCoordinator:
         """The node that coordinates a group. Creates the topic if needed. Raises CoordinatorNotAvailable."""
         return await self.shards.log.leader_for(group_id)
 
-    def catch_up(self) -> None:
-        """Catch up after a snapshot replaced the image. Topics may have been created or deleted."""
-        self.rules.topics.add_unknown()
-        self.shards.catch_up()
-        self._sweep(self.shards.loaded)
-
     def _new_shard(self, index: int) -> GroupShard:
         return GroupShard(index, self.rules, self._limits, self._rebalanced, self.now_ms())
 
@@ -293,7 +288,9 @@ class GroupCoordinator:
     def _follow(self, _: int, command: Any, result: Any) -> None:
         if isinstance(command, CreateTopic | CreatePartitions | DeleteTopic):
             self.rules.topics.add(result.name)
-        elif isinstance(command, ChangeAcls):  # patterns find only what their members may see
+        elif isinstance(
+            command, ImageReplaced | RemoveNode | ChangeAcls
+        ):  # patterns may find other topics now
             self.rules.topics.add_unknown()
         self.shards.follow(command)
         if isinstance(command, CreateTopic):
@@ -301,5 +298,5 @@ class GroupCoordinator:
                 for group in map(shard.groups.get, shard.silent.with_members):
                     if isinstance(group, ShareGroup):
                         group.topic_created(result.name, result.id)
-        if isinstance(command, DeleteTopic):
+        if isinstance(command, DeleteTopic | ImageReplaced | RemoveNode):
             self._sweep(self.shards.loaded)

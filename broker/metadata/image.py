@@ -46,14 +46,18 @@ from walrusmq.protocol.errors import (
 from walrusmq.runtime.time_slicer import Steps, run_to_end
 
 __all__ = [
-    "ClusterImage", "FeatureLevelRefused", "NodeImage", "NodeInUse", "NodeNotRegistered", "NodeRemoved",
-    "PartitionImage", "RolledOver", "StaleCompaction", "StaleIncarnation", "StaleMove", "StaleRollover", "TopicImage",
-    "TopicKey",
+    "ClusterImage", "FeatureLevelRefused", "ImageReplaced", "NodeImage", "NodeInUse", "NodeNotRegistered",
+    "NodeRemoved", "PartitionImage", "RolledOver", "StaleCompaction", "StaleIncarnation", "StaleMove", "StaleRollover",
+    "TopicImage", "TopicKey",
 ]  # fmt: skip
 
 logger = logging.getLogger("walrusmq.metadata")
 
 Subscriber = Callable[[int, Any, Any], None]
+
+
+class ImageReplaced:
+    """What subscribers get in place of a command when a snapshot was loaded: any commands may have been skipped."""
 
 
 class ClusterImage(ImageState):
@@ -64,7 +68,11 @@ class ClusterImage(ImageState):
         self._subscribers: list[Subscriber] = []
 
     def subscribe(self, callback: Subscriber) -> None:
-        """Call back with index, command and result after each command that was applied and not refused."""
+        """Call back with index, command and result after each command that was applied and not refused.
+
+        After a snapshot, the command is an `ImageReplaced`. Like RemoveNode, it may have changed any partition.
+        Subscribers are called in the order in which they subscribed.
+        """
         self._subscribers.append(callback)
 
     def unsubscribe(self, callback: Subscriber) -> None:
@@ -163,7 +171,7 @@ class ClusterImage(ImageState):
         return image
 
     def load(self, snapshot: bytes) -> None:
-        """Replace this image's contents with a snapshot, keeping the subscribers. Raises UnreadableSnapshot."""
+        """Replace this image's contents with a snapshot, and tell the subscribers. Raises UnreadableSnapshot."""
         run_to_end(self.load_in_steps(snapshot))
 
     def load_in_steps(self, snapshot: bytes) -> Steps[None]:
@@ -195,3 +203,5 @@ class ClusterImage(ImageState):
         self.partition_count = led_counts.total()
         self.sealed_segment_count = sealed_segment_count
         self.led_counts = led_counts
+        for callback in tuple(self._subscribers):  # a node that can't follow a snapshot must not go on
+            callback(self.applied_index, ImageReplaced(), None)

@@ -10,7 +10,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.metadata.acls import ChangeAcls
-from walrusmq.broker.metadata.commands import RolloverSegment, SetConfigs, SetHolders
+from walrusmq.broker.metadata.commands import RemoveNode, RolloverSegment, SetConfigs, SetHolders
+from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.metadata.store_claim import ClaimStore
 from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials
 from walrusmq.broker.object_store.backlog import Backlog
@@ -97,10 +98,9 @@ class ObjectStore:
         self._tasks.every(lambda: RETRY_S, self._repairs.retry, "repairing objects")
         self._tasks.every(self._repairs.scrub_pause_s, self._repairs.scrub, "scrubbing the object store")
         self._tasks.every(lambda: self._parts.settings.monitor_check_ms / 1000, self.backlog.measure, "the backlog")
-        self.catch_up()
+        self._look_at_all()
 
-    def catch_up(self) -> None:
-        """Look at everything, after a snapshot has replaced the image."""
+    def _look_at_all(self) -> None:
         self._uploads.catch_up()
         self.backlog.catch_up()
 
@@ -140,6 +140,8 @@ class ObjectStore:
         self.backlog.follow(command)
         if isinstance(command, SetHolders) and command.stored_key:
             self.claim.note_made(command.stored_key)
+        elif isinstance(command, ImageReplaced | RemoveNode):
+            self._look_at_all()
         elif isinstance(command, SetConfigs):
             self.backlog.catch_up()
         elif isinstance(command, SetCredentials | DeleteCredential | ChangeAcls) or (

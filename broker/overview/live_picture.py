@@ -27,7 +27,7 @@ from walrusmq.broker.metadata.commands import (
     SetConfigs,
     SetHolders,
 )
-from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.image import ClusterImage, ImageReplaced
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.members import is_draining
 from walrusmq.broker.metadata.topics import is_internal
@@ -356,7 +356,7 @@ class LivePicture:
             ):
                 if command.partition < MAX_PARTITIONS_OF_TOPIC:
                     self._touched.setdefault(command.topic_id, set()).add(command.partition)
-            case CreateTopic() | DeleteTopic() | CreatePartitions() | ChangeAcls():
+            case CreateTopic() | DeleteTopic() | CreatePartitions() | ChangeAcls() | ImageReplaced():
                 self._is_outdated = True
             case SetConfigs():
                 self._is_outdated |= command.resource_type == ResourceType.TOPIC

@@ -6,7 +6,7 @@ import logging
 from bisect import bisect_left
 from collections.abc import Callable, Iterable
 from operator import attrgetter
-from typing import Any, Protocol, TypeVar
+from typing import Any, TypeVar
 
 from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.metadata.commands import (
@@ -18,13 +18,14 @@ from walrusmq.broker.metadata.commands import (
     MoveLogStart,
     MoveSegment,
     RegisterNode,
+    RemoveNode,
     ResourceType,
     RolloverSegment,
     SetConfigs,
     SetHolders,
     UnregisterNode,
 )
-from walrusmq.broker.metadata.image import ClusterImage, TopicKey
+from walrusmq.broker.metadata.image import ClusterImage, ImageReplaced, TopicKey
 from walrusmq.broker.metadata.image_parts import PartitionImage, RolledOver, TopicImage
 from walrusmq.broker.metadata.members import min_insync
 from walrusmq.broker.metadata.topics import configs_in_effect, is_internal
@@ -63,16 +64,6 @@ MAX_SHARED_CONFIGS = 1000
 Topic = dict[int, "Partition"]
 
 
-class Sharing(Protocol):
-    """What follows segments with several members. A single node has none, and loads nothing for them."""
-
-    def share(self, partition: Partition) -> None:
-        """Begin to stream a partition's new open segment."""
-
-    def image_replaced(self) -> None:
-        """Called after a snapshot, once the partitions that this node leads have caught up."""
-
-
 class LedPartitions:
     """Two tables for the hot path, by topic name and by topic id, kept in sync with the image.
 
@@ -94,7 +85,7 @@ class LedPartitions:
         "hand_overs",
         "is_starting",
         "moves",
-        "sharing",
+        "replicate",
         "traffic",
     )  # fmt: skip
 
@@ -122,7 +113,8 @@ class LedPartitions:
         self.by_id: dict[bytes, Topic] = {}
         self.by_name: dict[str, Topic] = {}
         self.traffic = TopicTraffic()
-        self.sharing: Sharing
+        self.replicate: Callable[[Partition], None]
+        """Begins to stream a new open segment to its followers. Set before the start."""
         """Set before the start."""
         self.is_starting = False
         """While set, no request of another node opens a partition: its metadata may not match its files yet."""
@@ -220,8 +212,8 @@ class LedPartitions:
         for partitions in list(self.by_id.values()):
             yield from list(partitions.values())
 
-    def catch_up(self) -> None:
-        """Catch up after a snapshot replaced the image, as if the skipped commands had been applied."""
+    def _catch_up(self) -> None:
+        """Bring all partitions in line with the image, as if any skipped commands had been applied."""
         self.moves.image_replaced(set(self._image.topics))
         for topic_id in self.by_id.keys() - self._image.topics.keys():
             self._close_topic(topic_id)
@@ -230,7 +222,6 @@ class LedPartitions:
             for index, partition in list(self.by_id.get(topic.id, {}).items()):
                 self._catch_up_with(partition, topic.partitions[index])
         self._open_with_files()
-        self.sharing.image_replaced()
 
     def _catch_up_with(self, partition: Partition, image: PartitionImage) -> None:
         """Catch up one partition. If more than its open segment was sealed, other nodes must have led it meanwhile."""
@@ -280,6 +271,8 @@ class LedPartitions:
                         self._step_down(partition)
             case SetConfigs():
                 self._configure(command)
+            case ImageReplaced() | RemoveNode():
+                self._catch_up()
 
     def _open_with_files(self) -> None:
         for topic, index, image in self._image.partitions():
@@ -301,7 +294,7 @@ class LedPartitions:
             partitions = self.by_id[topic.id] = self.by_name[topic.name] = {}
         partitions[index] = partition
         if image.open.is_replicated:
-            self.sharing.share(partition)
+            self.replicate(partition)
         if image.copies != 1 and len(image.open.members) < min_insync(self._image, image, partition.config):
             self._rollovers.begin(partition, "replica_gained")
         return partition
@@ -403,7 +396,7 @@ class LedPartitions:
         self.traffic.closed(partition)
         partition.open_next(segment, sealed)
         if segment.is_replicated:
-            self.sharing.share(partition)
+            self.replicate(partition)
         self.traffic.opened(partition, self._settings.metrics_partitions)
         self._store.appends.resume(partition)
 

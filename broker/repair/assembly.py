@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from walrusmq.broker.metadata.commands import RemoveNode
+from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.repair.before_copies import BeforeCopies
 from walrusmq.broker.repair.copy_reads import CopyReads
 from walrusmq.broker.repair.holder_changes import HolderChanges
@@ -55,13 +57,12 @@ class RepairServices:
         self._store.shared.mender = self.inventory.report_damage
         self._image.subscribe(self._follow)
         self._scrubber.start()
-        self.catch_up()
+        self.look_at_all()
 
-    def catch_up(self) -> None:
-        """Look at everything, after a snapshot has replaced the image."""
-        if self.is_running:
-            self.inventory.catch_up()
-            self.reconciler.catch_up()
+    def look_at_all(self) -> None:
+        """Compare all files and all segments' holders with the image."""
+        self.inventory.catch_up()
+        self.reconciler.catch_up()
 
     async def stop(self) -> None:
         """Abandon all work."""
@@ -72,5 +73,7 @@ class RepairServices:
             await part.stop()
 
     def _follow(self, index: int, command: Any, result: Any) -> None:
+        if isinstance(command, ImageReplaced | RemoveNode):
+            self.look_at_all()
         self.inventory.follow(index, command, result)
         self.reconciler.follow(index, command, result)

@@ -19,12 +19,14 @@ from walrusmq.broker.metadata.commands import (
     Loss,
     MarkLeaving,
     RegisterNode,
+    RemoveNode,
     RolloverReason,
     RolloverSegment,
     SetConfigs,
     SetFeatureLevel,
     UnregisterNode,
 )
+from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import Rollovers
@@ -94,20 +96,16 @@ class ReplicationServices:
             await part.stop()
         await self._tasks.end()
 
-    def catch_up(self) -> None:
-        """The image was replaced."""
-        self._followers.catch_up()
-        self.failover.look()
-        self._member_changes.look()
-
     def _follow(self, index: int, command: Any, result: Any) -> None:
         match command:
             case RolloverSegment():
                 self._rolled_over(command)
             case RegisterNode() | EndSession() | UnregisterNode():
                 self._node_changed(command)
-            case SetConfigs():
-                self.catch_up()
+            case SetConfigs() | ImageReplaced() | RemoveNode():
+                self._followers.catch_up()
+                self.failover.look()
+                self._member_changes.look()
             case CreateTopic() | CreatePartitions():
                 self.failover.look()
                 self._member_changes.look_later()

@@ -115,10 +115,6 @@ class TransactionCoordinator:
         await self._tasks.end()
         await self._evictions.end()
 
-    def catch_up(self) -> None:
-        """Catch up after a snapshot replaced the image."""
-        self.shards.catch_up()
-
     @property
     def is_loading(self) -> bool:
         """Whether any stored ids are still loading."""

@@ -73,7 +73,7 @@ async def test_a_snapshot_keeps_the_users_and_one_without_a_user_ends_its_sessio
         )
         copy.apply(copy.applied_index + 1, DeleteCredential(name="ada", mechanism=sha_256))
         copy.applied_index = node.image.applied_index
-        run_to_end(node._load_image(copy.snapshot()))
+        run_to_end(node.image.load_in_steps(copy.snapshot()))
         assert await wire.is_closed_by_peer()
 
 

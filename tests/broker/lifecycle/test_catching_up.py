@@ -52,7 +52,7 @@ class RemoteReader:
 
     def hand_over(self) -> None:
         """Load this image into the node, like a snapshot of the metadata log."""
-        run_to_end(self._node._load_image(self.image.snapshot()))
+        run_to_end(self._node.image.load_in_steps(self.image.snapshot()))
 
 
 @asynccontextmanager

@@ -30,6 +30,7 @@ from walrusmq.broker.metadata.commands import (
 from walrusmq.broker.metadata.image import (
     ClusterImage,
     FeatureLevelRefused,
+    ImageReplaced,
     NodeInUse,
     NodeNotRegistered,
     NodeRemoved,
@@ -526,15 +527,23 @@ def test_partitions_are_found_by_their_leader() -> None:
     assert applied.image.led_counts == {1: 2, 2: 1}
 
 
-def test_an_image_loaded_in_place_keeps_its_subscribers() -> None:
+def test_subscribers_learn_of_a_snapshot_in_their_order_and_stay() -> None:
     applied = Applied(register(1), create(1))
     other = ClusterImage()
-    told: list[int] = []
-    other.subscribe(lambda index, command, result: told.append(index))
+    told = []
+    other.subscribe(lambda index, command, result: told.append((index, type(command))))
+    other.subscribe(lambda index, command, result: told.append(len(other.topics)))
     other.load(applied.image.snapshot())
     other.apply(3, create(2))
-    assert told == [3]
+    assert told == [(2, ImageReplaced), 1, (3, type(create(2))), 2]
     assert sorted(other.topics_by_name) == ["topic-1", "topic-2"]
+
+
+def test_a_subscriber_that_cannot_follow_a_snapshot_fails_the_load() -> None:
+    image = ClusterImage()
+    image.subscribe(lambda index, command, result: 1 / 0)
+    with pytest.raises(ZeroDivisionError):
+        image.load(Applied(register(1)).image.snapshot())
 
 
 def test_the_image_does_not_validate_topic_names() -> None:

@@ -10,6 +10,7 @@ from support.embedded_clusters import leading, roll, three_nodes
 from support.group_members import commit, committed, loaded, make_coordinator, stable_member
 from support.waiting import until
 
+from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.partitions import controlled_shutdown, rollovers
 
@@ -60,6 +61,6 @@ async def test_a_coordinator_reloads_offsets_if_a_snapshot_hides_that_they_left_
             assert await commit(to_second, "g", 8) == 0
             await roll(nodes, OFFSETS_TOPIC, first.node_id)
             first.image.subscribe(first.coordinator._follow)
-            first.coordinator.catch_up()
+            first.coordinator._follow(first.image.applied_index, ImageReplaced(), None)
             await loaded(first)
             assert await committed(to_first, "g") == (8, "")

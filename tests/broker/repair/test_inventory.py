@@ -91,7 +91,7 @@ async def test_every_holder_removes_what_retention_has_dropped(tmp_path, how):
         await one.proposer.propose(MoveLogStart(topic_id=one.image.topics_by_name["t"].id, log_start_offset=10))
         if how == "by a snapshot":
             await until(lambda: len(sealed(three)) == 1)
-            three.partitions.catch_up()
+            three.partitions.sealed.look_at_all()
         if how == "down":
             async with again(three, **SETTINGS):
                 await until(lambda: not first.exists())
@@ -118,7 +118,7 @@ async def test_a_confirmed_copy_stays_until_the_segment_changes(tmp_path):
         changes = one.partitions.sealed.changes
         current = find_sealed(one.image, SegmentName(one.image.topics_by_name["t"].id, 0, sealed(one)[0].id))
         await changes.ask(current, [2])
-        two.partitions.catch_up()
+        two.partitions.sealed.look_at_all()
         await until(lambda: is_idle(two))
         assert log_of(two).exists()
         await changes.record(current, [1])

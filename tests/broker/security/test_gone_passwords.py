@@ -42,7 +42,7 @@ async def test_only_the_newest_password_counts_when_a_tool_changes_one_credentia
         await give(node, "bob", "new", changed)
         for _ in ("at once", "after a snapshot"):
             assert [await status(node, "bob", each) for each in ("old", "new")] == [401, 200]
-            run_to_end(node._load_image(run_to_end(node.image.snapshot_in_steps())))
+            run_to_end(node.image.load_in_steps(run_to_end(node.image.snapshot_in_steps())))
 
 
 async def test_the_log_says_if_a_tool_leaves_a_user_with_an_earlier_password(tmp_path, monkeypatch, caplog):
@@ -86,7 +86,7 @@ async def test_a_snapshot_in_which_a_user_was_deleted_and_added_again_closes_its
     async with node_with_logins(tmp_path) as node, await Wire.to(node) as wire:
         await log_in(wire, "SCRAM-SHA-256")
         node.image.users.put("ada", Credential.of_password(SHA_256, "new"))  # as if this node had missed the entries
-        run_to_end(node._load_image(run_to_end(node.image.snapshot_in_steps())))
+        run_to_end(node.image.load_in_steps(run_to_end(node.image.snapshot_in_steps())))
         assert await wire.is_closed_by_peer()
 
 

@@ -17,7 +17,7 @@ from simulation.brokers.records import Promised, Records, Sent, Where
 from simulation.violations import Violation
 
 from walrusmq.broker.metadata.commands import RegisterNode
-from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
+from walrusmq.broker.metadata.image import ClusterImage, ImageReplaced, PartitionImage, TopicImage
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import decode_batches
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
@@ -332,7 +332,7 @@ class Checks:
         node.image.load_in_steps = load_snapshot
 
     def _applied(self, machine: Machine, node: Node, index: int, command: Any, _: object) -> None:
-        if machine.node is not node:
+        if machine.node is not node or isinstance(command, ImageReplaced):
             return
         machine.node_id = node.node_id
         self._machines[node.node_id] = machine
