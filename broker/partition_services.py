@@ -40,7 +40,7 @@ logger = logging.getLogger("walrusmq.node")
 
 
 class PartitionServices:
-    """The parts that only a cluster needs are imported on first use."""
+    """Owns what a node does with its partitions. The parts that only a cluster needs are imported on first use."""
 
     def __init__(self, parts: NodeParts, store: SegmentStore, cluster: Cluster) -> None:
         me, settings, clock, slicer, _, metrics, image, proposer, *_ = self._parts = parts

@@ -7,8 +7,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from walrusmq.consensus.entry import Entry
-from walrusmq.consensus.raft.promises import without_promises_from
-from walrusmq.consensus.raft.types import HardState, Mark, Message, Ready, Snapshot
+from walrusmq.consensus.raft.types import HardState, Mark, Message, Ready, Snapshot, without_promises_from
 
 MAX_WAITING_MESSAGES = 1_000
 """While a disk hangs or fails, the answers that wait for it pile up. Raft asks again for those that are dropped."""

@@ -43,7 +43,10 @@ STOP_REMOVALS_S = 0.5
 
 
 class SegmentStore:
-    """Called on the event loop's thread. `folder` is the node's data folder, which it has to itself."""
+    """Opens, recovers and closes the partitions and copies in `folder`, the node's data folder.
+
+    No other process uses that folder. The store is called on the event loop's thread.
+    """
 
     def __init__(
         self,

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class Coordinators:
-    """Each start adds its stop to the node's exit stack."""
+    """Starts each coordinator once, when it is first needed. Each start adds its stop to the node's exit stack."""
 
     def __init__(self, parts: NodeParts, opened: AsyncExitStack) -> None:
         self.started_groups: GroupCoordinator | None = None

@@ -27,7 +27,10 @@ HEARTBEAT_REFUSALS = {
 
 
 class Controller:
-    """Exists on every node, but acts only on the leader, once it has applied all entries from earlier terms."""
+    """Ends the sessions of silent nodes.
+
+    Every node has one. It acts only on Raft's leader, once that has applied all entries from earlier terms.
+    """
 
     def __init__(self, parts: NodeParts) -> None:
         self._me = parts.me

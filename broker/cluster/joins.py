@@ -36,7 +36,7 @@ MAX_NODE_ID = 2**31 - 1
 
 
 class Joins:
-    """Exists on every node, but is active only on the controller."""
+    """Admits new nodes as learners, and changes the voters. Every node has one, but only the controller's acts."""
 
     def __init__(self, parts: NodeParts) -> None:
         self._me = parts.me

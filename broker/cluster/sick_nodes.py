@@ -29,7 +29,10 @@ class _Proof(NamedTuple):
 
 
 class SickNodes:
-    """Used on the event loop. It needs only Raft's leadership, because a leader whose disk hangs applies nothing."""
+    """Tracks which nodes report a sick disk, and whether a majority has proven healthy.
+
+    It needs only Raft's leadership, because a leader whose disk hangs applies nothing.
+    """
 
     def __init__(self, parts: NodeParts) -> None:
         self._clock = parts.clock

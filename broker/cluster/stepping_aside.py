@@ -31,7 +31,10 @@ RELAPSE_S = 60.0
 
 
 class SteppingAside:
-    """Used on the event loop. While ``lifecycle.is_aside``, no client has a connection to this node."""
+    """Takes this node out of service while its disk is sick, and brings it back.
+
+    While ``lifecycle.is_aside``, no client has a connection to this node.
+    """
 
     def __init__(
         self, parts: NodeParts, registration: Registration, sick_nodes: SickNodes,

@@ -25,7 +25,7 @@ REMOVALS_PER_BATCH = 200
 
 
 class CommittedOffsets:
-    """Used on the event loop. Long work runs in the background, in slices."""
+    """Reads, commits and expires offsets, each through its group's shard. Long work runs in the background."""
 
     def __init__(self, shards: Shards[GroupShard], slicer: TimeSlicer) -> None:
         self._shards = shards

@@ -288,9 +288,7 @@ class GroupCoordinator:
     def _follow(self, _: int, command: Any, result: Any) -> None:
         if isinstance(command, CreateTopic | CreatePartitions | DeleteTopic):
             self.rules.topics.add(result.name)
-        elif isinstance(
-            command, ImageReplaced | RemoveNode | ChangeAcls
-        ):  # patterns may find other topics now
+        elif isinstance(command, ImageReplaced | RemoveNode | ChangeAcls):  # patterns may find other topics now
             self.rules.topics.add_unknown()
         self.shards.follow(command)
         if isinstance(command, CreateTopic):

@@ -25,7 +25,7 @@ def bytes_of_pending(committed: CommittedOffset) -> int:
 
 
 class PendingOffsets:
-    """Those of one shard. Records must be passed in log order."""
+    """Holds one shard's transactional offsets until their marker. Records must be passed in log order."""
 
     __slots__ = ("_by_group", "_by_producer", "_memory")
 

@@ -30,7 +30,10 @@ _DROPPED = NotCoordinator("this node no longer coordinates the group")
 
 
 class ShareGroups:
-    """Used on the event loop. All methods that take a group's id raise CoordinatorLoadInProgress, NotCoordinator."""
+    """Runs share groups' requests, and returns a result only once it is stored.
+
+    All methods that take a group's id raise CoordinatorLoadInProgress, NotCoordinator.
+    """
 
     def __init__(self, shards: Shards[GroupShard], slicer: TimeSlicer, tell_leaders: TellLeaders) -> None:
         self._shards = shards

@@ -76,7 +76,7 @@ class Ends(NamedTuple):
 
 
 class ShareStore:
-    """One per node, made when it first meets a share group. Used on the event loop."""
+    """Carries share states between leaders and coordinators. A claim fences all earlier claims and their writes."""
 
     def __init__(
         self, parts: NodeParts, led: LedPartitions, cluster: Cluster, coordinator: Callable[[], GroupCoordinator]

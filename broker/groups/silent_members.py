@@ -25,7 +25,7 @@ MEMBER_BYTES = 16
 
 
 class SilentMembers:
-    """Those of one shard. A member is silent if it is overdue, or hasn't reported since the load."""
+    """Tracks one shard's silent members: those that are overdue, or haven't reported since the load."""
 
     def __init__(self, groups: Mapping[str, Group], effects: deque[Effect], max_record_bytes: int) -> None:
         self.with_members: set[str] = set()

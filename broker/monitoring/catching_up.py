@@ -89,7 +89,7 @@ def _is_owed(
 
 
 class CatchingUp:
-    """Used on the event loop."""
+    """Counts the copies that this node still lacks after its start. Once it has caught up, that never changes."""
 
     def __init__(self, node: Services, is_checking_files: Callable[[], bool]) -> None:
         """While ``is_checking_files``, the metadata may still name this node for copies that it has lost."""

@@ -25,7 +25,7 @@ Stored = list[tuple[str, bytes, int, "ShareState"]]
 
 
 class ShareMetrics:
-    """They are collected before each scrape."""
+    """Collects the metrics of share groups before each scrape."""
 
     def __init__(self, node: Services, coordinator: Callable[[], GroupCoordinator | None]) -> None:
         self._node = node

@@ -7,7 +7,7 @@ Every node can answer for the cluster. Nothing here runs unless a page is reques
 - ``live_picture`` is what open pages show: the ``segment_map``, the ``lag`` of groups, and the cluster's ``problems``.
 - ``record_pages`` answers a ``record_query``: it merges a ``record_walk`` through each partition, keeps what the
   ``record_search`` finds, and gives it one of the ``record_forms``.
-  Like ``group_members``, it asks through a ``viewers_client``.
+  It asks through a ``viewers_client``.
 - ``static/`` has the page itself. ``overview.js`` says which script does what.
 
 Each viewer sees only the topics and groups that it may describe.

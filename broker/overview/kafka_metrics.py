@@ -28,7 +28,7 @@ POLICY = "cleanup.policy"
 
 
 class KafkaMetrics:
-    """One scrape."""
+    """Writes the text of one scrape, in turns, so that a large cluster doesn't hold the event loop."""
 
     def __init__(
         self,

@@ -6,19 +6,19 @@ import asyncio
 import json
 import math
 from collections import Counter
-from collections.abc import AsyncGenerator, Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Container
 from contextlib import aclosing
 from importlib.resources import files
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.overview import FILES
 from walrusmq.broker.overview.cluster_activity import ClusterActivity
-from walrusmq.broker.overview.group_members import members_of
 from walrusmq.broker.overview.kafka_metrics import CONTENT_TYPE, KafkaMetrics
 from walrusmq.broker.overview.lag import Lag, LagWatch
 from walrusmq.broker.overview.live_picture import LivePicture
 from walrusmq.broker.overview.record_pages import Browsing
 from walrusmq.broker.overview.record_query import BadQuery, RecordQuery, may_read, parameters
+from walrusmq.broker.overview.segment_map import Json
 from walrusmq.broker.overview.viewers_client import CLIENT_ID, Viewer, ViewersThread
 from walrusmq.broker.security.authorizer import Access
 from walrusmq.broker.security.gateway_tokens import Client
@@ -60,6 +60,8 @@ SECURITY_HEADERS = {
     "Referrer-Policy": "no-referrer",
     "Cross-Origin-Resource-Policy": "same-origin",
 }
+MAX_MEMBERS = 1_000
+"""Further members are only counted."""
 
 
 class OverviewPages:
@@ -198,3 +200,16 @@ class OverviewPages:
 
 def _refused(status: int, why: str) -> HttpResponse:
     return HttpResponse(status, f"{why}\n".encode(), headers=SECURITY_HEADERS)
+
+
+async def members_of(admin: Admin, group: str, topics: Container[str]) -> Json:
+    """Describe a group. Only partitions of these ``topics`` are named. Raises a ClientError."""
+    described, members = await admin.describe_group(group), []
+    for member in sorted(described.members, key=lambda each: (each.client_id, each.member_id))[:MAX_MEMBERS]:
+        partitions: dict[str, list[int]] = {}
+        for topic, index in sorted(member.partitions):
+            if topic in topics:
+                partitions.setdefault(topic, []).append(index)
+        names = {"id": member.member_id, "instance": member.instance_id, "client": member.client_id}
+        members.append(names | {"host": member.host.removeprefix("/"), "partitions": partitions})
+    return {"coordinator": described.coordinator, "members": members, "memberCount": len(described.members)}

@@ -1,4 +1,4 @@
-"""Tells a producer that a partition has forgotten from one whose first batches are still on their way.
+"""Decides whether an unknown producer was forgotten by its partition, or has earlier batches still on their way.
 
 After a leader change, both look the same: an unknown producer begins with a sequence number above 0. So every node
 notes the idempotent batches that it has passed on or turned away, and the new leader asks all of them.
@@ -49,7 +49,10 @@ class _Noted(NamedTuple):
 
 
 class EarlierBatches:
-    """Used on the event loop."""
+    """Remembers the idempotent batches that this node has seen and not stored, and asks others about theirs.
+
+    It admits an unknown producer's batch only if no node reports an earlier one.
+    """
 
     def __init__(self, image: ClusterImage, settings: Settings, clock: Clock, send_request: SendRequest) -> None:
         self._image = image

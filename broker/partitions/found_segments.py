@@ -2,7 +2,7 @@
 
 Segments may have been sealed or compacted after the metadata was saved: those are recorded. And after a restore,
 clients may have seen records that no file has. So each partition then continues after a gap, in a new leader epoch.
-A partition whose open segment is shared is left to the failover.
+A partition whose open segment is replicated is left to the failover.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ SKIPPED_PRODUCER_IDS = 2**30
 
 
 class StartupRepair:
-    """Used once, after the node has registered."""
+    """Records the segments that are on the disk and not in the metadata. It runs once, after the registration."""
 
     def __init__(
         self, me: NodeIdentity, image: ClusterImage, proposer: Proposer, store: SegmentStore, settings: Settings,

@@ -178,7 +178,7 @@ class Forwarded:
 
 
 class HandOvers:
-    """Used on the event loop. Each batch gets one outcome, and a stored one is acknowledged by then."""
+    """Forwards batches to their leaders. Each batch gets one outcome, and a stored one is acknowledged by then."""
 
     def __init__(self, image: ClusterImage, send_request: SendRequest, earlier: EarlierBatches) -> None:
         self.earlier = earlier

@@ -23,7 +23,7 @@ logger = logging.getLogger("walrusmq.partitions")
 
 
 class Rebalancing:
-    """Exists on every node. On a cluster's controller, it checks the balance every ``monitor.check.ms``."""
+    """Evens out the nodes' leaderships. Only the controller's acts: it checks every ``monitor.check.ms``."""
 
     def __init__(
         self,

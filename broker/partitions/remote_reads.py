@@ -59,7 +59,7 @@ class _Kept(NamedTuple):
 
 
 class RemoteReads:
-    """The `RemoteReader` of a node's store. Used on the event loop."""
+    """The `RemoteReader` of a node's store: it reads a sealed segment from a holder, or from the object store."""
 
     def __init__(self, call_peer: CallPeer, is_live: Callable[[int], bool] = lambda node_id: True) -> None:
         self._is_live = is_live

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 
 class RepairServices:
-    """Used on the event loop."""
+    """Owns the parts that look after sealed segments, and passes them what the image applies. It starts once."""
 
     def __init__(
         self, parts: NodeParts, store: SegmentStore, call_peer: CallPeer,

@@ -71,7 +71,10 @@ class _Notes:
 
 
 class Inventory:
-    """Used on the event loop."""
+    """Keeps the files of the sealed segments that the cluster needs from this node, and reports the damaged ones.
+
+    While the node runs, it never touches the files of an open segment or a later one.
+    """
 
     def __init__(
         self, parts: NodeParts, store: SegmentStore, changes: HolderChanges, copy_reads: CopyReads,

@@ -33,7 +33,10 @@ MAX_LINES_PER_MINUTE = 20
 
 
 class Mending:
-    """Used on the event loop, by the inventory."""
+    """Takes the next step for a damaged copy that the inventory has found.
+
+    It gives records up only as the last holder, and only if no live node and no object store has them.
+    """
 
     def __init__(self, parts: NodeParts, store: SegmentStore, changes: HolderChanges, copy_reads: CopyReads) -> None:
         self._parts = parts

@@ -1,4 +1,4 @@
-"""A read error is damage in one place, and goes the way of a bad checksum, whichever reader has met it.
+"""Treats a read error like a bad checksum: as damage in one place, whichever reader has met it.
 
 An open segment is sealed first. The holder of a sealed one gives its copy up, so that readers get another, and then
 has it mended. Writing a bad sector makes the disk replace it. An index is removed, and rebuilt from the log.
@@ -24,7 +24,7 @@ FILE_NAME = re.compile(r"([0-9]{1,20})(?:-([0-9]{1,20}))?\.(.+)")
 
 
 class ReadErrors:
-    """Used on the event loop, by the `DiskHealth`."""
+    """Finds the segment of a file that `DiskHealth` reports as unreadable, and starts its repair."""
 
     def __init__(self, parts: NodeParts, store: SegmentStore) -> None:
         self._parts = parts

@@ -56,7 +56,7 @@ Scope = tuple[bytes, int] | bytes | None
 
 
 class Reconciler:
-    """Used on the event loop."""
+    """Makes each sealed segment's holders the wanted ones. A node becomes a holder only once it confirms a copy."""
 
     def __init__(self, parts: NodeParts, changes: HolderChanges, log_config: Callable[[TopicImage], LogConfig]) -> None:
         self._parts = parts

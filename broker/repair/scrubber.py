@@ -29,7 +29,7 @@ MIN_PAUSE_S = 0.1
 
 
 class Scrubber:
-    """Reads ``scrub.bytes.per.second``. Used on the event loop."""
+    """Verifies this node's sealed segments one after the other, at ``scrub.bytes.per.second``."""
 
     def __init__(self, parts: NodeParts, store: SegmentStore, transfers: Transfers) -> None:
         self._parts = parts

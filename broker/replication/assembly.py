@@ -47,7 +47,7 @@ logger = logging.getLogger("walrusmq.replication")
 
 
 class ReplicationServices:
-    """Used on the event loop. It answers other nodes from `start` on."""
+    """Owns the stream, the followers, the seals and the failover. It answers other nodes from `start` on."""
 
     def __init__(
         self, parts: NodeParts, store: SegmentStore, cluster: Cluster, led: LedPartitions, rollovers: Rollovers

@@ -2,6 +2,7 @@
 
 The fence is in the metadata log: it is the end of the leader's incarnation. The first live member asks all members
 where their copies end, completes its own, and seals it. If nothing happens, the next one tries too, which is safe.
+``failover_end.py`` has the rule that picks the end.
 """
 
 from __future__ import annotations
@@ -57,7 +58,11 @@ BUSY_S = 10.0
 
 
 class Failover:
-    """Used on the event loop."""
+    """Closes the fenced segments of which this node is a member.
+
+    It has one task for each, which retries until some node has sealed the segment. It seals only at an end that
+    `safe_end` allows.
+    """
 
     def __init__(
         self, parts: NodeParts, store: SegmentStore, led: LedPartitions, requests: CloseRequests, handler: CloseHandler,

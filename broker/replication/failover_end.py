@@ -1,13 +1,18 @@
-"""Where a fenced segment may end, given its members' answers, and who closes it. No I/O.
+"""Where a failover ends a segment (`safe_end`), and which node does it (`closers`). No I/O.
+
+An open segment is written by its *members*: its leader and its followers. When the leader's session ends, the segment
+is *fenced*, and takes no more records. A live member then asks all members how long their copies are. The segment ends
+where the longest copy does, even if that is empty. The question is how many answers it takes to be sure.
 
 A record was acknowledged only if all members had it. But a disk can lose records without its node noticing, so what an
 answer is worth depends on where it comes from:
 
 - A *witness* has run since the segment opened, and knows its end from memory. Its answer is enough.
-- A member that has restarted and knows of no loss gives one of the ``min.insync.replicas`` answers that are needed.
+- A *trusted* member has restarted, and knows of no loss. It takes ``min.insync.replicas`` such answers.
 - A member that knows of a loss counts only if all members have answered.
 
-Without a witness, every live member is waited for. The segment ends where the longest copy does, even if that is empty.
+Without a witness, every live member is waited for. If the answers still aren't enough, the partition stays without a
+leader, unless an unclean election is allowed.
 """
 
 from __future__ import annotations

@@ -60,7 +60,10 @@ def wanted_change(
 
 
 class MemberChanges:
-    """Checks after each change of nodes, assignments or settings. Used on the event loop."""
+    """Compares each open segment's members with the wanted ones, after a change of nodes, assignments or settings.
+
+    If they differ, it starts a rollover. An open segment's members never change.
+    """
 
     def __init__(self, parts: NodeParts, led: LedPartitions, rollovers: Rollovers, rejoins: Rejoins) -> None:
         self._parts = parts

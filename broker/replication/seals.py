@@ -77,7 +77,10 @@ class Seal:
 
 
 class Seals:
-    """Used on the event loop."""
+    """Seals a replicated segment, and picks the next members.
+
+    It proposes the seal only after enough nodes hold the whole segment.
+    """
 
     def __init__(self, parts: NodeParts, requests: CloseRequests, rejoins: Rejoins) -> None:
         self._parts = parts

@@ -7,5 +7,5 @@
 - A connection's ``login`` runs one of the SASL ``mechanisms``. ``logins`` checks passwords and ``tokens`` for all
   ports, by the ``login_rules``.
 - ``encryption`` keeps the TLS files of all ports.
-- ``refusals`` describes refused clients, and ``tracing`` times requests. ``http`` is a small HTTP server.
+- ``tracing`` times requests. ``http`` is a small HTTP server.
 """

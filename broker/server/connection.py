@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Protocol, cast
 from walrusmq.broker.server.client_socket import ClientSocket
 from walrusmq.broker.server.handling import PRODUCE_KEY, FastPath, RequestContext
 from walrusmq.broker.server.ports import Port
-from walrusmq.broker.server.refusals import describe_first_bytes
 from walrusmq.broker.server.request_memory import (
     FIRST_BUFFER_BYTES,
     LARGEST_POOLED_BYTES,
@@ -27,6 +26,7 @@ from walrusmq.broker.server.request_memory import (
 )
 from walrusmq.broker.server.response_writer import ResponseWriter, Slot
 from walrusmq.metrics.counters import Metrics
+from walrusmq.protocol.foreign import foreign_protocol
 from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.sockets import set_low_water
@@ -44,6 +44,10 @@ MIN_FRAME_BYTES = 10
 FLUSH_AT_PARTS = 256
 #: This much usually arrives in one piece.
 PACKET_BYTES = 1 << 16
+_ADVICE = {
+    "an HTTP request": "this port speaks Kafka's protocol (see http.listen for /metrics)",
+    "a TLS handshake": "this port is plaintext: use security.protocol=PLAINTEXT or SASL_PLAINTEXT",
+}
 
 
 class Dispatching(Protocol):
@@ -489,3 +493,15 @@ def _is_produce(buffer: Buffer | memoryview, position: int) -> bool:
     """Whether the request that begins at ``position`` is a Produce request."""
     (api_key,) = _API_KEY.unpack_from(buffer, position)
     return bool(api_key == PRODUCE_KEY)
+
+
+def describe_first_bytes(start: bytes, max_frame_bytes: int, limit: str, *, is_first: bool) -> str:
+    """Say what the client most likely sent, from the first bytes of an invalid frame. ``limit`` names the limit."""
+    foreign = foreign_protocol(start)
+    if foreign is not None:
+        return f"this looks like {foreign}; {_ADVICE[foreign]}"
+    size = int.from_bytes(start[:4], "big", signed=True)
+    what = "not a Kafka request" if is_first else "not a valid frame"
+    if size > max_frame_bytes:
+        return f"{what}: a frame of {size} bytes is announced, {limit} is {max_frame_bytes}"
+    return f"{what}: a frame of {size} bytes is announced"

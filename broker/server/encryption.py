@@ -31,7 +31,7 @@ VERSIONS = ("TLSv1.2", "TLSv1.3")
 
 
 class Encryption:
-    """Without a port that uses TLS, this does and imports nothing."""
+    """Gives each port its TLS files, and reloads them. Without a port that uses TLS, it does and imports nothing."""
 
     def __init__(self, settings: Settings) -> None:
         #: Each is None if that port doesn't use TLS.

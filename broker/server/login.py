@@ -2,6 +2,7 @@
 
 While a connection has no valid session, it keeps no context and no fast path. So the dispatcher reads each header
 afresh and asks `Login.lets_through`, and a connection with a session pays nothing for that check.
+Passwords and tokens themselves are checked in ``logins.py``.
 """
 
 from __future__ import annotations
@@ -62,7 +63,7 @@ class Client(Protocol):
 
 
 class Login:
-    """The state of a connection on a port that needs a login. Runs on the event loop."""
+    """Takes one connection through SASL. Without a valid session, only the APIs in `BEFORE_LOGIN` are served."""
 
     __slots__ = (
         "_checking",

@@ -1,5 +1,12 @@
 """Checks passwords and tokens for all of a node's ports, and limits what clients can do before they have logged in.
 
+A login is checked in one of three places. Each returns a `Grant`, or raises Refused:
+
+- `Logins.password_grant`: a plain password is hashed, and compared with the user's stored SCRAM credential.
+- `Logins.scram_grant`: a SCRAM client proves that it knows the password, without sending it.
+- `Logins.token_grant`: a bearer token is verified with its issuer's keys.
+
+`Logins.attempt` counts and logs a refusal, and delays the answer. ``login.py`` runs the steps of one connection.
 An unknown user gets the same messages as a wrong password, after the same work and the same time.
 """
 
@@ -80,7 +87,7 @@ class LoginSession(Protocol):
 
 
 class Logins:
-    """Shared by a node's ports. Used on the event loop."""
+    """Checks passwords and tokens for all ports. A session is revoked once its credential is removed or replaced."""
 
     def __init__(self, rules: LoginRules, users: Callable[[], KnownUsers], metrics: Metrics) -> None:
         self.rules = rules

@@ -25,7 +25,7 @@ HANDSHAKES_SHARE = 8
 
 
 class Port:
-    """``bind``, then ``accept``, and at last ``stop_accepting``."""
+    """One listening socket. Call ``bind``, then ``accept``, and at last ``stop_accepting``."""
 
     def __init__(
         self,

@@ -145,7 +145,7 @@ class Waiting(Protocol):
 
 
 class RequestMemory:
-    """Shared by the connections of one listener."""
+    """Lends buffers to the connections of one listener, and pauses their reading while it is over its limit."""
 
     __slots__ = ("_receive_buffer", "_waiting", "elements", "kept_bytes", "max_bytes", "pool", "receive_view")
 

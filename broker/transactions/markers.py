@@ -1,7 +1,7 @@
 """Takes a transaction's markers to the leaders of its partitions, and appends those that arrive here.
 
 A marker is resent until it is acknowledged or its topic is deleted. Resending is safe, because a partition writes each
-transaction's marker once (see ``segments/admission``).
+transaction's marker once (see ``segments/leader/tickets.py``).
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ class Sending:
 
 
 class Markers:
-    """Used on the event loop."""
+    """Sends each marker to its partitions' leaders, again and again until all have it or their topic is deleted."""
 
     def __init__(self, parts: NodeParts, led: LedPartitions, cluster: Cluster, append_to_offsets: AppendMarker) -> None:
         """``append_to_offsets`` is the group coordinator's, which has to replay a marker before it counts."""

@@ -61,7 +61,7 @@ class _Open(NamedTuple):
 
 
 class HangingTransactions:
-    """Used on the event loop."""
+    """Asks the coordinators about overdue transactions, and aborts one only if none of them claims it."""
 
     def __init__(
         self,

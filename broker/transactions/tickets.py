@@ -1,6 +1,6 @@
 """Gets tickets from transaction coordinators, on this node or another, and answers other nodes' questions.
 
-A batch needs a ticket to open a transaction in a partition (see ``segments/admission``).
+A batch needs a ticket to open a transaction in a partition (see ``segments/leader/tickets.py``).
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ class Question(NamedTuple):
 
 
 class Tickets:
-    """The append queue's `TicketSource`. Used on the event loop."""
+    """The append queue's `TicketSource`: it asks a transaction's coordinator whether a batch may open it here."""
 
     def __init__(self, parts: NodeParts, cluster: Cluster, coordinator: Callable[[], TransactionCoordinator]) -> None:
         self._me = parts.me

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class TransactionPeers:
-    """One per node, made when it first meets a transaction."""
+    """Owns a node's tickets, markers and search for hanging transactions. The first transaction makes it."""
 
     def __init__(
         self,

@@ -97,7 +97,7 @@ class Transaction(NamedTuple):
 
     @property
     def is_ending(self) -> bool:
-        """Whether it is decided, and markers may be missing."""
+        """True from the commit or abort decision until every partition has its marker."""
         return self.state in _ENDING
 
     @property

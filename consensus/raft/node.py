@@ -14,7 +14,6 @@ from walrusmq.consensus.raft.errors import NotLeader, RaftViolation
 from walrusmq.consensus.raft.incoming import IncomingSnapshot
 from walrusmq.consensus.raft.leadership import Leadership
 from walrusmq.consensus.raft.log_view import LogView
-from walrusmq.consensus.raft.promises import without_promises_from
 from walrusmq.consensus.raft.types import (
     NOBODY,
     AppendRequest,
@@ -32,6 +31,7 @@ from walrusmq.consensus.raft.types import (
     TimeoutNow,
     VoteRequest,
     VoteResponse,
+    without_promises_from,
 )
 
 MAX_TERM_STEP = 1 << 32

@@ -6,6 +6,7 @@ leader transfer (§3.10), learners (§4.2.1), single-server changes (§4.1) and 
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum
 from typing import Any, NamedTuple
@@ -14,6 +15,18 @@ from walrusmq.consensus.entry import Entry
 
 NOBODY = -1
 """Means that a node isn't known, or that no vote was given."""
+
+
+def without_promises_from(index: int, messages: Iterable[Message]) -> list[Message]:
+    """Filter out the messages that acknowledge entries from ``index`` on, because those are being replaced.
+
+    Sending them would let an earlier term's leader commit entries that this node doesn't have.
+    """
+    return [
+        message
+        for message in messages
+        if not (isinstance(message, AppendResponse) and message.is_success and message.index >= index)
+    ]
 
 
 class Role(Enum):

@@ -10,7 +10,7 @@ from walrusmq.consensus.transport.hello import Peer
 
 
 class Receiver(Protocol):
-    """All methods are called on the event loop's thread. Messages may get lost or arrive out of order."""
+    """Takes what other nodes send, on the event loop's thread. Messages may get lost or arrive out of order."""
 
     def received(self, node_id: int, message: Message) -> None:
         """Handle a Raft message from a node."""

@@ -38,7 +38,10 @@ class GotBadBytes(KafkaStorageError):
 
 
 class FollowerLog:
-    """Made by `FollowerLogs`. Used on the event loop. What waits for a thread is limited by the sender."""
+    """Writes the leader's batches at the leader's positions, and says when they may be acknowledged.
+
+    A failed sync is final. The sender limits how much waits for a thread. `FollowerLogs` makes it.
+    """
 
     __slots__ = (
         "_is_closed", "_queued", "_shared", "_stored", "_synced", "_written", "config", "failure",

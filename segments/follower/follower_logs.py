@@ -42,7 +42,7 @@ class StoredCopy(NamedTuple):
 
 
 class FollowerLogs:
-    """One per store, used on the event loop. A copy that was never written needs no object and no file."""
+    """A store's `FollowerLog`s, one for each partition. A copy that was never written has no object and no file."""
 
     def __init__(self, shared: StoreResources, note_folder: Callable[[PartitionKey], None]) -> None:
         """``note_folder`` tells the store that a partition has a folder now."""

@@ -17,7 +17,10 @@ MAX_OFFERS = 16
 
 
 class Offers:
-    """Used on the event loop. An offer is an empty log's exact end, so opening the log needs no recovery."""
+    """Stores accepted offers until their segments open.
+
+    An offer is an empty log's exact end, so opening the log needs no recovery.
+    """
 
     def __init__(self, shared: StoreResources) -> None:
         self._shared = shared

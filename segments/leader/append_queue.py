@@ -67,7 +67,7 @@ _new_tuple = tuple.__new__
 
 
 class AppendQueue:
-    """One per store, used on the event loop."""
+    """Appends each batch of a store's partitions, now or later. The memory of waiting batches is limited."""
 
     def __init__(self, now_ms: Callable[[], int], slow_writes: SlowWrites, slicer: TimeSlicer) -> None:
         self._slicer = slicer

@@ -54,7 +54,10 @@ class _Write:
 
 
 class SlowWrites:
-    """One per store. All but `_Write.run` happens on the event loop's thread."""
+    """Writes batches on a thread while the disk is slow, one at a time for each partition.
+
+    All but `_Write.run` happens on the event loop's thread.
+    """
 
     def __init__(self, files: Files, counters: StoreCounters, partitions: Iterable[Partition]) -> None:
         self._files = files

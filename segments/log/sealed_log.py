@@ -55,7 +55,10 @@ class _Rebuilt(NamedTuple):
 
 
 class SealedLog:
-    """Called on the event loop's thread, except for rebuilds. A suspect log is verified even if its size is right."""
+    """Opens a sealed segment's log and indexes on demand. A suspect log is verified even if its size is right.
+
+    It is called on the event loop's thread, except for rebuilds.
+    """
 
     __slots__ = (
         "_background",

@@ -134,7 +134,7 @@ class AbortFinder:
 
 
 class Transactions:
-    """Those of an open segment, at the end of its log."""
+    """The open and the aborted transactions of an open segment, as they are at the end of its log."""
 
     __slots__ = ("_ending", "_first_offset", "abort_count", "aborts", "crossing", "open")
 

@@ -54,7 +54,10 @@ Appended = tuple[OpenLog, int, Buffer, tuple[str, ...]]
 
 
 class Journal:
-    """Used by the commit thread and by the thread that flushes. The event loop never takes its lock."""
+    """Keeps a synced copy of small appends until their own logs are synced.
+
+    The commit thread and the thread that flushes use it. The event loop never takes its lock.
+    """
 
     def __init__(self, files: Files, sync_failed: Callable[[OpenLog], None]) -> None:
         self._files = files

@@ -62,7 +62,7 @@ def _is_first(sync: LogSync) -> bool:
 
 
 class SyncRounds:
-    """Used on the commit thread."""
+    """Runs the commit thread's rounds. A round syncs each log once, through the journal or by itself."""
 
     def __init__(self, files: Files, counters: StoreCounters, report: Report) -> None:
         self._files = files

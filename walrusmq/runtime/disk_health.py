@@ -43,7 +43,7 @@ class DiskFault(NamedTuple):
 
 
 class DiskHealth:
-    """Used on the event loop. ``fault`` changes only in `look`."""
+    """Judges a disk by the calls that all threads report. ``fault`` changes only in `look`, on the event loop."""
 
     def __init__(self, files: Files, folder: str, inner: Sequence[str], timeout_s: Callable[[], float]) -> None:
         """``inner`` are the folders in ``folder`` that are probed too, since they may be on other disks."""

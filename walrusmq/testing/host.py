@@ -45,7 +45,7 @@ Groups notice changes soon, and a test may give them any short timeout."""
 
 
 class Host:
-    """Any thread may call it, but not the node's own."""
+    """Starts, kills and restarts one node in its own thread. Any other thread may call it."""
 
     def __init__(self, settings: Mapping[str, object]) -> None:
         """``settings`` have dotted names."""

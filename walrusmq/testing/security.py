@@ -29,7 +29,7 @@ ALIASES = {"confluent": "confluent-kafka", "librdkafka": "confluent-kafka", "kaf
 
 
 class Security:
-    """Shared by the nodes of a cluster."""
+    """Has the users, certificates and rules that all nodes of a cluster share."""
 
     def __init__(
         self, users: Mapping[str, str] | None = None, tls: bool = False, acls: Iterable[Acl | list[Acl]] | None = None

@@ -51,7 +51,7 @@ class Changing(Protocol):
 
 
 class Turns:
-    """The requests of one group."""
+    """Runs one group's requests in order. No reply leaves before the changes of its turn are stored."""
 
     def __init__(self) -> None:
         self.effects: list[Reply | Write | Work] = []

@@ -20,7 +20,7 @@ RECHECK_S = 0.1
 
 
 class FailoverWaits:
-    """Used on the event loop."""
+    """Lets a request wait for the end of a failover, but never for longer than `MAX_WAIT_S`."""
 
     def __init__(self, image: ClusterImage, is_connected: Callable[[int], bool], slicer: TimeSlicer) -> None:
         self._image = image

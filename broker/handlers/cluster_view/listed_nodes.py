@@ -19,7 +19,7 @@ that node is merely down, the producer looks for the new one."""
 
 
 class ListedNodes:
-    """Used on the event loop."""
+    """Says which nodes Metadata still lists although they have no lease. Each is listed only for a limited time."""
 
     def __init__(self, image: ClusterImage) -> None:
         self._image = image

@@ -11,7 +11,7 @@ MAX_WATCHED_PARTITIONS = 1000
 
 
 class FetchProgress:
-    """One per connection that fetches."""
+    """Counts how often one connection has fetched the same offset of a partition in a row."""
 
     __slots__ = ("_offsets", "_repeats")
 

@@ -27,7 +27,7 @@ ITEMS = ("herring", "clams", "squid", "krill", "cod")
 
 
 class Traffic:
-    """Orders are numbered within their partition."""
+    """Produces and consumes the demo's orders, which are numbered within their partition."""
 
     def __init__(self, servers: str) -> None:
         self.producer = Producer(servers, client_id="shop", delivery_timeout_ms=PATIENCE_MS)
