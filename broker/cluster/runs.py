@@ -2,6 +2,9 @@
 
 The id of a run is stored with the records, once the cluster knows it. If it is missing later, or isn't the last one
 that the cluster knows, neither are the records. Losing this file is always safe, so a single node doesn't write it.
+
+A node may crash after the cluster has learnt a new id, and before it has stored it. So a start first notes its id as
+the next one, and a start that finds such a note uses that id again.
 """
 
 from __future__ import annotations
@@ -25,6 +28,8 @@ logger = logging.getLogger("walrusmq.cluster")
 
 UNSYNCED_MARK = b" unsynced"
 """Follows the id until a power loss is reported. Otherwise a clean stop before that would hide it."""
+NEXT_MARK = b" next "
+"""Comes last, before the id that a start may have registered with."""
 
 
 class NodeRun:
@@ -46,19 +51,22 @@ class NodeRun:
         """Find what was lost, before the store removes the marker of a clean stop. Raises OSError."""
         self.has_copied_metadata = restored.metadata
         files, content = self._files, read_whole(self._files, self._path) or b""
-        try:
-            self.previous_id = uuid.UUID(content.removesuffix(UNSYNCED_MARK).decode()).bytes
-        except ValueError:
-            self.previous_id = ZERO_UUID
+        previous, _, noted = content.partition(NEXT_MARK)
+        self.previous_id = _parse_id(previous.removesuffix(UNSYNCED_MARK)) or ZERO_UUID
         if any(restored) or self.previous_id == ZERO_UUID:
             self.loss = Loss.ANY
-        elif content.endswith(UNSYNCED_MARK):
+            return
+        self.id = _parse_id(noted) or self.id
+        is_marked = previous.endswith(UNSYNCED_MARK)
+        was_clean = files.exists(os.path.join(self._folder, MARKER_FILE))
+        lacks_mark = not is_marked and not was_clean and may_have_lost_power(files, self._folder)
+        if is_marked or lacks_mark:
             self.loss = Loss.UNSYNCED
-        elif may_have_lost_power(files, self._folder) and not files.exists(os.path.join(self._folder, MARKER_FILE)):
-            self.loss = Loss.UNSYNCED
-            try:
-                write_durably(files, self._path, content + UNSYNCED_MARK)
-            except OSError:  # the disk may be full
+        marks = (UNSYNCED_MARK if lacks_mark else b"") + NEXT_MARK
+        try:
+            write_durably(files, self._path, previous + marks + self.id.hex().encode())
+        except OSError:  # the disk may be full. Without the note, a crash at worst reports a loss that wasn't one
+            if lacks_mark:
                 self._remove()
 
     def note_empty_metadata(self) -> None:
@@ -84,3 +92,10 @@ class NodeRun:
         if self._files.exists(self._path):
             self._files.unlink(self._path)
             self._files.sync_folder(os.path.dirname(self._path))
+
+
+def _parse_id(text: bytes) -> bytes | None:
+    try:
+        return uuid.UUID(text.decode()).bytes
+    except ValueError:
+        return None

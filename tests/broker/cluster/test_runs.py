@@ -82,6 +82,19 @@ async def test_records_of_an_earlier_run_count_as_a_loss(tmp_path: Path) -> None
             assert loss_since(rolled_back, later.me.incarnation) == Loss.ANY
 
 
+async def test_a_crash_between_registering_and_storing_the_id_is_no_loss(tmp_path: Path) -> None:
+    class NeverStoresTheId(OsFiles):
+        def replace(self, source: str, target: str, /) -> None:
+            if not target.endswith("topics/run") or b" next " in Path(source).read_bytes():
+                super().replace(source, target)
+
+    async with three_nodes(tmp_path) as (_, _, three):
+        await three.stop()
+        for files in (NeverStoresTheId(), NeverStoresTheId(), OsFiles()):
+            async with again(three, files=files) as later:
+                assert loss_since(later, three.me.incarnation) == Loss.NONE
+
+
 async def test_a_start_that_never_registers_keeps_the_evidence_of_a_power_loss(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as (one, two, three):
         for node in (one, two, three):
