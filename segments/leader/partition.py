@@ -609,7 +609,7 @@ class Partition:
     def when_acknowledged(self, end_offset: int, callback: Acknowledged) -> None:
         """Like `when_synced`. In a replicated segment, wait until all members have acknowledged that much."""
         if self.followers is None:
-            self.when_synced(end_offset, callback)
+            self.when_synced(end_offset, callback, is_answer=True)
         elif end_offset <= self.high_watermark:
             callback(None)
         else:
@@ -659,7 +659,7 @@ class Partition:
         if followers is not None:
             followers.close()
 
-    def when_synced(self, end_offset: int, callback: Acknowledged) -> None:
+    def when_synced(self, end_offset: int, callback: Acknowledged, *, is_answer: bool = False) -> None:
         """Call `callback` on the loop once the log is on disk up to `end_offset`. Callbacks run in order.
 
         It gets None, or the error that says why durability can't be confirmed (see `unacknowledged`).
@@ -671,7 +671,7 @@ class Partition:
         elif self.log.is_rewound or (self.followers is not None and self.log.sync_error is not None):
             callback(self.unacknowledged())
         else:
-            self.acknowledgements.add(end_offset, callback)
+            self.acknowledgements.add(end_offset, callback, is_answer=is_answer)
 
     def sync_soon(self) -> None:
         """Sync the open segment to its present end, whatever `fsync` says; see `when_synced`."""
@@ -736,7 +736,7 @@ class Partition:
             log.end_offset,
         )
         # nobody resends a batch that was acknowledged before its sync, so later ones mustn't wait for it
-        unanswered = log.synced_offset + 1 if self._syncs_each else self.acknowledgements.first_end
+        unanswered = log.synced_offset + 1 if self._syncs_each else self.acknowledgements.first_unanswered_end
         if unanswered is not None:
             self.producers.refuse_lost(unanswered - 1, self.unacknowledged(), self.shared.clock.now_ms())
         log.rewind()

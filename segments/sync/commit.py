@@ -312,21 +312,24 @@ class Acknowledgements:
     __slots__ = ("_waiting",)
 
     def __init__(self) -> None:
-        self._waiting: deque[tuple[int, Acknowledged]] | None = None  # an empty deque takes 0.7 KB
+        self._waiting: deque[tuple[int, Acknowledged, bool]] | None = None  # an empty deque takes 0.7 KB
 
     def __len__(self) -> int:
         return len(self._waiting or ())
 
     @property
-    def first_end(self) -> int | None:
-        """The end offset that the oldest callback waits for."""
-        return self._waiting[0][0] if self._waiting else None
+    def first_unanswered_end(self) -> int | None:
+        """The end offset of the oldest batch whose producer still waits for its answer."""
+        return next((end_offset for end_offset, _, is_answer in self._waiting or () if is_answer), None)
 
-    def add(self, end_offset: int, callback: Acknowledged) -> None:
-        """Call `callback` once the log is synced up to `end_offset`, after those added before."""
+    def add(self, end_offset: int, callback: Acknowledged, *, is_answer: bool = False) -> None:
+        """Call `callback` once the log is synced up to `end_offset`, after those added before.
+
+        ``is_answer``: it answers a batch's producer, unlike that of a checkpoint or a seal.
+        """
         if self._waiting is None:
             self._waiting = deque()
-        self._waiting.append((end_offset, callback))
+        self._waiting.append((end_offset, callback, is_answer))
 
     def release(self, synced_offset: int) -> None:
         """Run the callbacks up to the synced offset."""
@@ -337,5 +340,5 @@ class Acknowledgements:
     def fail(self, error: KafkaError) -> None:
         """Fail all waiting callbacks."""
         waiting, self._waiting = self._waiting, None
-        for _, callback in waiting or ():
+        for _, callback, _ in waiting or ():
             callback(error)

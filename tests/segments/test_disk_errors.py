@@ -219,8 +219,9 @@ async def test_with_fsync_interval_a_failed_sync_rolls_back_visible_records(tmp_
     await store.stop()
 
 
+@pytest.mark.parametrize("is_awaited", [False, True], ids=["nobody waits", "a checkpoint or a seal waits"])
 async def test_a_producer_is_not_expected_to_resend_an_acknowledged_batch_that_a_failed_sync_lost(
-    tmp_path: Path,
+    tmp_path: Path, is_awaited: bool
 ) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk, fsync_interval_ms=1)
@@ -228,6 +229,8 @@ async def test_a_producer_is_not_expected_to_resend_an_acknowledged_batch_that_a
     partition = a_partition(store, image, config=LogConfig(durability=Durability.INTERVAL))
     disk.fail("fdatasync", errno.EIO)
     assert append(partition, "lost", producer=Producer(7, 0, 0)).acknowledged
+    if is_awaited:
+        partition.when_synced(1, lambda error: None)
     await until(lambda: not partition.is_open)
     await roll(partition, image, leader_epoch=1)
     assert append(partition, "next", producer=Producer(7, 0, 1)).base_offset == 0
