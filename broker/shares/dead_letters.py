@@ -1,4 +1,13 @@
-"""Dead letters (KIP-1191): a record that was rejected, or delivered too often, is noted in another topic."""
+"""Dead letters (KIP-1191): a record that was rejected, or delivered too often, is noted in another topic.
+
+A job becomes a dead letter in four steps, if its group has a dead-letter topic. Without one, it is just done.
+
+1. A worker rejects it, or it comes back after its last allowed delivery: it was released, its lock has expired, or its
+   worker has left. `SharePartition` then marks it REJECTED or EXHAUSTED, and never delivers it again.
+2. Its queue stores that state with the group's coordinator.
+3. `DeadLetters.write`, below, appends the letter. The queue retries that until it succeeds.
+4. Only then is the job done. So a crash can write a letter twice, but can't lose one.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,9 @@
 
 Everything below the start offset is done, and nothing from the end offset on was ever delivered. The offsets between
 them are covered by runs, each with one state.
+
+A record that is rejected, or comes back after ``delivery_limit`` deliveries (`SharePartition._give_back`), is given up.
+If the group has a dead-letter topic, it stays in the window until ``dead_letters.py`` has written its letter.
 """
 
 from __future__ import annotations
