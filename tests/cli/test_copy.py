@@ -127,6 +127,7 @@ def test_every_offset_is_translated_exactly_though_the_source_is_compacted_later
     assert [committed(target.bootstrap_servers, f"g{offset}") for offset in offsets] == expected
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("small_batches")
 @pytest.mark.parametrize("arrives", [True, False])
 def test_a_copy_that_is_killed_at_any_write_loses_and_doubles_nothing(

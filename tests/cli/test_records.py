@@ -25,9 +25,6 @@ from walrusmq.client import Admin as AsyncAdmin
 from walrusmq.client import Record
 from walrusmq.testing import Broker
 
-pytestmark = pytest.mark.slow
-
-
 Run = Callable[..., bytes]
 
 

@@ -24,6 +24,7 @@ members = st.dictionaries(
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name in ASSIGNORS if name != "cooperative-sticky"])
 @settings(max_examples=50)
 @given(members=members, counts=counts)

@@ -26,6 +26,7 @@ def quick(bootstrap: str, topic: str, **how: object) -> Consumer:
     return Consumer(bootstrap, topic, group=topic, heartbeat_interval_ms=50, **how)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("assignor", ["cooperative-sticky", "sticky", "range", "roundrobin"])
 async def test_members_come_and_go_and_each_record_is_handled(bootstrap: str, topic: str, assignor: str) -> None:
     await fill(bootstrap, topic, 600, partitions=6)

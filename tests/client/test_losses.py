@@ -174,6 +174,7 @@ loop.run_until_complete(producer.close())
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("ending", "said", "reports"),
     [

@@ -184,6 +184,7 @@ def test_by_default_a_job_waits_for_a_minute_before_its_last_delivery(limit):
     assert Rules.of(1, 10, None, 0).delay_s(4, 5) == 0.08
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("outage_ms", [1000, pytest.param(None, marks=[pytest.mark.soak, pytest.mark.timeout(300)])])
 async def test_an_outage_of_the_handler_loses_no_job_and_leaves_most_untouched(walrus, outage_ms):
     fill(walrus, *range(200))

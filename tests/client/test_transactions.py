@@ -413,6 +413,7 @@ async def test_cancellations_at_any_moment_lose_and_repeat_nothing(
     assert await values(bootstrap, f"{topic}-out", count) == [b"%d" % number for number in range(count)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("group_protocol", ["classic", "consumer"])
 async def test_members_come_and_go_and_each_record_is_copied_once(
     bootstrap: str, topic: str, group_protocol: str

@@ -184,6 +184,7 @@ def test_a_crash_while_a_suffix_is_replaced_leaves_no_mixture(seed: int, first: 
     assert outcomes[-1] == whole
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 @pytest.mark.parametrize(("last_index", "last_term"), [(50, 3), (10, 3), (20, 2)])
 def test_a_crash_while_a_snapshot_is_installed_leaves_the_old_state_or_the_new(

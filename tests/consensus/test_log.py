@@ -472,6 +472,7 @@ class Run:
         self.uncertain.clear()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(200))
 def test_a_disk_that_fails_and_drops_unsynced_bytes_loses_nothing_confirmed(seed: int) -> None:
     run = Run(seed)
@@ -484,6 +485,7 @@ def test_a_disk_that_fails_and_drops_unsynced_bytes_loses_nothing_confirmed(seed
         run.reopen()
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(st.integers(0, 2**32), st.data())
 def test_a_damaged_log_keeps_all_confirmed_entries_or_refuses_to_open(seed: int, data: st.DataObject) -> None:

@@ -35,6 +35,7 @@ async def test_a_damaged_folder_keeps_the_log_from_starting_and_leaves_nothing_o
     assert threading.active_count() == threads
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", ["stop", "kill", "crash"])
 async def test_all_commands_survive_twenty_restarts_with_snapshots_and_purges(ending: str) -> None:
     disk = LossyDisk()
@@ -122,6 +123,7 @@ def open_descriptors() -> int:
     return len(os.listdir("/dev/fd"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(20, 60))
 async def test_a_crash_at_any_moment_loses_no_answered_proposal(seed: int) -> None:
     chance = random.Random(seed)

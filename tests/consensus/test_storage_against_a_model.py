@@ -175,6 +175,7 @@ class Member:
         return candidate[:length] if is_of_this_log and length >= certain else None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(100, 300))
 def test_after_any_crash_the_folder_is_in_an_allowed_state(seed: int) -> None:
     member = Member(seed)

@@ -24,7 +24,7 @@ def add_ways(metafunc: pytest.Metafunc) -> None:
     is_handler = path.parent == TESTS / "handlers" and path.stem.removeprefix("test_") in HANDLERS
     is_coordinators = is_handler or (path.parent.parent == TESTS and path.parent.name in FOLDERS)
     if is_coordinators and hasattr(metafunc.module, "Wire") and not test.get_closest_marker("direct"):
-        marks = [pytest.mark.gateway, *([pytest.mark.soak] if test.get_closest_marker("slow") else [])]
+        marks = [pytest.mark.gateway, pytest.mark.soak if test.get_closest_marker("slow") else pytest.mark.slow]
         ways = [pytest.param("direct", id=pytest.HIDDEN_PARAM), pytest.param("gateway", marks=marks)]
         metafunc.parametrize("way", ways, indirect=True)
 

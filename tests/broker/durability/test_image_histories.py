@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
@@ -156,5 +157,5 @@ def outcome(image: ClusterImage, index: int, payload: bytes) -> str:
         return f"{type(refusal).__name__}: {refusal}"
 
 
-TestHistories = Histories.TestCase
+TestHistories = pytest.mark.slow(Histories.TestCase)
 TestHistories.settings = settings(max_examples=100, stateful_step_count=40, deadline=None)

@@ -51,6 +51,7 @@ async def live(folder: Path) -> None:
         await writer.wait_closed()
 
 
+@pytest.mark.slow
 async def test_a_hundred_starts_and_stops_leave_no_thread_task_socket_or_file(tmp_path: Path) -> None:
     await live(tmp_path)
     await asyncio.sleep(0)

@@ -67,6 +67,7 @@ class _Load:
                 self.cut_answers += bool(end.partial)
 
 
+@pytest.mark.slow
 async def test_stops_under_load_lose_nothing(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     load = _Load()
     for _ in range(STOPS):

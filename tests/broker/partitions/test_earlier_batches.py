@@ -76,6 +76,7 @@ async def test_a_producer_that_was_never_seen_begins_anywhere_and_keeps_its_orde
         assert [(part.error_code, part.base_offset) for part in parts] == [(0, offset) for offset in range(5)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", [0, 40])
 @pytest.mark.parametrize("leaders", [[2], [2, 3]])
 async def test_a_batch_stays_behind_one_that_is_being_handed_over(tmp_path, monkeypatch, first, leaders):

@@ -32,6 +32,7 @@ async def fetch_error(wire: Wire, offset: int) -> int:
     return code
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("copies", "moves"), [(1, True), (3, True), (1, False)])
 async def test_a_leader_names_no_end_once_it_has_proposed_another_leader(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, copies: int, moves: bool

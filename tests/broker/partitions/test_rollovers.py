@@ -54,6 +54,7 @@ async def write_much(node: Node, number: int) -> dict[int, bytes]:
     return acknowledged
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("monitor_check_ms", [1, NEVER_MS])
 @pytest.mark.parametrize("fsync", ["batch", "interval", "never"])
 async def test_32_producers_on_tiny_segments_lose_and_duplicate_nothing(
@@ -137,6 +138,7 @@ async def test_segments_roll_over_by_age_unless_they_are_empty(tmp_path: Path) -
         assert len(sealed_of(node, "t")) == 1
 
 
+@pytest.mark.slow
 async def test_a_consumer_at_the_end_gets_every_record_once_while_segments_roll(tmp_path: Path) -> None:
     async with running_node(tmp_path, monitor_check_ms=1) as node, await Wire.to(node) as reader:
         await create_topic(reader, "t", walrus_segment_entries="3")

@@ -60,6 +60,7 @@ async def test_the_scrubber_finds_each_kind_of_damage_and_another_copy_mends_it(
         assert two.store.names_set_aside() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["a record", "a length", "short", "missing"])
 async def test_consumers_skip_nothing_if_the_leaders_copy_is_damaged(tmp_path, kind):
     async with three_nodes(tmp_path, scrub_bytes_per_second=0, **SETTINGS) as nodes:

@@ -6,6 +6,7 @@ import asyncio
 import os
 from contextlib import AsyncExitStack
 
+import pytest
 from support.broker_process import free_address
 from support.crash_disk import CrashDisk
 from support.embedded import Wire, produce, running_node
@@ -62,6 +63,7 @@ async def test_the_copies_follow_their_number_and_have_the_same_bytes_and_age(tm
         assert (await consume(one, 4))[2:] == [b"small", b"undated"]
 
 
+@pytest.mark.slow
 async def test_small_segments_share_their_commands(tmp_path):
     async with three_nodes(tmp_path, **SETTINGS) as nodes:
         one = nodes[0]

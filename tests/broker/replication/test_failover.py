@@ -123,6 +123,7 @@ async def test_a_wiped_member_is_filled_from_the_others(tmp_path: Path) -> None:
         assert await nodes.read() == {0: b"first"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loss", ["wiped", "rotten", "unsynced"])
 async def test_without_a_witness_the_partition_waits_for_the_last_member(
     tmp_path: Path, loss: str, caplog: pytest.LogCaptureFixture

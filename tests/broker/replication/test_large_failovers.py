@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import time
 
+import pytest
 from support.copied_topic import copied_topic
 from support.waiting import until
 
@@ -52,6 +53,7 @@ async def test_a_node_that_makes_no_progress_is_given_up_and_its_late_work_is_us
         assert len(writes) == 1
 
 
+@pytest.mark.slow
 async def test_partitions_that_cant_go_on_dont_flood_the_log(tmp_path, caplog):
     async with copied_topic(tmp_path) as nodes:
         await nodes.create(partitions=300, min_insync_replicas="3")

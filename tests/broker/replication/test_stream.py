@@ -56,6 +56,7 @@ async def test_the_duplicate_of_a_batch_waits_for_the_followers_too(tmp_path: Pa
         assert await asyncio.gather(*both) == [1, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["killed", "deaf", "full", "sync fails"])
 async def test_a_waiting_batch_is_acknowledged_once_a_lost_follower_is_sealed_out(tmp_path: Path, fault: str) -> None:
     lag = {"replica_lag_time_max_ms": 1500} if fault == "deaf" else {}

@@ -159,6 +159,7 @@ async def test_transactions_without_a_stored_marker_are_aborted(tmp_path, caplog
     assert errors(caplog) == []
 
 
+@pytest.mark.slow
 async def test_a_cluster_of_three_comes_back_and_grows_again(tmp_path):
     given = {**QUICK, "remote_storage_url": url_of(tmp_path), "segment_rotation": "off"}
     async with three_nodes(tmp_path / "old", **given) as nodes:

@@ -246,6 +246,7 @@ async def test_long_requests_from_one_address_cannot_fill_the_memory(
         assert elements.used == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("check_s", "burst_bytes"), [(0.05, 1 << 30), (3600, 0)], ids=["regular check", "burst"])
 async def test_the_oldest_unread_responses_are_dropped_at_the_memory_limit(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, check_s: float, burst_bytes: int

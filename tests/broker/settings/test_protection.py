@@ -111,6 +111,7 @@ def load(folder, given, is_in_image):
     return Settings.load(given["flag"], environ, file and str(file))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(1, 100, 4, 14))
 def test_any_mix_of_sources_is_refused_or_as_closed_as_each_asked_for(seed, tmp_path):
     chance, outcomes = random.Random(seed), Counter()

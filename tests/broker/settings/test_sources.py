@@ -51,6 +51,7 @@ def each_way(name, text, folder):
         yield Settings.load(file=str(folder / "walrus.toml"))
 
 
+@pytest.mark.slow
 def test_each_setting_takes_the_forms_of_its_type_from_each_source(tmp_path, monkeypatch):
     monkeypatch.setenv("HOME", "/home/anna")
     for name, setting in SETTINGS.items():
@@ -174,6 +175,7 @@ def test_the_paths_of_other_commands_may_begin_with_a_tilde(tmp_path, monkeypatc
     assert os.listdir() == []
 
 
+@pytest.mark.slow
 def test_any_value_is_taken_or_refused_quickly_in_one_short_line(chance):
     pieces = [
         *"019_.,:/~$-+eE \"'[]\r\n\0٣",

@@ -70,6 +70,7 @@ def producer_ids_are_never_replaced(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(rules, "MAX_EPOCH", rules.MAX_EPOCH + 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "plant",
     [
