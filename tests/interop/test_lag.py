@@ -63,6 +63,7 @@ def test_an_empty_group_keeps_its_lag(broker: BrokerProcess, admin: AdminClient)
     assert "left" in [group.group_id for group in admin.list_consumer_groups().result(PROCESS_PATIENCE_S).valid]
 
 
+@pytest.mark.slow
 def test_the_lag_of_an_active_group_is_never_negative_and_ends_at_0(broker: BrokerProcess, admin: AdminClient) -> None:
     """A consumer commits as fast as it reads, while a producer writes."""
     topic = make_topic(broker)

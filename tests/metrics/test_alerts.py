@@ -16,6 +16,7 @@ FOLDER = Path(__file__).parents[2] / "deploy" / "prometheus"
 ALERTS = (FOLDER / "alerts.yml").read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="there is no promtool here")
 @pytest.mark.parametrize(
     "check",

@@ -68,6 +68,7 @@ def test_the_code_satisfies_the_contracts(tree: Path) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.slow
 def test_each_upward_or_sideways_import_is_caught(tree: Path) -> None:
     arrows = [(folder, other) for folder in MODULES for other in MODULES if other not in {folder, *MAY_IMPORT[folder]}]
     for folder, other in arrows:

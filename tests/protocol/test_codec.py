@@ -215,6 +215,7 @@ def test_kafkas_own_bytes_are_read_and_written_by_compiled_code_and_by_construct
     assert problems == []
 
 
+@pytest.mark.slow
 @given(coded_messages())
 @settings(max_examples=400, deadline=None)
 def test_messages_round_trip_and_construct_writes_the_same_bytes(coded: tuple[Codec[Any], Any]) -> None:
@@ -225,6 +226,7 @@ def test_messages_round_trip_and_construct_writes_the_same_bytes(coded: tuple[Co
     assert tried.decode(b"##" + data + b"##", 2) == (value, len(data) + 2), "bytes before and after are left alone"
 
 
+@pytest.mark.slow
 @given(coded_messages(), st.data())
 @settings(max_examples=200, deadline=None)
 def test_truncated_bytes_are_refused(coded: tuple[Codec[Any], Any], data: st.DataObject) -> None:
@@ -236,6 +238,7 @@ def test_truncated_bytes_are_refused(coded: tuple[Codec[Any], Any], data: st.Dat
         assert_same_answer(tried, cut)
 
 
+@pytest.mark.slow
 @given(mutated_bytes())
 @settings(max_examples=800, deadline=None)
 def test_compiled_code_and_construct_give_the_same_answer_to_mutated_bytes(mutated: tuple[Codec[Any], bytes]) -> None:

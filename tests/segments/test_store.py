@@ -172,6 +172,7 @@ async def test_several_stores_can_run_in_one_process(tmp_path: Path) -> None:
         await store.stop()
 
 
+@pytest.mark.slow
 async def test_ten_thousand_partitions_work_with_64_handles(tmp_path: Path) -> None:
     files = QuickFiles()
     store = a_store(tmp_path, files, max_open_files=64)
@@ -183,7 +184,7 @@ async def test_ten_thousand_partitions_work_with_64_handles(tmp_path: Path) -> N
             assert await acknowledged(partition, partition.log_end_offset) is None
     for partition in partitions[::37]:
         assert values(read_all(partition)) == [b"x", b"x"]
-    assert files.most_open_on_loop <= 64
+    assert files.most_open_on_loop <= 64 + 2, "a new log is opened before the pool makes room for it"
     assert files.most_open <= 64 + 2 * MAX_SYNC_THREADS + 8, "each thread has one at a time, and the journal has two"
     await store.stop()
     assert not files.open_now

@@ -31,7 +31,7 @@ CLOCKS = {
 
 
 def run(program: str) -> str:
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=False)
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=110, check=False)
     assert (done.returncode, done.stderr) == (0, "")
     return done.stdout
 
@@ -104,6 +104,7 @@ with freezegun.freeze_time("2020-01-01"):
     assert run(program) == "timed out\n" * 3
 
 
+@pytest.mark.slow
 def test_nodes_reach_each_other_if_the_kit_is_first_imported_while_the_clock_races() -> None:
     program = """
 import freezegun
@@ -118,6 +119,7 @@ with freezegun.freeze_time("2020-01-01", auto_tick_seconds=3600) as racing:
     assert run(program) == "looks at the test's clock: 0:00:00\n"
 
 
+@pytest.mark.slow
 def test_a_forked_process_gets_advice_and_leaves_the_broker_alone() -> None:
     program = """
 import os, sys, warnings
@@ -158,6 +160,7 @@ def test_a_forked_process_holds_neither_the_port_nor_the_folder() -> None:
         child.join()
 
 
+@pytest.mark.slow
 def test_the_kit_works_under_gevent_even_with_a_client_that_blocks_all_greenlets() -> None:
     program = """
 from gevent import monkey

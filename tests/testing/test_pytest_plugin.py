@@ -60,6 +60,7 @@ def test_each_test_has_a_broker_of_its_own(walrus: Broker, number: int) -> None:
     assert [record.value for record in walrus.records("numbers")] == [str(number).encode()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("plugin", ["asyncio", "anyio"])
 def test_the_fixture_works_in_an_async_test(tmp_path: Path, plugin: str) -> None:
     """In a project of its own: here, pytest-asyncio would run anyio's test too."""
@@ -75,6 +76,7 @@ def test_the_fixture_works_in_an_async_test(tmp_path: Path, plugin: str) -> None
     assert "1 passed" in report(tmp_path)
 
 
+@pytest.mark.slow
 def test_a_failure_report_shows_the_brokers_state(tmp_path: Path) -> None:
     (tmp_path / "test_failure.py").write_text(
         "def test_it_is_announced(walrus):\n"

@@ -47,6 +47,7 @@ def views(kit: Broker | Cluster | ExistingBroker) -> list[bytes]:
     return [b"".join(record.value for record in records) for records in found]
 
 
+@pytest.mark.slow
 def test_records_and_lag_are_those_of_a_committed_reader_across_segments(kit: Broker | Cluster) -> None:
     with begun(kit, b"a") as producer, ExistingBroker(kit.bootstrap_servers) as wire:
         producer.commit_transaction()

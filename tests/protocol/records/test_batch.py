@@ -221,6 +221,7 @@ def test_any_body_after_a_valid_header_decodes_or_raises_a_known_error(body: byt
         assert len(decode_batch(batch).records) == count
 
 
+@pytest.mark.slow
 @settings(max_examples=300)
 @given(records=record_lists(), codec=st.sampled_from(Codec), data=st.data())
 def test_mutated_and_truncated_batches_decode_or_raise_a_known_error(

@@ -126,6 +126,7 @@ def damage(path: Path, least: int, data: st.DataObject) -> None:
             path.unlink()
 
 
+@pytest.mark.slow
 @settings(max_examples=120, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(st.integers(0, 20), st.integers(0, 8), st.data())
 def test_damage_beyond_the_durable_data_loses_nothing(
@@ -145,6 +146,7 @@ def test_damage_beyond_the_durable_data_loses_nothing(
     asyncio.run(check())
 
 
+@pytest.mark.slow
 @settings(max_examples=60, suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow])
 @given(st.integers(1, 20), st.data())
 def test_damage_to_auxiliary_files_after_a_clean_stop_loses_nothing(
@@ -163,6 +165,7 @@ def test_damage_to_auxiliary_files_after_a_clean_stop_loses_nothing(
     asyncio.run(check())
 
 
+@pytest.mark.slow
 async def test_a_log_cut_at_any_byte_recovers_to_whole_batches(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store)

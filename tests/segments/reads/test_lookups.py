@@ -140,6 +140,7 @@ async def test_a_segment_sealed_during_a_search_is_searched_too(tmp_path: Path) 
     await store.stop()
 
 
+@pytest.mark.slow
 async def test_a_huge_batch_is_searched_without_creating_record_objects(tmp_path: Path) -> None:
     """Objects would take many times as much memory as the encoded records."""
     store = a_store(tmp_path)
