@@ -93,6 +93,8 @@ class Registration:
         reported = ""
         while True:
             await self._may_register.wait()
+            if self._reports:  # this ends the incarnation, and with a failing disk the image may never show it
+                self._give_up_session()
             pause_count = self._pause_count
             addresses, asked_s, report_count = self._addresses(), self._clock.monotonic(), len(self._reports)
             try:
@@ -154,6 +156,9 @@ class Registration:
         """Give up the session, and begin no other until `resume`. A registration that is under way won't count."""
         self._may_register.clear()
         self._pause_count += 1
+        self._give_up_session()
+
+    def _give_up_session(self) -> None:
         self.session.ended(self.session.incarnation)
         self.when_session_changes()
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from typing import Any
 
+from walrusmq.broker.cluster.liveness import NEVER_S
 from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.metrics import Metrics
@@ -29,6 +30,7 @@ class Leases:
         self._lease = lease
         self._metrics = metrics
         self._was_valid = True
+        self._has_warned = False
         self._led = 0
 
     @property
@@ -44,11 +46,11 @@ class Leases:
             return
         self._was_valid = is_valid
         self._metrics.count_leases("granted" if is_valid else "expired", self._led)
-        if self._lifecycle.is_aside:
-            return  # it has given the lease up, and has said why
-        if is_valid:
+        if is_valid and self._has_warned:
             logger.info("the controller is reachable again: this node's partitions accept records")
-        else:
+        # a session that has ended, rather than run out, has had its own message
+        self._has_warned = not is_valid and until_s != NEVER_S and not self._lifecycle.is_aside
+        if self._has_warned:
             logger.warning("no controller has answered for lease.ms: this node's partitions refuse records")
 
     def follow(self, index: int, command: Any, result: Any) -> None:

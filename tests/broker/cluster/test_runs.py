@@ -157,6 +157,18 @@ async def test_a_loss_that_could_not_be_reported_is_left_for_the_next_start(tmp_
         assert report.cancelled()
 
 
+async def test_a_node_gives_up_its_lease_before_it_reports_a_loss(tmp_path: Path, caplog) -> None:
+    """The report ends its incarnation at once, and a node whose disk is failing may not hear of that."""
+    async with three_nodes(tmp_path, lease_ms=60_000) as (one, two, three):
+        await one.kill()
+        await two.kill()
+        report = asyncio.create_task(three.cluster.report_loss())
+        await until(lambda: not three.store.shared.lease.is_valid)
+        assert "no controller has answered" not in caplog.text
+        await three.stop()
+        await asyncio.wait([report])
+
+
 async def test_a_node_that_is_declared_dead_registers_again_once_and_without_a_loss(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as (_, two, _):
         before = two.me.incarnation
