@@ -74,6 +74,7 @@ class History:
         self.protocol = {"session_timeout_ms": 2000} if seed % 2 else {"group_protocol": "consumer"}
         self.producers, self.consumers = {}, {}
         self.filled = self.payments = 0
+        self.pays_again = asyncio.Event()
         self.is_calm, self.has_kills = False, seed % 3 == 2
 
     def happens(self, probability):
@@ -187,6 +188,7 @@ class History:
                     if isinstance(outcome, OutcomeUnknown) and self.happens(0.7):
                         await asyncio.sleep(0.3)
                         if payment not in await self.values(self.bank):
+                            self.pays_again.set()
                             continue
                     if await self.has_committed(producer):
                         break
@@ -204,12 +206,14 @@ class History:
         self.filled += 5
 
     async def lose_commits(self):
-        """For so long that the producers give up."""
+        """For so long that the producers give up, and mostly until the payer has looked for its payment in vain."""
         after = self.chance.choice(["request", "request", "append"])
         with self.cluster.drop_connection("EndTxn", after=after, times=None), pytest.MonkeyPatch.context() as patch:
             for producer in self.producers.values():
                 patch.setattr(producer._accumulator, "timeout_s", 0.1)
-            await asyncio.sleep(0.3)
+            self.pays_again.clear()
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self.pays_again.wait(), 1.5 if after == "request" else 0.3)
 
     async def lose_an_answer(self):
         self.cluster.drop_connection(self.chance.choice(["Produce", "TxnOffsetCommit", "EndTxn"]), after="append")
