@@ -66,7 +66,10 @@ def test_the_broker_keeps_its_promises_in_a_scenario(process: Executor, script: 
 
 @pytest.mark.parametrize("mistake", MISTAKES, ids=lambda mistake: mistake.name)
 def test_a_planted_mistake_is_caught_by_the_expected_check(process: Executor, mistake: Mistake) -> None:
-    check, text = process.submit(play, mistake.script, mistake.edits).result()
+    for seed in range(SEEDS):  # some mistakes need bad timing, which any change to the broker may shift
+        check, text = process.submit(play, mistake.script, mistake.edits, seed=seed).result()
+        if check:
+            break
     assert check == mistake.check, text
 
 

@@ -22,8 +22,8 @@ def known(view: DescribeMembersResponse) -> dict[int, bool]:
 
 async def test_every_node_reports_the_controllers_view(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as (one, two, three):
-        assert known(others(one).segment.own_view()) == {1: True, 2: True, 3: True}
-        assert known(others(two).segment.own_view()) == {1: False, 2: True, 3: False}
+        assert known(others(one).status.own_view()) == {1: True, 2: True, 3: True}
+        assert known(others(two).status.own_view()) == {1: False, 2: True, 3: False}
         for node in (one, two, three):
             view = await node.cluster.describe_members()
             assert (view.error_code, view.controller_id, view.term) == (0, 1, one.log.term)

@@ -55,11 +55,13 @@ def planted(edits: tuple[Edit, ...]) -> Iterator[None]:
         yield
 
 
-def play(script: Script, edits: tuple[Edit, ...] = (), show: Callable[[str], None] | None = None) -> tuple[str, str]:
+def play(
+    script: Script, edits: tuple[Edit, ...] = (), show: Callable[[str], None] | None = None, seed: int = 0
+) -> tuple[str, str]:
     """Run a scenario with these edits. Returns the check that fails and its text, or empty strings."""
     with planted(edits):
         try:
-            Scene(script, show=show).run()
+            Scene(script, seed, show).run()
         except Violation as violation:
             return violation.check, str(violation)
     return "", ""

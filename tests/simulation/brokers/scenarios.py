@@ -445,7 +445,7 @@ def all_disks_hang_together(scene: Scene) -> None:
     scene.sick_disks.majority_hangs()
 
 
-@scenario(nodes=3, assigned=(), crowd=150, sync_us=30_000, sync_lanes=64, patience_us=60 * US_PER_S)
+@scenario(nodes=3, assigned=(), crowd=150, sync_us=60_000, sync_lanes=64, patience_us=60 * US_PER_S)
 def a_node_fails_in_a_crowd(scene: Scene) -> None:
     crowded_turmoil(scene)
 
