@@ -41,6 +41,8 @@ from walrusmq.cli.dev_node import DevNode, NodeEnded
 
 DEV = [sys.executable, "-m", "walrusmq", "dev"]
 
+pytestmark = pytest.mark.timeout(300)
+
 
 @contextmanager
 def dev(folder: Path, *words: str) -> Iterator[tuple[subprocess.Popen[str], list[dict[str, Any]]]]:
@@ -49,7 +51,7 @@ def dev(folder: Path, *words: str) -> Iterator[tuple[subprocess.Popen[str], list
     command = [*DEV, "--data-dir", str(folder / "cluster"), "--ready-file", str(ready_file), *words]
     process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     try:
-        until = time.monotonic() + PROCESS_PATIENCE_S
+        until = time.monotonic() + 3 * PROCESS_PATIENCE_S  # its nodes start one after the other
         while not ready_file.exists():
             assert process.poll() is None, process.communicate()[0]
             assert time.monotonic() < until
