@@ -142,15 +142,11 @@ def group_bounds() -> str:
 
 
 def metrics(of: Iterable[Metric] = CATALOGUE) -> str:
-    """Each metric of a node. Its kind is only named if the metric's name doesn't tell it."""
-
-    def row(metric: Metric) -> tuple[str, str]:
-        labels = f"{{{','.join(metric.labels)}}}" if metric.labels else ""
-        usual_kind = "counter" if metric.name.endswith("_total") else "gauge"
-        kind = "" if metric.kind.value == usual_kind else f" ({metric.kind.value})"
-        return f"`{metric.name}{labels}`{kind}", metric.help
-
-    return table(("metric", "meaning"), map(row, of))
+    """Each metric of a node."""
+    return table(
+        ("metric", "kind", "labels", "meaning"),
+        ((f"`{each.name}`", each.kind.value, ", ".join(each.labels), each.help) for each in of),
+    )
 
 
 def kafka_metrics() -> str:
