@@ -250,9 +250,8 @@ class DiskFiles:
         if content == file.cached or not file.cached.startswith(content):
             file.sync(file.cached)
         elif len(file.stable) <= len(content) or not file.cached.startswith(file.stable):
-            later = {sector for sector in file.dirty if sector >= len(content) // SECTOR_BYTES}
             file.sync(content)
-            file.dirty = later
+            file.touch(len(content), len(file.cached))  # also what was written back meanwhile, which this has dropped
         self._world.checks.synced(self._machine, file.path, file.stable)
         self._change()
 
