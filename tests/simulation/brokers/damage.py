@@ -201,7 +201,7 @@ class Damage:
         machine.disk.written_back.add(f"{DATA}/{EXPECTED_FILE}")
         listed = machine.disk.content(f"{DATA}/{EXPECTED_FILE}") or b""
         world.faults.cut_power(machine, duration_us)
-        led = checks.image.partitions_led_by(machine.node_id)
+        led = list(checks.image.partitions_led_by(machine.node_id))
         logs = [log_path(topic, index, partition.open) for topic, index, partition in led]
         harms = []
         for path, file in machine.disk.files(TOPICS):
@@ -218,6 +218,8 @@ class Damage:
         for record in records:
             record.keeps_offset_spent |= not record.is_forfeit
         checks.records.lose(machine, records)
+        for topic, index, _ in led:  # their last markers are at stake too
+            checks.records.shake((topic.name, index))
         self._chance.choice(harms)()
         return True
 

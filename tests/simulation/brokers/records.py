@@ -102,8 +102,12 @@ class Records:
                 record.lost.add(machine.number)
                 if record.lost >= record.written - record.spare and len(record.lost) >= self._min_insync:
                     record.is_forfeit = True
-                    self.forfeits += 1
-                    if promised := self.promised.get(record.where):
-                        kept = (offset for offset, each in promised.by_offset.items() if not each.is_forfeit)
-                        promised.end = max(kept, default=-1) + 1
-                        promised.is_shaky = True
+                    self.shake(record.where)
+
+    def shake(self, where: Where) -> None:
+        """The partition may have lost its end. Only the records that aren't forfeit are still promised."""
+        self.forfeits += 1
+        if promised := self.promised.get(where):
+            kept = (offset for offset, each in promised.by_offset.items() if not each.is_forfeit)
+            promised.end = max(kept, default=-1) + 1
+            promised.is_shaky = True

@@ -326,7 +326,8 @@ class BrokerWorld:
                 needed = {log_path(topic, index, each) for each in partition.sealed if machine.node_id in each.holders}
                 needed.add(opened := log_path(topic, index, partition.open))
                 for path, file in machine.disk.files(opened.rpartition("/")[0]):
-                    if path.endswith(".log") and file.cached and path not in needed:
+                    is_stray = path.endswith(".log") and file.cached and path not in needed
+                    if is_stray and not self.damage.has_harmed(machine, path):  # a fault may have put it back
                         name = SegmentName(topic.id, index, int(path.rpartition("/")[2][:10]))
                         found += [] if transfers.known_generations(name) else [f"{machine} has {path}"]
         return found
