@@ -15,6 +15,7 @@ from simulation.events import US_PER_MS, US_PER_S
 from walrusmq.broker.data_folder import DataFolderError
 from walrusmq.broker.node import Node
 from walrusmq.broker.settings import Settings
+from walrusmq.consensus.errors import MetadataDamaged
 
 if TYPE_CHECKING:
     from simulation.brokers.world import BrokerWorld
@@ -106,7 +107,7 @@ class Machine:
         """Like ``walrusmq serve`` under a supervisor."""
         try:
             await node.start()
-        except (OSError, DataFolderError) as error:
+        except (OSError, DataFolderError, MetadataDamaged) as error:
             self.world.checks.start_failed(self, error)
         except Exception as error:
             if not self.is_leaving:
