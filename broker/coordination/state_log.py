@@ -278,7 +278,12 @@ def _read_piece(partition: Partition, offset: int) -> bytes | None:
 def _batches(partition: Partition, offset: int, data: bytes) -> Iterator[RecordBatch]:
     """Raises CorruptMessage. In a cluster, another copy may have mended the damage by the next try."""
     try:
-        yield from decode_batches(data)
+        has_advanced = False
+        for batch in decode_batches(data):
+            has_advanced |= batch.header.last_offset >= offset
+            yield batch
+        if not has_advanced:  # a damaged length looks like a batch that was cut off, and would be read for ever
+            raise CorruptMessage(f"{partition} has no whole batch at offset {offset}")
     except CorruptMessage:
         if partition.shared.mender is not None and not partition.is_gone:
             partition.mark_suspect(offset)
