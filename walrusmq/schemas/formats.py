@@ -1,0 +1,45 @@
+"""Finds a format's class by Confluent's name for it, and imports its libraries only then."""
+
+from __future__ import annotations
+
+from importlib import import_module
+from importlib.util import find_spec
+
+from walrusmq.schemas.schema import InvalidSchema, Schema
+
+# The module, the class, and the libraries that it imports.
+_FORMATS = {
+    "AVRO": ("walrusmq.schemas.avro", "AvroSchema", ("avro",)),
+    "JSON": ("walrusmq.schemas.json_schema", "JsonSchema", ("jsonschema",)),
+    "PROTOBUF": ("walrusmq.schemas.protobuf", "ProtobufSchema", ("google.protobuf",)),
+}
+SCHEMA_TYPES = tuple(_FORMATS)
+
+
+class MissingExtra(ImportError):
+    """A format's library isn't installed. The message says what to install."""
+
+
+def require(*schema_types: str) -> None:
+    """Raises ``MissingExtra`` unless these formats, or all if none is named, have their libraries. Imports none."""
+    for schema_type in schema_types or SCHEMA_TYPES:
+        if schema_type not in _FORMATS:
+            raise InvalidSchema(f"{schema_type!r} is no schema type. Use one of {', '.join(SCHEMA_TYPES)}.")
+        for library in _FORMATS[schema_type][2]:
+            if not _is_installed(library):
+                raise MissingExtra(f"{schema_type} schemas need {library}: pip install 'walrusmq[schema-registry]'")
+
+
+def schema_class(schema_type: str) -> type[Schema]:
+    """Raises ``InvalidSchema`` for an unknown type, and ``MissingExtra``."""
+    require(schema_type)
+    module, name, _ = _FORMATS[schema_type]
+    found: type[Schema] = getattr(import_module(module), name)
+    return found
+
+
+def _is_installed(library: str) -> bool:
+    try:
+        return find_spec(library) is not None
+    except ModuleNotFoundError:  # Its parent package is missing.
+        return False
