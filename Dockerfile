@@ -7,7 +7,7 @@ RUN python3 -m venv /opt/build && python3 -m venv --without-pip /opt/walrusmq
 # What WalrusMQ needs is a layer of its own, so that a change of the sources doesn't install it again.
 COPY pyproject.toml /source/
 RUN python3 -c "import tomllib; project = tomllib.load(open('/source/pyproject.toml', 'rb'))['project']; \
-        extras = [project['optional-dependencies'][name] for name in ('certificates', 'codecs', 'oauth', 'store')]; \
+        extras = [project['optional-dependencies'][name] for name in ('certificates', 'codecs', 'oauth', 'schema-registry', 'store')]; \
         print(*sum(extras, project['dependencies']), sep='\n')" > /tmp/needed \
     && /opt/build/bin/pip install -r /tmp/needed
 COPY . /source
