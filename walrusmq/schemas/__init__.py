@@ -1,6 +1,7 @@
 """Avro, JSON Schema and Protobuf, as a schema registry and its clients need them. Nothing here does I/O.
 
 - ``schema`` is the contract: what every format can do with a parsed schema, and the errors.
+- ``framing`` is how a record names its schema.
 - ``formats`` finds a format's class by its name, and says what to install if a library is missing.
 - ``limits`` has the limits on size, depth and steps that all formats share.
 

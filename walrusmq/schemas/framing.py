@@ -1,0 +1,47 @@
+"""How a record names its schema: by an id before its data, or by a GUID in a header."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NamedTuple
+from uuid import UUID
+
+KEY_HEADER, VALUE_HEADER = "__key_schema_id", "__value_schema_id"
+BY_ID, BY_GUID = 0, 1
+"""The first byte."""
+ID_BYTES, GUID_BYTES = 4, 16
+MAX_ID = 2**31 - 1
+
+
+class Framed(NamedTuple):
+    """A key or value, taken apart."""
+
+    schema: int | UUID
+    payload: bytes
+    """What `Schema.decode` takes. For Protobuf it begins with the message's indexes, even if a header had them."""
+
+
+def frame(schema_id: int, payload: bytes) -> bytes:
+    """A key or value that names its schema by id."""
+    return bytes([BY_ID]) + schema_id.to_bytes(ID_BYTES) + payload
+
+
+def unframe(data: bytes, headers: Sequence[tuple[str, bytes | None]] = (), *, is_key: bool = False) -> Framed | None:
+    """The schema that a key or value seems to name, or None. Other data can begin with byte 0 too.
+
+    The last header of the right name wins over the data's first bytes.
+    """
+    wanted = KEY_HEADER if is_key else VALUE_HEADER
+    header = next((value for name, value in reversed(headers) if name == wanted), None)
+    if not header:
+        return _by_id(data)
+    if header[0] == BY_GUID and len(header) > GUID_BYTES:
+        return Framed(UUID(bytes=header[1 : 1 + GUID_BYTES]), header[1 + GUID_BYTES :] + data)
+    return _by_id(header + data) if len(header) > ID_BYTES else None
+
+
+def _by_id(data: bytes) -> Framed | None:
+    if len(data) <= ID_BYTES or data[0] != BY_ID:
+        return None
+    schema_id = int.from_bytes(data[1 : 1 + ID_BYTES])
+    return Framed(schema_id, data[1 + ID_BYTES :]) if schema_id <= MAX_ID else None
