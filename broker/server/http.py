@@ -1,4 +1,4 @@
-"""A small HTTP/1.1 server for the few pages that a node shows: GET and HEAD, no request bodies, everything bounded.
+"""A small HTTP/1.1 server for a node's pages and APIs. Everything is bounded, and a body is read only on demand.
 
 Written against RFC 9110 and 9112. It refuses anything that it doesn't understand, and closes the connection. It never
 guesses, so it can't disagree with a proxy about where a request begins.
@@ -15,6 +15,7 @@ from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
+from functools import partial
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
@@ -50,6 +51,11 @@ DRAIN_TIMEOUT_S = 1.0
 #: How long a client may take to read one piece of a response, and the size of such a piece.
 STALL_TIMEOUT_S = 30.0
 PIECE_BYTES = 1 << 18
+#: The time allowed for a request's whole body.
+BODY_TIMEOUT_S = 30.0
+#: The limits on a chunked body's lines, which are chunk sizes and trailers: how many, and how long each.
+MAX_BODY_LINES = 1 << 16
+MAX_BODY_LINE_BYTES = 1 << 10
 
 # Neighbouring parts of a pattern never match the same byte, so the time is linear.
 _TOKEN = rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]+"
@@ -59,6 +65,7 @@ _HEADER_LINE = re.compile(rb"(%s):([\t\x20-\x7e\x80-\xff]*)" % _TOKEN)
 _ABSOLUTE_TARGET = re.compile(r"(?ai)https?://([^/?:][^/?]*)")
 _HOST = re.compile(r"(?:\[([0-9A-Fa-f:.]+)\]|((?:[-A-Za-z0-9._~!$&'()*+,;=]|%[0-9A-Fa-f]{2})*))(?::[0-9]*)?")
 _CONTENT_LENGTH = re.compile(r"[0-9]{1,19}")
+_CHUNK_LINE = re.compile(rb"([0-9A-Fa-f]{1,16})(?:[ \t]*;[\t\x20-\x7e\x80-\xff]*)?")
 _BLANKS = " \t"
 _METHODS = ("GET", "HEAD")
 
@@ -82,6 +89,9 @@ class HttpRequest:
     is_logging_in: bool = False
     sees_names: bool = True
     """Whether the response may name topics and groups at all."""
+    minor_version: str = field(default="1", compare=False)
+    read_body: Callable[[int], Awaitable[bytes]] | None = field(default=None, compare=False, repr=False)
+    """Reads the body, of at most so many bytes, and is None from then on. Raises ``BadHttpRequest``."""
 
 
 @dataclass(slots=True)
@@ -152,7 +162,9 @@ def parse_head(head: bytes) -> HttpRequest:
     elif not target.startswith("/") and (method, target) != ("OPTIONS", "*"):
         raise BadHttpRequest(400, "the target must be a path or an http URL")
     path, _, query = target.partition("?")
-    return HttpRequest(method, path or "/", headers, _keeps_alive(minor, headers), query, host=host)
+    return HttpRequest(
+        method, path or "/", headers, _keeps_alive(minor, headers), query, host=host, minor_version=minor
+    )
 
 
 def _host_name(authority: str) -> str:
@@ -176,10 +188,19 @@ def _check_framing(minor: str, headers: Mapping[str, str]) -> None:
         raise BadHttpRequest(501, "no transfer coding but chunked is supported")
 
 
+def _check_body_size(size: int, max_bytes: int) -> None:
+    if size > max_bytes:
+        raise BadHttpRequest(413, f"the body is limited to {max_bytes} bytes")
+
+
 def _keeps_alive(minor: str, headers: Mapping[str, str]) -> bool:
-    """Whether the connection can be reused. It can't after a request with a body, because bodies aren't read."""
+    """Whether the connection can be reused. It can't while the request has a body that nobody has read."""
     if "transfer-encoding" in headers or headers.get("content-length", "0") != "0":
         return False
+    return _wants_reuse(minor, headers)
+
+
+def _wants_reuse(minor: str, headers: Mapping[str, str]) -> bool:
     options = {option.strip().lower() for option in headers.get("connection", "").split(",")}
     return "keep-alive" in options if minor == "0" else "close" not in options
 
@@ -256,19 +277,81 @@ class HttpConnection:
     async def _next_request(self) -> HttpRequest:
         async with asyncio.timeout(IDLE_TIMEOUT_S if self.answers else HEAD_TIMEOUT_S):
             while (request := take_request(self._received, self._server.max_head_bytes)) is None:
-                if not (more := await self._reader.read(MAX_HEAD_BYTES)):
-                    raise EOFError
-                self._received += more
+                await self._receive()
         request.peer = self.peer.rpartition(":")[0]
         if (session := self._writer.get_extra_info("ssl_object")) is not None:
             request.certificate = session.getpeercert(True)
+        request.read_body = partial(self._read_body, request)
         self.request = request
         return request
+
+    async def _read_body(self, request: HttpRequest, max_bytes: int) -> bytes:
+        request.read_body = None
+        length = int(request.headers.get("content-length", "0"))
+        _check_body_size(length, max_bytes)
+        self.is_answering = False  # a client that doesn't send may be evicted
+        try:
+            async with asyncio.timeout(BODY_TIMEOUT_S):
+                if request.headers.get("expect", "").lower() == "100-continue" and request.minor_version != "0":
+                    await self._send(b"HTTP/1.1 100 Continue\r\n\r\n")
+                is_chunked = "transfer-encoding" in request.headers
+                body = await (self._take_chunks(max_bytes) if is_chunked else self._take(length))
+        except TimeoutError:
+            raise BadHttpRequest(408, f"the body must arrive within {BODY_TIMEOUT_S:g} s") from None
+        except (OSError, EOFError):
+            raise BadHttpRequest(400, "the body is incomplete") from None
+        finally:
+            self.is_answering = True
+        request.keeps_alive = _wants_reuse(request.minor_version, request.headers)
+        return body
+
+    async def _take_chunks(self, max_bytes: int) -> bytes:
+        """A chunked body (RFC 9112, 7.1), without its extensions and trailers."""
+        body, is_in_trailers = bytearray(), False
+        for _ in range(MAX_BODY_LINES):
+            await asyncio.sleep(0)  # tiny chunks mustn't hold the event loop
+            line = await self._take_line()
+            if is_in_trailers and not line:
+                return bytes(body)
+            parts = (_HEADER_LINE if is_in_trailers else _CHUNK_LINE).fullmatch(line)
+            if parts is None:
+                raise BadHttpRequest(400, "malformed line in a chunked body")
+            if is_in_trailers or not (size := int(parts[1], 16)):
+                is_in_trailers = True
+                continue
+            _check_body_size(len(body) + size, max_bytes)
+            body += await self._take(size)
+            if await self._take(2) != b"\r\n":
+                raise BadHttpRequest(400, "a chunk must end with CR LF")
+        raise BadHttpRequest(413, f"a body is limited to {MAX_BODY_LINES} chunks and trailers")
+
+    async def _take_line(self) -> bytes:
+        while (end := self._received.find(b"\n", 0, MAX_BODY_LINE_BYTES)) < 0:
+            if len(self._received) >= MAX_BODY_LINE_BYTES:
+                raise BadHttpRequest(400, f"a chunked body's lines are limited to {MAX_BODY_LINE_BYTES} bytes")
+            await self._receive()
+        line = await self._take(end + 1)
+        if not line.endswith(b"\r\n"):
+            raise BadHttpRequest(400, "lines must end with CR LF")
+        return line[:-2]
+
+    async def _take(self, count: int) -> bytes:
+        while len(self._received) < count:
+            await self._receive()
+        taken = bytes(self._received[:count])
+        del self._received[:count]
+        return taken
+
+    async def _receive(self) -> None:
+        if not (more := await self._reader.read(MAX_HEAD_BYTES)):
+            raise EOFError
+        self._received += more
 
     async def _answer(self, request: HttpRequest) -> bool:
         """Send the response. Returns whether the connection can be reused."""
         self.is_answering = True
         response = await self._server.respond(request)
+        request.read_body = None  # it refers to the request, which would be left to the garbage collector
         has_body, keeps_alive = request.method != "HEAD", request.keeps_alive and response.stream is None
         self.is_answering = response.stream is not None  # a client that doesn't read may be evicted
         self._server.has_answered(self)
@@ -317,8 +400,13 @@ class HttpServer:
         credentials: Credentials | None = None,
         max_token_bytes: int = 0,
         max_logging_in: int = MAX_LOGGING_IN,
+        api: Page | None = None,
     ) -> None:
-        """``address`` is host and port; port 0 takes a free one. With ``credentials``, it speaks HTTPS."""
+        """``address`` is host and port; port 0 takes a free one. With ``credentials``, it speaks HTTPS.
+
+        Pages take GET and HEAD. ``api`` answers all other paths, whatever the method.
+        """
+        self._api = api
         self._host, self._port = address
         self.max_head_bytes = MAX_HEAD_BYTES + max_token_bytes
         self._max_logging_in = max_logging_in
@@ -429,14 +517,17 @@ class HttpServer:
         """The page that is asked for, or the reason why not."""
         if self._guard is not None and (refusal := self._guard(request)):
             return refusal
-        page = self._pages.get(request.path)
+        page = self._pages.get(request.path, self._api)
         if page is None:
             listing = "\n".join(sorted(self._pages))
             return HttpResponse(404, f"no such page; there are:\n{listing}\n".encode())
-        if request.method not in _METHODS:
+        if page is not self._api and request.method not in _METHODS:
             return HttpResponse(405, b"GET and HEAD only\n", headers={"Allow": ", ".join(_METHODS)})
         try:
             return await page(request)
+        except BadHttpRequest as bad:
+            self.refused(request.peer, str(bad))
+            return HttpResponse(bad.status, f"{bad}\n".encode())
         except Exception:
             logger.exception("the page %s failed", request.path)
             return HttpResponse(500, b"the page failed; the node's log says why\n")
