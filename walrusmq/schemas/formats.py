@@ -11,7 +11,7 @@ from walrusmq.schemas.schema import InvalidSchema, Schema
 _FORMATS = {
     "AVRO": ("walrusmq.schemas.avro", "AvroSchema", ("avro",)),
     "JSON": ("walrusmq.schemas.json_schema", "JsonSchema", ("jsonschema",)),
-    "PROTOBUF": ("walrusmq.schemas.protobuf", "ProtobufSchema", ("google.protobuf",)),
+    "PROTOBUF": ("walrusmq.schemas.protobuf", "ProtobufSchema", ("google.protobuf", "google.type")),
 }
 SCHEMA_TYPES = tuple(_FORMATS)
 

@@ -1,0 +1,12 @@
+"""Protobuf schemas, on the descriptors of the ``protobuf`` library.
+
+- ``parser`` turns ``.proto`` text into a descriptor.
+- ``linker`` resolves a descriptor's imports, type names and options, and has the library validate it.
+- ``printer`` turns a descriptor into its canonical text.
+- ``compatibility`` compares two schemas.
+- ``schema`` is ``ProtobufSchema``, which also encodes and decodes records.
+"""
+
+from walrusmq.schemas.protobuf.schema import ProtobufSchema
+
+__all__ = ["ProtobufSchema"]

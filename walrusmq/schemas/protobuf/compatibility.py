@@ -1,0 +1,83 @@
+"""Whether one Protobuf schema reads the data of another. Fields are compared by number and by their wire form."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+from walrusmq.schemas.protobuf.linker import messages_of
+from walrusmq.schemas.protobuf.parser import Field
+from walrusmq.schemas.protobuf.printer import type_of
+from walrusmq.schemas.schema import Problem
+
+_ALIKE = (
+    {Field.TYPE_INT32, Field.TYPE_INT64, Field.TYPE_UINT32, Field.TYPE_UINT64, Field.TYPE_BOOL, Field.TYPE_ENUM},
+    {Field.TYPE_SINT32, Field.TYPE_SINT64},
+    {Field.TYPE_FIXED32, Field.TYPE_SFIXED32},
+    {Field.TYPE_FIXED64, Field.TYPE_SFIXED64},
+    {Field.TYPE_STRING, Field.TYPE_BYTES},
+)
+_NEW_NUMBER = "Keep the field as it was, and add another with a new number."
+
+
+def problems(readers: list[Any], writers: list[Any]) -> Iterator[Problem]:
+    """Each list has a schema's imports and then its own file."""
+    if readers[-1].package != writers[-1].package:
+        reason = f"the reader's package is {readers[-1].package!r}, the writer's {writers[-1].package!r}"
+        yield Problem("PACKAGE_CHANGED", "package", reason, "Keep the package, or use a new subject.")
+        return
+    ours, theirs = ({name: each for file in files for name, each in messages_of(file)} for files in (readers, writers))
+    pairs = [(name, name) for name, message in messages_of(writers[-1]) if not message.options.map_entry]
+    seen = set(pairs)
+    for our_name, their_name in pairs:  # grows as fields lead to maps and to imported messages
+        if our_name not in ours:
+            yield Problem("MESSAGE_REMOVED", our_name[1:], "the reader lacks this message", "Keep it in both.")
+            continue
+        read, written = ({field.number: field for field in each.field} for each in (ours[our_name], theirs[their_name]))
+        yield from _oneofs(our_name[1:], read, written)
+        for number in sorted(read.keys() | written.keys()):
+            new, old = read.get(number), written.get(number)
+            where = f"{our_name[1:]}.{(new or written[number]).name}"
+            if _is_required(new) != _is_required(old):
+                rule = "REQUIRED_FIELD_ADDED" if _is_required(new) else "REQUIRED_FIELD_REMOVED"
+                yield Problem(rule, where, "only one side requires it", "Keep the required fields as they were.")
+            if new is None or old is None:
+                continue
+            change = f"the reader has {type_of(new)} where the writer has {type_of(old)}"
+            if new.type != old.type and not any({new.type, old.type} <= kinds for kinds in _ALIKE):
+                rule = "FIELD_KIND_CHANGED" if new.type_name or old.type_name else "FIELD_SCALAR_KIND_CHANGED"
+                yield Problem(rule, where, change, _NEW_NUMBER)
+            elif new.type == Field.TYPE_MESSAGE:
+                pair = new.type_name, old.type_name
+                if pair[0] != pair[1] and not (ours[pair[0]].options.map_entry and theirs[pair[1]].options.map_entry):
+                    yield Problem("FIELD_NAMED_TYPE_CHANGED", where, change, _NEW_NUMBER)
+                elif pair not in seen:
+                    seen.add(pair)
+                    pairs.append(pair)
+            elif old.label == Field.LABEL_REPEATED != new.label and old.type not in _ALIKE[-1]:
+                yield Problem("FIELD_NUMERIC_LABEL_CHANGED", where, "only the writer repeats this number", _NEW_NUMBER)
+
+
+def _is_required(field: Any) -> bool:
+    if field is None:
+        return False
+    features = field.options.features
+    return bool(field.label == Field.LABEL_REQUIRED or features.field_presence == features.LEGACY_REQUIRED)
+
+
+def _oneof(field: Any) -> int | None:
+    return field.oneof_index if field.HasField("oneof_index") and not field.proto3_optional else None
+
+
+def _oneofs(message: str, read: dict[int, Any], written: dict[int, Any]) -> Iterator[Problem]:
+    origins: dict[int, tuple[str, int]] = {}  # for each of the reader's oneofs, where the writer has its first field
+    for number, old in written.items():
+        where, theirs = f"{message}.{old.name}", _oneof(old)
+        if number not in read:
+            if theirs is not None:
+                yield Problem("ONEOF_FIELD_REMOVED", where, "the reader's oneof lacks this field", "Keep it in both.")
+        elif (ours := _oneof(read[number])) is not None:
+            origin = ("field", number) if theirs is None else ("oneof", theirs)
+            if origins.setdefault(ours, origin) != origin:
+                reason = "the writer may set it together with another field of the reader's oneof"
+                yield Problem("MULTIPLE_FIELDS_MOVED_TO_ONEOF", where, reason, "Give the oneof new fields instead.")

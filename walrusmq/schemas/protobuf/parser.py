@@ -1,0 +1,302 @@
+"""Turns ``.proto`` text into a descriptor. ``protoc`` would read imports from disk, and its wheel pins ``protobuf``."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Any
+
+from google.protobuf import descriptor_pb2, text_encoding, text_format
+
+from walrusmq.schemas.schema import InvalidSchema
+
+Field = descriptor_pb2.FieldDescriptorProto
+MAX_NESTING = 31  # as in protoc
+MAX_FIELD_NUMBER = 2**29 - 1
+MAX_ENUM_NUMBER = 2**31 - 1
+SCALARS = {
+    name[5:].lower(): number
+    for name, number in Field.Type.items()
+    if name not in ("TYPE_GROUP", "TYPE_MESSAGE", "TYPE_ENUM")
+}
+_TOKEN = re.compile(
+    r"""(\s+|//[^\r\n]*|/\*.*?\*/)|[A-Za-z_]\w*|\.?\d(?:[eE][+-]|[\w.])*"""
+    r"""|"(?:[^"\\\n]|\\.)*+"|'(?:[^'\\\n]|\\.)*+'|[-+=;:,.(){}<>\[\]]""",
+    re.ASCII | re.DOTALL,
+)
+
+
+class Parser:
+    """Reads one text. Type names stay as written, and custom options wait in ``custom_options`` for the linker."""
+
+    def __init__(self, text: str) -> None:
+        self.file = descriptor_pb2.FileDescriptorProto()
+        self.custom_options: list[tuple[Any, str, str, str]] = []  # options, scope, extension, the rest as text format
+        self._text = text
+        self._token = ""
+        self._start = self._end = 0
+        self._scope: list[str] = []
+        self._take()
+
+    def parse(self) -> None:
+        try:
+            self._file()
+        except InvalidSchema:
+            raise
+        except (ValueError, text_format.ParseError) as error:
+            raise self._error(str(error)) from None
+
+    def _error(self, what: str) -> InvalidSchema:
+        line = self._text.count("\n", 0, self._start) + 1
+        return InvalidSchema(f"line {line}: {what[:200]}")
+
+    def _expected(self, what: str) -> InvalidSchema:
+        return self._error(f"expected {what}, found {repr(self._token) if self._token else 'the end'}")
+
+    def _take(self) -> str:
+        taken, self._token = self._token, ""
+        while not self._token and self._end < len(self._text):
+            self._start = self._end
+            match = _TOKEN.match(self._text, self._end)
+            if not match:
+                raise self._error(f"can't read {self._text[self._end : self._end + 20]!r}")
+            self._end = match.end()
+            self._token = "" if match[1] else match[0]
+        return taken
+
+    def _accept(self, token: str) -> bool:
+        return self._token == token and bool(self._take())
+
+    def _expect(self, token: str) -> None:
+        if not self._accept(token):
+            raise self._expected(repr(token))
+
+    def _word(self) -> str:
+        if not self._token.isidentifier():
+            raise self._expected("a name")
+        return self._take()
+
+    def _name(self) -> str:
+        parts = ["", self._word()] if self._accept(".") else [self._word()]
+        while self._accept("."):
+            parts.append(self._word())
+        return ".".join(parts)
+
+    def _integer(self) -> int:
+        sign = -1 if self._accept("-") else 1
+        if not re.fullmatch(r"0[xX][0-9a-fA-F]+|\d+", self._token):
+            raise self._expected("an integer")
+        digits = self._take()
+        return sign * int(digits, 16 if "x" in digits.lower() else 8 if digits[0] == "0" else 10)
+
+    def _bytes(self) -> bytes:
+        parts = []
+        while self._token.startswith(("'", '"')):
+            parts.append(text_encoding.CUnescape(self._take()[1:-1]))
+        if not parts:
+            raise self._expected("a string")
+        return b"".join(parts)
+
+    def _value(self) -> str:
+        """An option's value, in Protobuf's text format."""
+        if self._token.startswith(("'", '"')):
+            return f'"{text_encoding.CEscape(self._bytes(), False)}"'
+        tokens, depth = [], 0
+        while not tokens or depth > 0 or tokens[-1] == "-":
+            depth += (self._token in ("{", "<")) - (self._token in ("}", ">"))
+            if not self._token or depth > MAX_NESTING:
+                raise self._expected(f"a value that nests at most {MAX_NESTING} deep")
+            tokens.append(self._take())
+        return "".join(token if token == "-" else token + " " for token in tokens)
+
+    def _option(self, owner: Any) -> None:
+        is_custom = self._accept("(")
+        name = self._name() if is_custom else self._word()
+        if is_custom:
+            self._expect(")")
+        path = self._name().split(".") if self._accept(".") else []
+        if len(path) > MAX_NESTING:
+            raise self._error("the option's name has too many parts")
+        self._expect("=")
+        if isinstance(owner, Field) and not is_custom and name in ("default", "json_name"):
+            if name == "json_name":
+                owner.json_name = self._bytes().decode()
+            elif owner.type == Field.TYPE_STRING:
+                owner.default_value = self._bytes().decode()
+            elif owner.type == Field.TYPE_BYTES:
+                owner.default_value = text_encoding.CEscape(self._bytes(), False)
+            else:
+                is_integer = re.search("INT|FIXED", Field.Type.Name(owner.type))
+                owner.default_value = str(self._integer()) if is_integer else self._value().strip()
+            return
+        rest = "".join(f" {{ {part}" for part in path) + f": {self._value()}" + "}" * len(path)
+        if is_custom:
+            self.custom_options.append((owner.options, ".".join(self._scope), name, rest))
+        else:
+            text_format.Merge(name + rest, owner.options)
+
+    def _bracketed_options(self, owner: Any) -> None:
+        if self._accept("["):
+            self._option(owner)
+            while self._accept(","):
+                self._option(owner)
+            self._expect("]")
+
+    def _statements(self, owner: Any) -> Iterator[None]:
+        """Stops at each statement of a block, except the empty ones and the options."""
+        self._expect("{")
+        while not self._accept("}"):
+            if owner is not None and self._accept("option"):
+                self._option(owner)
+                self._expect(";")
+            elif not self._accept(";"):
+                yield
+
+    def _file(self) -> None:
+        file = self.file
+        if self._token in ("syntax", "edition"):
+            keyword = self._take()
+            self._expect("=")
+            value = self._bytes().decode()
+            if (keyword, value) == ("edition", "2023"):
+                file.syntax, file.edition = "editions", descriptor_pb2.EDITION_2023
+            elif keyword == "syntax" and value in ("proto2", "proto3"):
+                file.syntax = value
+            else:
+                raise self._error(f"{keyword} {value!r} isn't supported: use proto2, proto3 or edition 2023")
+            self._expect(";")
+        while self._token:
+            if self._definition(file, file.message_type):
+                continue
+            if self._accept("service"):
+                self._service(file.service.add(name=self._word()))
+                continue
+            if not file.package and self._accept("package"):
+                file.package = self._name()
+            elif self._accept("import"):
+                if self._accept("public"):
+                    file.public_dependency.append(len(file.dependency))
+                self._accept("weak")
+                file.dependency.append(self._bytes().decode())
+            elif self._accept("option"):
+                self._option(file)
+            elif self._token != ";":
+                raise self._expected("a definition, such as 'message'")
+            self._expect(";")
+
+    def _definition(self, parent: Any, messages: Any) -> bool:
+        if self._accept("message"):
+            self._message(messages.add(name=self._word()))
+        elif self._accept("enum"):
+            self._enum(parent.enum_type.add(name=self._word()))
+        elif self._accept("extend"):
+            extendee = self._name()
+            for _ in self._statements(None):
+                self._field(parent.extension.add(extendee=extendee), messages)
+        else:
+            return False
+        return True
+
+    def _message(self, message: Any) -> None:
+        self._scope.append(message.name)
+        if len(self._scope) > MAX_NESTING:
+            raise self._error(f"messages nest more than {MAX_NESTING} deep")
+        for _ in self._statements(message):
+            if self._accept("oneof"):
+                index = len(message.oneof_decl)
+                for _ in self._statements(message.oneof_decl.add(name=self._word())):
+                    self._field(message.field.add(oneof_index=index), message.nested_type)
+            elif self._accept("reserved"):
+                self._reserved(message, MAX_FIELD_NUMBER, 1)
+            elif self._accept("extensions"):
+                self._ranges(message.extension_range, MAX_FIELD_NUMBER, 1)
+                self._bracketed_options(message.extension_range[-1])
+                self._expect(";")
+            elif not self._definition(message, message.nested_type):
+                self._field(message.field.add(), message.nested_type)
+        for field in message.field:
+            if field.proto3_optional:
+                field.oneof_index = len(message.oneof_decl)
+                message.oneof_decl.add(name=f"_{field.name}")
+        self._scope.pop()
+
+    def _field(self, field: Any, messages: Any) -> None:
+        label = self._take() if self._token in ("optional", "required", "repeated") else ""
+        if label and field.HasField("oneof_index"):
+            raise self._error(f"a field of a oneof can't be {label}")
+        field.label = Field.Label.Value(f"LABEL_{(label or 'optional').upper()}")
+        if label == "optional" and self.file.syntax == "proto3" and not field.extendee:
+            field.proto3_optional = True
+        kind, entry = self._name(), None
+        if kind == "map" and not label and self._accept("<"):
+            entry = messages.add(options={"map_entry": True})
+            for number, name, closer in ((1, "key", ","), (2, "value", ">")):
+                _set_type(entry.field.add(name=name, number=number, label=Field.LABEL_OPTIONAL), self._name())
+                self._expect(closer)
+        elif not label and self.file.syntax in ("", "proto2") and not field.HasField("oneof_index"):
+            raise self._error("a proto2 field begins with optional, required or repeated")
+        field.name = self._word()
+        if entry is not None:
+            kind = entry.name = "".join(part[:1].upper() + part[1:] for part in field.name.split("_")) + "Entry"
+            field.label = Field.LABEL_REPEATED
+        if kind == "group":
+            raise self._error("groups aren't supported: use a nested message")
+        _set_type(field, kind)
+        self._expect("=")
+        field.number = self._integer()
+        self._bracketed_options(field)
+        self._expect(";")
+
+    def _ranges(self, ranges: Any, highest: int, past_end: int) -> None:
+        while True:
+            start = end = self._integer()
+            if self._accept("to"):
+                end = highest if self._accept("max") else self._integer()
+            ranges.add(start=start, end=end + past_end)
+            if not self._accept(","):
+                return
+
+    def _reserved(self, owner: Any, highest: int, past_end: int) -> None:
+        if self._token.isidentifier() or self._token.startswith(("'", '"')):
+            while True:
+                owner.reserved_name.append(self._word() if self.file.edition else self._bytes().decode())
+                if not self._accept(","):
+                    break
+        else:
+            self._ranges(owner.reserved_range, highest, past_end)
+        self._expect(";")
+
+    def _enum(self, enum: Any) -> None:
+        for _ in self._statements(enum):
+            if self._accept("reserved"):
+                self._reserved(enum, MAX_ENUM_NUMBER, 0)
+                continue
+            value = enum.value.add(name=self._word())
+            self._expect("=")
+            value.number = self._integer()
+            self._bracketed_options(value)
+            self._expect(";")
+
+    def _service(self, service: Any) -> None:
+        for _ in self._statements(service):
+            self._expect("rpc")
+            method = service.method.add(name=self._word())
+            method.client_streaming, method.input_type = self._argument()
+            self._expect("returns")
+            method.server_streaming, method.output_type = self._argument()
+            if not self._accept(";"):
+                for _ in self._statements(method):
+                    raise self._expected("an option")
+
+    def _argument(self) -> tuple[bool, str]:
+        self._expect("(")
+        argument = self._accept("stream"), self._name()
+        self._expect(")")
+        return argument
+
+
+def _set_type(field: Any, kind: str) -> None:
+    if kind in SCALARS:
+        field.type = SCALARS[kind]
+    else:
+        field.type_name = kind

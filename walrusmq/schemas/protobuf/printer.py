@@ -1,0 +1,145 @@
+"""Prints a linked descriptor. Type names are always in full, so that text and descriptor print alike."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+from google.protobuf import text_encoding, text_format
+
+from walrusmq.schemas.protobuf.linker import with_extensions
+from walrusmq.schemas.protobuf.parser import MAX_ENUM_NUMBER, MAX_FIELD_NUMBER, Field
+
+
+def type_of(field: Any) -> str:
+    return str(field.type_name or Field.Type.Name(field.type)[5:].lower())
+
+
+def _quoted(text: str) -> str:
+    return f'"{text_encoding.CEscape(text, True)}"'
+
+
+def _block(head: str, *sections: list[str]) -> str:
+    body = "\n\n".join("\n".join(section) for section in sections if section)
+    return f"{head} {{\n{re.sub('(?m)^(?=.)', '  ', body)}\n}}" if body else f"{head} {{}}"
+
+
+def _range(span: Any, highest: int, past_end: int) -> str:
+    last = span.end - past_end
+    return str(last) if last == span.start else f"{span.start} to {'max' if last == highest else last}"
+
+
+class Printer:
+    """Prints one file. Messages keep their order, since records name them by position."""
+
+    def __init__(self, file: Any, pool: Any, normalize: bool) -> None:
+        self._file, self._pool, self._normalize = file, pool, normalize
+
+    def text(self) -> str:
+        file = self._file
+        head = ['edition = "2023";' if file.edition else f'syntax = "{file.syntax or "proto2"}";']
+        head += [f"package {file.package};"] if file.package else []
+        imports = [
+            f"import {'public ' * (index in file.public_dependency)}{_quoted(name)};"
+            for index, name in enumerate(file.dependency)
+        ]
+        sections = [head, sorted(imports) if self._normalize else imports, self._option_lines(file)]
+        sections += [self._types(file, file.message_type), self._extends(file), [*map(self._service, file.service)]]
+        return "\n\n".join("\n".join(section) for section in sections if section) + "\n"
+
+    def _ordered(self, numbered: Any) -> list[Any]:
+        return sorted(numbered, key=lambda each: each.number) if self._normalize else list(numbered)
+
+    def _options(self, owner: Any) -> list[str]:
+        if not owner.HasField("options"):
+            return []
+        found = []
+        for field, value in with_extensions(owner.options, self._pool).ListFields():
+            name = f"({field.full_name})" if field.is_extension else field.name
+            is_repeated = not field.has_presence
+            for each in value if is_repeated else [value]:
+                if field.message_type:
+                    text = f"{{ {text_format.MessageToString(each, as_one_line=True)} }}"
+                elif field.enum_type and each in field.enum_type.values_by_number:
+                    text = field.enum_type.values_by_number[each].name
+                elif isinstance(each, bytes):
+                    text = f'"{text_encoding.CEscape(each, False)}"'
+                else:
+                    text = _quoted(each) if isinstance(each, str) else str(each).lower()
+                found.append(f"{name} = {text}")
+        return found
+
+    def _option_lines(self, owner: Any) -> list[str]:
+        return [f"option {option};" for option in self._options(owner)]
+
+    def _end(self, owner: Any, *more: str) -> str:
+        options = [*more, *self._options(owner)]
+        return f" [{', '.join(options)}];" if options else ";"
+
+    def _types(self, parent: Any, messages: Any) -> list[str]:
+        printed = [self._message(message) for message in messages if not message.options.map_entry]
+        for enum in parent.enum_type:
+            values = [f"{value.name} = {value.number}{self._end(value)}" for value in enum.value]
+            reserved = self._reserved(enum, MAX_ENUM_NUMBER, 0)
+            printed.append(_block(f"enum {enum.name}", reserved, self._option_lines(enum), values))
+        return printed
+
+    def _reserved(self, owner: Any, highest: int, past_end: int) -> list[str]:
+        items = [_range(span, highest, past_end) for span in owner.reserved_range]
+        items += [name if self._file.edition else _quoted(name) for name in owner.reserved_name]
+        return [f"reserved {item};" for item in items]
+
+    def _message(self, message: Any) -> str:
+        plain: list[str] = []
+        members: dict[int, list[str]] = {}
+        for field in self._ordered(message.field):
+            is_member = field.HasField("oneof_index") and not field.proto3_optional
+            (members.setdefault(field.oneof_index, []) if is_member else plain).append(self._field(field))
+        oneofs = [(message.oneof_decl[index], fields) for index, fields in members.items()]
+        return _block(
+            f"message {message.name}",
+            self._reserved(message, MAX_FIELD_NUMBER, 1),
+            self._option_lines(message),
+            plain,
+            [_block(f"oneof {oneof.name}", self._option_lines(oneof), fields) for oneof, fields in oneofs],
+            [f"extensions {_range(span, MAX_FIELD_NUMBER, 1)}{self._end(span)}" for span in message.extension_range],
+            self._types(message, message.nested_type),
+            self._extends(message),
+        )
+
+    def _field(self, field: Any) -> str:
+        kind = type_of(field)
+        target = self._pool.FindMessageTypeByName(kind[1:]) if field.type == Field.TYPE_MESSAGE else None
+        is_proto2 = self._file.syntax in ("", "proto2") and not field.HasField("oneof_index")
+        if target and target.GetOptions().map_entry:
+            names = [
+                f".{named.full_name}"
+                if (named := part.message_type or part.enum_type)
+                else type_of(Field(type=part.type))
+                for part in target.fields
+            ]
+            kind = f"map<{', '.join(names)}>"
+        elif field.label != Field.LABEL_OPTIONAL or field.proto3_optional or is_proto2:
+            kind = f"{Field.Label.Name(field.label)[6:].lower()} {kind}"
+        more = []
+        if field.HasField("default_value"):
+            value = field.default_value
+            quoted = {Field.TYPE_STRING: _quoted(value), Field.TYPE_BYTES: f'"{value}"'}
+            more.append(f"default = {quoted.get(field.type, value)}")
+        if field.json_name not in ("", re.sub("_+(.?)", lambda match: match[1].upper(), field.name)):
+            more.append(f"json_name = {_quoted(field.json_name)}")
+        return f"{kind} {field.name} = {field.number}{self._end(field, *more)}"
+
+    def _extends(self, parent: Any) -> list[str]:
+        return [_block(f"extend {field.extendee}", [self._field(field)]) for field in self._ordered(parent.extension)]
+
+    def _service(self, service: Any) -> str:
+        methods = []
+        for method in service.method:
+            head = (
+                f"rpc {method.name} ({'stream ' * method.client_streaming}{method.input_type}) "
+                f"returns ({'stream ' * method.server_streaming}{method.output_type})"
+            )
+            options = self._option_lines(method)
+            methods.append(_block(head, options) if options else f"{head};")
+        return _block(f"service {service.name}", self._option_lines(service), methods)
