@@ -1,11 +1,12 @@
 """WalrusMQ: a Kafka-compatible broker that you can ``pip install``, and asyncio clients for any Kafka broker.
 
-In the repository, ``broker``, ``consensus``, ``metrics``, ``protocol`` and ``segments`` are top-level folders. Symbolic
-links make them part of this package.
+In the repository, ``broker``, ``consensus``, ``metrics``, ``protocol`` and ``segments`` are top-level folders. The
+build maps them into this package, and an editable install links them into it. Otherwise ``_checkout`` finds them.
 """
 
 from __future__ import annotations
 
+import os as _os
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -20,6 +21,12 @@ if TYPE_CHECKING:
     from walrusmq.client import TopicPartition as TopicPartition
 
 __version__ = "0.4.0"
+
+if not _os.path.isdir(_os.path.join(__path__[0], "protocol")):
+    from walrusmq import _checkout
+
+    if _os.path.isdir(_os.path.join(_checkout.ROOT, "protocol")):  # not so in a ZIP file or a frozen program
+        _checkout.add_folders(__path__)
 
 _NO_WINDOWS = "WalrusMQ doesn't run on Windows: use WSL 2 or a container."
 __all__ = [

@@ -43,13 +43,15 @@ def run(*command: str | Path, cwd: Path, exit_code: int = 0) -> str:
 
 @pytest.fixture(scope="session")
 def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A copy of the release sources, without leftovers from earlier builds."""
+    """A copy of the release sources, without leftovers from earlier builds and installs."""
     source = tmp_path_factory.mktemp("source")
     for name in PARTS:
         if (ROOT / name).is_dir():
             shutil.copytree(ROOT / name, source / name, symlinks=True, ignore=LEFTOVERS)
         else:
             shutil.copy(ROOT / name, source / name)
+    for name in FOLDER_NAMES:
+        (source / "walrusmq" / name).unlink(missing_ok=True)
     return source
 
 
@@ -137,13 +139,35 @@ def test_the_scripts_say_when_python_is_too_old(source: Path, tmp_path: Path, sc
     assert said == "WalrusMQ needs Python 3.11 or later. This machine has Python 3.9.2.\n"
 
 
-def test_a_copy_without_its_links_is_not_built(source: Path, tmp_path: Path) -> None:
-    copy = shutil.copytree(source, tmp_path / "copy", symlinks=True)
+def test_a_copy_that_was_never_installed_runs(source: Path, tmp_path: Path) -> None:
+    program = (
+        "import pkgutil, walrusmq.broker.node as node, walrusmq\n"
+        "print(node.__file__, *(module.name for module in pkgutil.iter_modules(walrusmq.__path__)), sep='\\n')"
+    )
+    file, *names = run("env", f"PYTHONPATH={source}", sys.executable, "-Bc", program, cwd=tmp_path).splitlines()
+    assert file == str(source / "broker" / "node.py")
+    assert set(FOLDER_NAMES) <= set(names)
+    assert "setup" not in names
+
+
+def test_an_editable_install_links_the_folders_for_type_checkers(clone: Path) -> None:
     for name in FOLDER_NAMES:
-        (copy / "walrusmq" / name).unlink()
-        (copy / "walrusmq" / name).write_text(f"../{name}")
-    said = run(sys.executable, "-m", "pip", "wheel", "--no-deps", copy, cwd=tmp_path, exit_code=1)
-    assert "lost its symbolic links" in said
+        assert (clone / "walrusmq" / name).samefile(clone / name)
+
+
+@pytest.mark.parametrize("form", ["clone", "zip", "git+file"])
+def test_a_copy_as_windows_makes_it_installs(source: Path, tmp_path: Path, form: str) -> None:
+    """It has no symbolic links, and the clone's lines end in CR LF."""
+    origin = shutil.copytree(source, tmp_path / "origin", ignore=shutil.ignore_patterns("*.egg-info", "build"))
+    git = ("git", "-c", "user.name=test", "-c", "user.email=test@localhost", "-c", "commit.gpgsign=false")
+    for arguments in (("init",), ("add", "."), ("commit", "-m", "all"), ("archive", "-o", "../all.zip", "HEAD")):
+        run(*git, *arguments, cwd=origin)
+    run(*git, "clone", "-c", "core.symlinks=false", "-c", "core.autocrlf=true", origin, "clone", cwd=tmp_path)
+    wanted = {"clone": "./clone", "zip": "./all.zip", "git+file": f"git+{origin.as_uri()}"}[form]
+    binaries = tmp_path / "venv" / "bin"
+    run(sys.executable, "-m", "venv", "--without-pip", "venv", cwd=tmp_path)
+    run(sys.executable, "-m", "pip", "--python", binaries / "python", "install", "--no-compile", wanted, cwd=tmp_path)
+    check_works(binaries, tmp_path / "work")
 
 
 def test_a_plain_install_works_with_plain_clients(clone: Path, tmp_path: Path) -> None:
@@ -165,8 +189,9 @@ def test_the_readme_serves_with_uvx(source: Path, tmp_path: Path) -> None:
 
 def test_the_wheel_has_all_package_files_and_nothing_else(source: Path, wheel: Path) -> None:
     modules = {
-        os.path.relpath(os.path.join(folder, name), source)
-        for folder, _, names in os.walk(source / "walrusmq", followlinks=True)
+        "walrusmq/" + os.path.relpath(os.path.join(folder, name), source).removeprefix("walrusmq/")
+        for top in ("walrusmq", *FOLDER_NAMES)
+        for folder, _, names in os.walk(source / top)
         for name in names
     }
     assert {name for name in ZipFile(wheel).namelist() if ".dist-info/" not in name} == modules

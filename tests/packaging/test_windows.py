@@ -36,8 +36,3 @@ def test_only_tests_that_use_the_fixture_fail(tmp_path: Path, monkeypatch: pytes
     done = run("pytest.main(['-p', 'walrusmq.pytest_plugin', '-p', 'no:capture'])", tmp_path)
     assert "1 passed, 1 error" in done.stdout, done.stdout + done.stderr
     assert SENTENCE in done.stdout.splitlines()
-
-
-def test_a_clone_without_symbolic_links_says_what_to_do(tmp_path: Path) -> None:
-    done = run("sys.modules['walrusmq.protocol'] = None; from walrusmq import Producer", tmp_path)
-    assert done.stderr.endswith(f"ImportError: {SENTENCE}\n")

@@ -5,17 +5,8 @@ They work with any broker since Kafka 3.0. Share groups need Kafka 4.2.
 
 from __future__ import annotations
 
-import sys
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
-
-from walrusmq import _NO_WINDOWS
-
-if sys.platform == "win32":
-    try:
-        import_module("walrusmq.protocol")
-    except ModuleNotFoundError:  # it is a symbolic link, which Git for Windows checks out as a text file
-        raise ImportError(_NO_WINDOWS) from None
 
 if TYPE_CHECKING:
     from walrusmq.client.access import Acl as Acl

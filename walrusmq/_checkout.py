@@ -1,0 +1,33 @@
+"""Finds the five top-level folders in a copy of the sources that was never installed, and so has no links to them."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterator
+from importlib.machinery import ModuleSpec, PathFinder
+
+FOLDERS = ("broker", "consensus", "metrics", "protocol", "segments")
+ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
+#: An entry of the package's ``__path__`` that stands for the folders. No such file exists.
+ENTRY = os.path.join(ROOT, "walrusmq", "<top-level folders>")
+
+
+class TopLevelFolders:
+    """The finder for `ENTRY`. It shows the five folders, and nothing else that lies beside them."""
+
+    def __init__(self, entry: str) -> None:
+        if entry != ENTRY:
+            raise ImportError(entry)  # how a path hook declines
+
+    def find_spec(self, name: str, target: object = None) -> ModuleSpec | None:
+        return PathFinder.find_spec(name, [ROOT]) if name.rpartition(".")[2] in FOLDERS else None
+
+    def iter_modules(self, prefix: str = "") -> Iterator[tuple[str, bool]]:
+        """For `pkgutil`."""
+        return ((prefix + name, True) for name in FOLDERS)
+
+
+def add_folders(path: list[str]) -> None:
+    sys.path_hooks.insert(0, TopLevelFolders)
+    path.append(ENTRY)
