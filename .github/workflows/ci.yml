@@ -1,0 +1,28 @@
+# This workflow has never run. It was only checked with actionlint.
+name: CI
+on: [push, pull_request]
+permissions:
+  contents: read
+jobs:
+  test:
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { system: ubuntu-latest, command: .ci/run }
+          - { system: macos-latest, command: ./run-tests }
+          - system: windows-latest
+            command: >-
+              python -m pip install . &&
+              python -I -c 'from walrusmq import Admin, Consumer, Producer'
+    runs-on: ${{ matrix.system }}
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the upgrade tests build earlier releases
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - run: ${{ matrix.command }}
+        shell: bash
