@@ -36,7 +36,7 @@ MAX_NOTED = 20_000
 MAX_QUESTIONS = 256
 """The limit on batches that are being asked about. Others are refused, and asked about when they are sent again."""
 ASK_AFTER_S = 0.02
-"""An earlier batch was sent before this one, but the node that it went to may not have read it yet."""
+"""The wait before other nodes are asked. It lets them read an earlier batch that is still in their sockets."""
 TIMEOUT_MS = 1_000
 
 Key = tuple[bytes, int, int, int]
@@ -116,7 +116,10 @@ class EarlierBatches:
             retry()
 
     async def _has_none(self, node_id: int, request: HandOverBatchesRequest) -> bool:
-        """A node whose session has ended is asked too: it may still run, and have forwarded this very batch."""
+        """Whether that node knows of no earlier batch. If the request fails, true only if its session has ended.
+
+        A node whose session has ended is asked too: it may still run, and have forwarded this very batch.
+        """
         try:
             response: HandOverBatchesResponse = await self._send_request(node_id, request, TIMEOUT_MS)
         except TransportError:
@@ -124,7 +127,11 @@ class EarlierBatches:
         return not self._image.is_live(node_id) if response.error_code else response.has_none_earlier
 
     def _note(self, key: Key, base_sequence: int) -> None:
-        """A note expires with its producer at the latest: a batch that was stored must not hold up a forgotten one."""
+        """Remember the batch, unless an earlier one of the same producer is already noted.
+
+        A note lasts no longer than a partition remembers an idle producer. Otherwise the note of a batch that has
+        since been stored would block its producer, once the partition has forgotten that producer.
+        """
         now_s, noted = self._clock.monotonic(), self._noted
         known = noted.get(key)
         if known is not None and now_s < known.until_s and is_behind(base_sequence, known.base_sequence):

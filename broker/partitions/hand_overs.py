@@ -74,11 +74,11 @@ BATCH_OVERHEAD_BYTES = 1_500
 MAX_GAPS = 10_000
 """The limit on producers whose failed batch is remembered. Beyond it, tracking starts over."""
 TIMEOUT_MS = 30_000
-"""For a leader that is slow. A silent one loses its connection much sooner."""
+"""How long a slow leader may take to answer. The connection to a silent leader is closed much sooner."""
 RETRY_PAUSES_S = (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.4, 0.6, 0.6)
 """The pauses between tries while nodes disagree about who leads. After the last, the client gets the error."""
 MAX_UNCONNECTED_TRIES = 8
-"""How many of them a live leader gets to which there is no connection. It may have just joined."""
+"""The limit on retries while there is no connection to a live leader, which may have just joined."""
 FAILOVER_POLL_S = 0.02
 """How often a lane looks for its partition's new leader during a failover."""
 MOVED = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.UNKNOWN_TOPIC_ID})
