@@ -1,12 +1,10 @@
 """The registry's client against a server with planned answers, and how records name their schemas."""
 
-import json
-import threading
 from base64 import b64encode
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from uuid import UUID
 
 import pytest
+from support.planned_registry import planned_registry
 
 from walrusmq.client import registry_http
 from walrusmq.client.registry import Reference, RegistryError, RegistryUnavailable, SchemaRegistry, SchemaText
@@ -15,32 +13,10 @@ from walrusmq.schemas.framing import frame, unframe
 GUID = UUID(int=7)
 
 
-class Planned(BaseHTTPRequestHandler):
-    def answer(self):
-        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        self.server.asked.append((self.command, self.path, json.loads(body or "null"), self.headers["Authorization"]))
-        if not self.server.answers:
-            self.rfile.read(1)  # until the client gives up
-            return
-        status, answer = self.server.answers.pop(0)
-        self.send_response(status)
-        self.send_header("Location", "/elsewhere")
-        self.end_headers()
-        self.wfile.write(answer if isinstance(answer, bytes) else json.dumps(answer).encode())
-
-    do_GET = do_POST = do_DELETE = answer
-
-    def log_message(self, *_):
-        """Keep the output clean."""
-
-
 @pytest.fixture
 def server():
-    with ThreadingHTTPServer(("127.0.0.1", 0), Planned) as server:
-        server.asked, server.answers, server.url = [], [], f"http://127.0.0.1:{server.server_port}"
-        threading.Thread(target=server.serve_forever, args=(0.005,), daemon=True).start()
+    with planned_registry() as server:
         yield server
-        server.shutdown()
 
 
 async def test_a_schema_is_registered_with_its_references_and_the_login_in_the_url(server):

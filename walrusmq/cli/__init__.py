@@ -56,6 +56,7 @@ SECTIONS = {
         "consume": Entry("walrusmq.cli.consume", "Print the records of topics."),
         "topics": Entry("walrusmq.cli.topics", "List, create, describe, change and delete topics."),
         "groups": Entry("walrusmq.cli.groups", "List, describe, reset and delete consumer and share groups."),
+        "schemas": Entry("walrusmq.cli.schemas", "List, show, register, check and delete schemas."),
         "copy": Entry("walrusmq.cli.transfer.command", "Copy topics and their groups from one cluster to another."),
         "transactions": Entry("walrusmq.cli.transactions", "List, describe and abort transactions."),
     },

@@ -1,0 +1,169 @@
+"""``walrusmq schemas``: the subjects of a schema registry."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from walrusmq.cli import FAILED
+from walrusmq.cli.commands import Failed, Group, confirm, count, json_option, show_result, tell
+from walrusmq.cli.paths import TypedPath
+from walrusmq.cli.schema_files import SchemaFile, read_schema
+from walrusmq.runtime.saved_text import unquoted
+
+if TYPE_CHECKING:
+    from walrusmq.client.registry import Registered, SchemaRegistry, SchemaText
+
+Command = Callable[..., Any]
+
+
+def _registry(_: click.Context, __: click.Parameter, urls: str) -> SchemaRegistry:
+    from walrusmq.client.registry import SchemaRegistry
+
+    try:
+        return SchemaRegistry(unquoted(urls))
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+
+
+def _subject(_: click.Context, __: click.Parameter, subject: str | None) -> str | None:
+    from walrusmq.client.registry import quoted
+
+    try:
+        if subject is not None:
+            quoted(subject)
+    except ValueError as error:
+        raise click.BadParameter(str(error)) from None
+    return subject
+
+
+def _options(function: Command) -> Command:
+    return click.option(
+        "--schema-registry",
+        "registry",
+        envvar="SCHEMA_REGISTRY_URL",
+        default="http://localhost:8081",
+        callback=_registry,
+        metavar="URL,...",
+        help="May have NAME:PASSWORD@. Default: SCHEMA_REGISTRY_URL, or http://localhost:8081.",
+    )(json_option(function))
+
+
+def _file_options(function: Command) -> Command:
+    types = click.Choice(("AVRO", "JSON", "PROTOBUF"), case_sensitive=False)
+    function = click.option("--type", "kind", type=types, help="Default: by the file.")(_options(function))
+    function = click.option("-s", "--subject", callback=_subject, help="Default: NAME-value for NAME.avsc.")(function)
+    return click.argument("file", type=TypedPath(dir_okay=False, path_type=Path))(function)
+
+
+@click.group("schemas", cls=Group)
+def schemas() -> None:
+    """List, show, register, check and delete schemas."""
+
+
+@schemas.command("list")
+@_options
+async def list_subjects(registry: SchemaRegistry, as_json: bool) -> None:
+    """List the subjects."""
+    subjects = sorted(await registry.subjects())
+    if as_json:
+        show_result(True, subjects, "")
+        return
+    for subject in subjects:
+        tell(subject)
+
+
+@schemas.command("show")
+@click.argument("subject", callback=_subject)
+@click.option("--version", type=click.IntRange(1), metavar="N", help="Default: the latest.")
+@_options
+async def show(subject: str, version: int | None, registry: SchemaRegistry, as_json: bool) -> None:
+    """Print a subject's schema."""
+    found = await registry.version(subject, version or "latest")
+    text, kind, references = found.schema
+    if as_json:
+        details = {"type": kind, "schema": text, "references": [each._asdict() for each in references]}
+        show_result(True, {"subject": subject, "version": found.version, "id": found.id, **details}, "")
+        return
+    tell(f"{subject}, version {found.version}, id {found.id}, {kind}", err=True)
+    for line in text.expandtabs(4).splitlines():
+        tell(line)
+
+
+@schemas.command("register")
+@_file_options
+async def register(file: Path, subject: str | None, kind: str | None, registry: SchemaRegistry, as_json: bool) -> None:
+    """Register a file, and the files that it imports."""
+    subject = subject or f"{file.stem}-value"
+    schema_id = await registry.register(subject, await Imports(registry, may_register=True).of(read_schema(file, kind)))
+    show_result(as_json, {"subject": subject, "id": schema_id}, f"{file} is in {subject} with id {schema_id}")
+
+
+@schemas.command("check")
+@_file_options
+async def check(file: Path, subject: str | None, kind: str | None, registry: SchemaRegistry, as_json: bool) -> int:
+    """Exit with 0 only if a file is compatible with its subject.
+
+    It changes nothing. Only a subject that --subject names may be new.
+    """
+    read, name = read_schema(file, kind), subject or f"{file.stem}-value"
+    is_new = name not in await registry.subjects()
+    if is_new and subject is None:  # a guess must not let every change pass
+        raise Failed(f"there is no subject {name}: name the right one, or a new one, with --subject")
+    problems = await registry.problems(name, await Imports(registry, may_register=False).of(read))
+    told = f"{file} is {'not ' if problems else ''}compatible with {name}{', which is new' if is_new else ''}"
+    show_result(as_json, {"subject": name, "compatible": not problems, "problems": problems}, told)
+    for problem in () if as_json else problems:
+        tell(f"  {problem}")
+    return FAILED if problems else 0
+
+
+@schemas.command("delete")
+@click.argument("subject", callback=_subject)
+@click.option("--version", type=click.IntRange(1), metavar="N", help="Default: all.")
+@click.option("--permanent", is_flag=True, help="After a plain delete: its records can't be decoded any more.")
+@click.option("-y", "--yes", is_flag=True, help="Don't ask.")
+@_options
+async def delete(
+    subject: str, version: int | None, permanent: bool, yes: bool, registry: SchemaRegistry, as_json: bool
+) -> None:
+    """Delete a subject, or one of its versions."""
+    if not yes:
+        what = "all versions" if version is None else f"version {version}"
+        confirm(f"Delete {what} of {subject}{' for good' if permanent else ''}?")
+    gone = await registry.delete(subject, version, permanent=permanent)
+    show_result(as_json, {"subject": subject, "versions": gone}, f"deleted {count(len(gone), 'version')} of {subject}")
+
+
+class Imports:
+    """Turns imports into references. Each is in the subject of its own name."""
+
+    def __init__(self, registry: SchemaRegistry, *, may_register: bool) -> None:
+        self._registry, self._may_register = registry, may_register
+        self._found: dict[tuple[str, SchemaFile], Registered] = {}
+
+    async def of(self, file: SchemaFile) -> SchemaText:
+        """The file as a registry takes it."""
+        from walrusmq.client.registry import Reference, SchemaText
+
+        references = [Reference(name, name, await self._version(name, each)) for name, each in file.imports.items()]
+        return SchemaText(file.text, file.schema_type, tuple(references))
+
+    async def _version(self, name: str, file: SchemaFile) -> int:
+        from walrusmq.client.registry import RegistryError
+
+        if (name, file) not in self._found:
+            schema = await self.of(file)
+            try:
+                if self._may_register:
+                    await self._registry.register(name, schema)
+                found = await self._registry.look_up(name, schema)
+            except RegistryError as error:
+                raise Failed(f"{file.path}: {error}") from None
+            if found is None:
+                raise Failed(f"the import {file.path} is new or changed: register it first, with --subject {name}")
+            self._found[name, file] = found
+        return self._found[name, file].version
