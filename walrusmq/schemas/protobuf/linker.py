@@ -12,6 +12,9 @@ from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, te
 from walrusmq.schemas.protobuf.parser import Field, Parser
 from walrusmq.schemas.schema import InvalidSchema
 
+MAX_NAME_LENGTH = 511
+"""Of a package, or of a message with its package and the messages around it."""
+
 _META = " ".join(
     f"extend google.protobuf.{kind}Options {{ Meta {name}_meta = 1088; }}"
     for kind, name in (
@@ -55,6 +58,8 @@ def messages_of(file: Any) -> Iterator[tuple[str, Any]]:
     while stack:
         scope, message = stack.pop()
         name = f"{scope}.{message.name}"
+        if len(name) > MAX_NAME_LENGTH + 1:
+            raise InvalidSchema(f"the name {name[1:60]!r}... is longer than {MAX_NAME_LENGTH} characters")
         yield name, message
         stack += [(name, nested) for nested in message.nested_type]
 
@@ -72,8 +77,8 @@ def link(file: Any, imports: dict[str, Any], custom_options: list[tuple[Any, str
     symbols: dict[str, Any] = {}  # a message's or enum's field type, "extension" or "package"
     for each in (*imports.values(), file):
         package = _root(each)
-        if len(package) > 512:
-            raise InvalidSchema("the package's name is longer than 511 characters")
+        if len(package) > MAX_NAME_LENGTH + 1:
+            raise InvalidSchema(f"the package's name is longer than {MAX_NAME_LENGTH} characters")
         while package:
             symbols[package] = "package"
             package = package.rpartition(".")[0]
@@ -86,7 +91,9 @@ def link(file: Any, imports: dict[str, Any], custom_options: list[tuple[Any, str
     def resolve(name: str, scope: str, *kinds: Any) -> str:
         full, outer = name, scope
         if not name.startswith("."):
-            while outer and f"{outer}.{name.partition('.')[0]}" not in symbols:
+            first = name.partition(".")[0]
+            passed_over = (None,) if "extension" in kinds else (None, "extension", "package" if first == name else None)
+            while outer and symbols.get(f"{outer}.{first}") in passed_over:
                 outer = outer.rpartition(".")[0]
             full = f"{outer}.{name}"
         if symbols.get(full) not in kinds:

@@ -101,7 +101,8 @@ class Parser:
         """An option's value, in Protobuf's text format."""
         if self._token.startswith(("'", '"')):
             return f'"{text_encoding.CEscape(self._bytes(), False)}"'
-        tokens, depth = [], 0
+        tokens: list[str] = []
+        depth = 0
         while not tokens or depth > 0 or tokens[-1] == "-":
             depth += (self._token in ("{", "<")) - (self._token in ("}", ">"))
             if not self._token or depth > MAX_NESTING:

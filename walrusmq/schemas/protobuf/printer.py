@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from itertools import takewhile
 from typing import Any
 
 from google.protobuf import text_encoding, text_format
@@ -16,7 +17,7 @@ def type_of(field: Any) -> str:
 
 
 def _quoted(text: str) -> str:
-    return f'"{text_encoding.CEscape(text, True)}"'
+    return f'"{text_encoding.CEscape(text, True)}"'  # type: ignore[arg-type]  # it takes text too
 
 
 def _block(head: str, *sections: list[str]) -> str:
@@ -39,9 +40,9 @@ class Printer:
         file = self._file
         head = ['edition = "2023";' if file.edition else f'syntax = "{file.syntax or "proto2"}";']
         head += [f"package {file.package};"] if file.package else []
+        public = set(file.public_dependency)
         imports = [
-            f"import {'public ' * (index in file.public_dependency)}{_quoted(name)};"
-            for index, name in enumerate(file.dependency)
+            f"import {'public ' * (index in public)}{_quoted(name)};" for index, name in enumerate(file.dependency)
         ]
         sections = [head, sorted(imports) if self._normalize else imports, self._option_lines(file)]
         sections += [self._types(file, file.message_type), self._extends(file), [*map(self._service, file.service)]]
@@ -92,7 +93,12 @@ class Printer:
     def _message(self, message: Any) -> str:
         plain: list[str] = []
         members: dict[int, list[str]] = {}
+        entries = {each.name for each in message.nested_type if each.options.map_entry}
+        nested = iter(message.nested_type)
         for field in self._ordered(message.field):
+            if field.type_name.rpartition(".")[2] in entries and self._is_map(field):
+                # A map's hidden entry takes a position too, so the messages declared before it stay before it.
+                plain += map(self._message, takewhile(lambda each: not each.options.map_entry, nested))
             is_member = field.HasField("oneof_index") and not field.proto3_optional
             (members.setdefault(field.oneof_index, []) if is_member else plain).append(self._field(field))
         oneofs = [(message.oneof_decl[index], fields) for index, fields in members.items()]
@@ -103,20 +109,23 @@ class Printer:
             plain,
             [_block(f"oneof {oneof.name}", self._option_lines(oneof), fields) for oneof, fields in oneofs],
             [f"extensions {_range(span, MAX_FIELD_NUMBER, 1)}{self._end(span)}" for span in message.extension_range],
-            self._types(message, message.nested_type),
+            self._types(message, nested),
             self._extends(message),
         )
 
+    def _is_map(self, field: Any) -> bool:
+        is_message = field.type == Field.TYPE_MESSAGE
+        return bool(is_message and self._pool.FindMessageTypeByName(field.type_name[1:]).GetOptions().map_entry)
+
     def _field(self, field: Any) -> str:
         kind = type_of(field)
-        target = self._pool.FindMessageTypeByName(kind[1:]) if field.type == Field.TYPE_MESSAGE else None
         is_proto2 = self._file.syntax in ("", "proto2") and not field.HasField("oneof_index")
-        if target and target.GetOptions().map_entry:
+        if self._is_map(field):
             names = [
                 f".{named.full_name}"
                 if (named := part.message_type or part.enum_type)
                 else type_of(Field(type=part.type))
-                for part in target.fields
+                for part in self._pool.FindMessageTypeByName(kind[1:]).fields
             ]
             kind = f"map<{', '.join(names)}>"
         elif field.label != Field.LABEL_OPTIONAL or field.proto3_optional or is_proto2:

@@ -27,7 +27,7 @@ class ProtobufSchema(Schema):
         self._file = file
         self._imports: dict[str, Any] = {}  # each after those that it imports
         file.name = _OWN_NAME
-        for name in file.dependency:
+        for name in dict.fromkeys(file.dependency):
             if name in references:
                 self._imports.update(references[name]._imports)
                 self._imports[name] = renamed = descriptor_pb2.FileDescriptorProto()
@@ -44,7 +44,7 @@ class ProtobufSchema(Schema):
             # Through its text, so that both forms pass the same checks and the stored text always parses.
             try:
                 return cls.parse(cls(parser, references, []).canonical(), references)
-            except (DecodeError, TypeError, KeyError, AttributeError) as error:  # strings that aren't UTF-8 are bytes
+            except (DecodeError, TypeError, LookupError, AttributeError, UnicodeError) as error:
                 raise InvalidSchema(f"the descriptor is damaged: {error}") from None
         return cls(parser.file, references, parser.custom_options)
 
@@ -115,6 +115,8 @@ class ProtobufSchema(Schema):
     def _class(self, indexes: list[int]) -> Any:
         name, messages = self._file.package, self._file.message_type
         for index in indexes:
+            if index < len(messages) and messages[index].options.map_entry:  # the writer doesn't count maps' entries
+                messages = [each for each in messages if not each.options.map_entry]
             if index >= len(messages):
                 raise DoesNotFit(f"the schema has no message at position {indexes}")
             name, messages = f"{name}.{messages[index].name}", messages[index].nested_type
