@@ -12,10 +12,3 @@
 
 Each package's ``__init__.py`` says what its files do. ``setting_names`` keeps an import of the first release working.
 """
-
-import sys
-
-from walrusmq import _NO_WINDOWS
-
-if sys.platform == "win32":
-    raise ImportError(_NO_WINDOWS)

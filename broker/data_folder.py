@@ -8,7 +8,6 @@ from __future__ import annotations
 import base64
 import contextlib
 import errno
-import fcntl
 import json
 import os
 import re
@@ -19,6 +18,7 @@ from pathlib import Path
 from walrusmq.consensus.transport.made_secret import SECRET_NAME
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.saved_text import decode
+from walrusmq.runtime.system import PLAIN, native, set_lock, user_name
 from walrusmq.runtime.whole_files import UNFINISHED, read_file, write_durably
 from walrusmq.segments.restarts.folder_use import USE_FILE, FolderStamps, Restored, add_empty_logs
 from walrusmq.segments.stamps import STAMP_FILE
@@ -146,7 +146,7 @@ class DataFolder:
             self.close()
             raise DataFolderError(
                 f"can't use the data folder {self.path}: {error.strerror or error} "
-                f"(setting data.dir chooses another; user {_user_name()} must be able to write there)"
+                f"(setting data.dir chooses another; user {user_name()} must be able to write there)"
             ) from error
         except DataFolderError:
             self.close()
@@ -210,7 +210,7 @@ class DataFolder:
     def close(self) -> None:
         """Unlock the folder. The lock file stays: removing it would race with the next process that takes it."""
         if self._lock_fd is not None:
-            fcntl.flock(self._lock_fd, fcntl.LOCK_UN)  # a forked process may have a copy of the descriptor
+            set_lock(self._lock_fd, is_locked=False)  # a forked process may have a copy of the descriptor
             os.close(self._lock_fd)
             self._lock_fd = None
 
@@ -259,11 +259,11 @@ class DataFolder:
 
     def _lock(self) -> None:
         path = self.path / LOCK_NAME
-        fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
+        fd = os.open(path, os.O_RDWR | os.O_CREAT | PLAIN, 0o644)
         try:
-            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            set_lock(fd, is_locked=True)
         except OSError as error:
-            holder = os.pread(fd, 32, 0).decode("ascii", "replace").strip()
+            holder = native.pread(fd, 32, 0).decode("ascii", "replace").strip()
             os.close(fd)
             if error.errno not in (errno.EWOULDBLOCK, errno.EACCES):
                 raise
@@ -273,7 +273,7 @@ class DataFolder:
             ) from None
         self._lock_fd = fd
         os.ftruncate(fd, 0)
-        os.pwrite(fd, f"{os.getpid()}\n".encode(), 0)
+        native.pwrite(fd, f"{os.getpid()}\n".encode(), 0)
 
     def _read_identity(self) -> NodeIdentity | None:
         path = str(self.path / IDENTITY_NAME)
@@ -320,16 +320,6 @@ def new_cluster_id() -> str:
         text = base64.urlsafe_b64encode(uuid.uuid4().bytes).decode().rstrip("=")
         if not text.startswith("-"):
             return text
-
-
-def _user_name() -> str:
-    """The name of this process's user, or the uid if it has no name."""
-    import pwd
-
-    try:
-        return pwd.getpwuid(os.geteuid()).pw_name
-    except KeyError:
-        return str(os.geteuid())
 
 
 def _parse_identity(content: bytes, path: str) -> NodeIdentity:

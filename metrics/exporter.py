@@ -6,8 +6,6 @@ Importing this module imports prometheus_client, which takes longer than the res
 from __future__ import annotations
 
 import os
-import resource
-import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
@@ -26,6 +24,7 @@ from prometheus_client.registry import Collector
 
 from walrusmq.metrics.catalogue import Kind, Metric
 from walrusmq.metrics.counters import STARTED_AT_S, Distribution, LabelValues, Metrics, Value
+from walrusmq.runtime.process import peak_bytes_and_max_files
 
 END_OF_OPENMETRICS = b"# EOF\n"
 
@@ -69,12 +68,12 @@ class _PortableProcess(Collector):
     """The metrics of this process where there is no /proc, as on macOS."""
 
     def collect(self) -> Iterable[Family]:
-        peak_bytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
-        max_files, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         yield CounterMetricFamily("process_cpu_seconds_total", "User and system CPU time.", time.process_time())
-        yield GaugeMetricFamily("process_resident_memory_bytes", "The peak of resident memory.", peak_bytes)
         yield GaugeMetricFamily("process_start_time_seconds", "When WalrusMQ was loaded, since 1970.", STARTED_AT_S)
-        yield GaugeMetricFamily("process_max_fds", "The limit on open file descriptors.", max_files)
+        if usage := peak_bytes_and_max_files():
+            peak_bytes, max_files = usage
+            yield GaugeMetricFamily("process_resident_memory_bytes", "The peak of resident memory.", peak_bytes)
+            yield GaugeMetricFamily("process_max_fds", "The limit on open file descriptors.", max_files)
         with suppress(OSError):  # this system doesn't list them, or there is none left to do so
             yield GaugeMetricFamily("process_open_fds", "Open file descriptors.", len(os.listdir("/dev/fd")))
 

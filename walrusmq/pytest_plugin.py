@@ -8,8 +8,6 @@ from typing import TYPE_CHECKING, Any, cast
 
 import pytest
 
-from walrusmq import _NO_WINDOWS
-
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator, Mapping, Sequence
     from importlib.machinery import ModuleSpec
@@ -84,9 +82,7 @@ def walrus_cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
 
 
 def _settings(request: pytest.FixtureRequest) -> Mapping[str, Any]:
-    """The arguments of the test's mark. Fails where no broker can run."""
-    if sys.platform == "win32":
-        pytest.fail(_NO_WINDOWS, pytrace=False)
+    """The arguments of the test's mark."""
     mark = request.node.get_closest_marker("walrus")
     return {} if mark is None else dict(mark.kwargs)
 

@@ -7,7 +7,7 @@ import logging
 from collections import deque
 from collections.abc import Callable
 from functools import cache, lru_cache, partial
-from mmap import MAP_PRIVATE, mmap
+from mmap import mmap
 from struct import Struct
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 
@@ -35,6 +35,7 @@ from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.runtime.address import HostPort, is_loopback
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.sockets import send_unpaced
+from walrusmq.runtime.system import private_memory
 from walrusmq.runtime.tls import channel_binding
 
 if TYPE_CHECKING:
@@ -339,4 +340,4 @@ class Link(asyncio.BufferedProtocol):
 
 def _allocate(size_bytes: int) -> mmap | bytearray:
     """A large buffer is mapped, so that the system clears its pages one by one."""
-    return mmap(-1, size_bytes, MAP_PRIVATE) if size_bytes > LARGEST_POOLED_BYTES else bytearray(size_bytes)
+    return private_memory(size_bytes) if size_bytes > LARGEST_POOLED_BYTES else bytearray(size_bytes)

@@ -12,6 +12,7 @@ from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_he
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.system import PLAIN, native
 from walrusmq.segments.log.abort_files import decode_aborts
 from walrusmq.segments.log.damage import LogPlace, next_whole_batch, scan_in_order
 from walrusmq.segments.log.index_files import Columns, decode_blocks
@@ -54,7 +55,7 @@ def logs_in(folder: Path) -> list[Path]:
 
 class _ReadOnlyFiles(OsFiles):
     def open(self, path: str, /, *, create: bool = False) -> int:
-        return os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        return os.open(path, os.O_RDONLY | PLAIN)
 
 
 def logs_behind_journal(path: Path) -> list[Path]:
@@ -76,7 +77,7 @@ class Inspection:
     def __init__(self, path: Path, fd: int) -> None:
         """``fd`` is the log at ``path``, open for reading."""
         self.path = path
-        self.read = partial(os.pread, fd)
+        self.read = partial(native.pread, fd)
         self.size_bytes = os.fstat(fd).st_size
         self.topic = _contents(path.with_name(TOPIC_NAME_FILE)).decode(errors="replace") or None
         named = parse_folder_name(path.absolute().parent.name)

@@ -15,6 +15,7 @@ from typing import Any, Protocol
 
 from walrusmq.metrics.counters import Metrics
 from walrusmq.protocol.frames import FileRegion
+from walrusmq.runtime.system import native
 
 #: How much one turn of the event loop sends. So a long answer delays others by a millisecond or so.
 MAX_SENT_PER_TURN_BYTES = 1 << 22
@@ -274,7 +275,7 @@ class ResponseWriter:
         size = len(data)
         self._metrics.bytes_sent += size
         try:  # the transport's buffer is empty, or writing would be paused: bypass it
-            sent = 0 if self.is_encrypted else os.write(self._socket_fd, data)
+            sent = 0 if self.is_encrypted else native.write(self._socket_fd, data)
         except BlockingIOError:
             sent = 0
         except OSError as error:
@@ -313,7 +314,7 @@ class ResponseWriter:
     def _read_region(self, region: FileRegion, size: int) -> bytes | None:
         """Take up to ``size`` bytes from the head region; None if its file has lost them, which ends the connection."""
         try:
-            data = os.pread(region.handle.fd, min(region.size, size), region.position)
+            data = native.pread(region.handle.fd, min(region.size, size), region.position)
         except OSError as error:
             region.handle.has_failed = True
             self._client.drop(f"a log file couldn't be read: {error}")

@@ -19,6 +19,7 @@ import stat
 from collections.abc import Collection
 
 from walrusmq.consensus.transport.secret import Role, Secret
+from walrusmq.runtime.system import HAS_OWNERS, PLAIN, WARY
 from walrusmq.runtime.whole_files import UNFINISHED
 
 logger = logging.getLogger("walrusmq.transport")
@@ -46,7 +47,7 @@ class MadeSecret(Secret):
         self._proven: set[tuple[int, Role]] = set()
         with contextlib.suppress(OSError):  # there is none, or it isn't ours and is replaced below
             os.chmod(self.path, OWNER_ONLY)  # a restore or a volume's driver may have opened it to others
-        stored = _read(self.path, owner=os.geteuid())
+        stored = _read(self.path, owner=_owner())
         super().__init__(stored or secrets.token_hex(SECRET_BYTES))
         if stored is None:
             self._store(SECRET_NAME, self._key + b"\n")
@@ -62,7 +63,7 @@ class MadeSecret(Secret):
         """A member trusts only its owner's files: otherwise anybody could pose as a node that is down."""
         if path is None or mark == self.mark(nonce):
             return self
-        text = _read(path, owner=None if is_joining and not self.is_wary else os.geteuid())
+        text = _read(path, owner=None if is_joining and not self.is_wary else _owner())
         return self if text is None else Secret(text)
 
     def adopt(self, other: Secret) -> None:
@@ -91,7 +92,9 @@ class MadeSecret(Secret):
         try:
             with contextlib.suppress(FileNotFoundError):
                 os.unlink(path + UNFINISHED)
-            with open(os.open(path + UNFINISHED, os.O_WRONLY | os.O_CREAT | os.O_EXCL, OWNER_ONLY), "wb") as file:
+            with open(
+                os.open(path + UNFINISHED, os.O_WRONLY | os.O_CREAT | os.O_EXCL | PLAIN, OWNER_ONLY), "wb"
+            ) as file:
                 file.write(content)
                 file.flush()
                 os.fsync(file.fileno())
@@ -100,15 +103,21 @@ class MadeSecret(Secret):
             logger.error("can't write %s, so other nodes may not get in until a restart: %s", path, error.strerror)
 
 
+def _owner() -> int | None:
+    return os.geteuid() if HAS_OWNERS else None
+
+
 def _read(path: str, owner: int | None) -> str | None:
     """The secret in a file that only its owner can read. None for anything else: the path may come from a stranger."""
     if os.path.basename(path) != SECRET_NAME:
         return None
     try:
-        fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)
+        fd = os.open(path, os.O_RDONLY | WARY)
         try:
             facts = os.fstat(fd)
-            is_private = stat.S_ISREG(facts.st_mode) and not facts.st_mode & (stat.S_IRWXG | stat.S_IRWXO)
+            is_private = stat.S_ISREG(facts.st_mode) and not (
+                HAS_OWNERS and facts.st_mode & (stat.S_IRWXG | stat.S_IRWXO)
+            )
             content = os.read(fd, 4 * SECRET_BYTES) if is_private and owner in (None, facts.st_uid) else b""
         finally:
             os.close(fd)

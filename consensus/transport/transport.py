@@ -8,7 +8,6 @@ import os
 import random
 import secrets
 import socket
-import time
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from typing import Any
@@ -35,6 +34,7 @@ from walrusmq.protocol.messages.internal import INTERNAL_API_BY_KEY, Purpose
 from walrusmq.protocol.schema import schema_of
 from walrusmq.runtime.address import Address
 from walrusmq.runtime.backoff import Backoff
+from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.tls.credentials import Credentials
 from walrusmq.runtime.tls.handshakes import TlsDialer
@@ -47,7 +47,7 @@ LINKED = (Purpose.CONTROL, Purpose.REPLICATION, Purpose.BULK)
 
 def _monotonic() -> float:
     """Like ``time.monotonic``, which freezegun replaces, also for a node in a test's process."""
-    return time.clock_gettime(time.CLOCK_MONOTONIC)
+    return perf_counter()
 
 
 class Transport:

@@ -11,5 +11,6 @@
   it is sick, from what the ``watched_files`` have seen. The ``recovery_table`` tells a crash from damage.
 - Clients' regular expressions are ``patterns``, with their ``character_classes``.
 - Network: an ``address``, ``sockets``, and ``tls``.
+- What differs between POSIX and ``windows`` is chosen in ``system``, and in ``wall_time`` for the test kit.
 - Limits: those of the ``process``, a ``fair_share`` for each client, and the ``log_budget`` for floods of lines.
 """

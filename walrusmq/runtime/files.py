@@ -12,7 +12,9 @@ import sys
 from struct import Struct
 from typing import Protocol
 
-OPEN_FLAGS = os.O_RDWR | os.O_CLOEXEC
+from walrusmq.runtime.system import PLAIN, native
+
+OPEN_FLAGS = os.O_RDWR | PLAIN
 FILE_MODE = 0o644
 FOLDER_MODE = 0o755
 BOOT_ID_FILE = "/proc/sys/kernel/random/boot_id"
@@ -103,6 +105,9 @@ def _sync(fd: int, /) -> None:
     os.fsync(fd)
 
 
+if sys.platform == "win32":
+    import shutil
+
 if sys.platform == "darwin":
     from fcntl import F_FULLFSYNC, fcntl
 
@@ -140,8 +145,8 @@ class OsFiles:
     """The real disk. Hot-path calls go straight to the system's functions, with no Python frame in between."""
 
     close = staticmethod(os.close)
-    pread = staticmethod(os.pread)
-    pwrite = staticmethod(os.pwrite)
+    pread = staticmethod(native.pread)
+    pwrite = staticmethod(native.pwrite)
     fdatasync = staticmethod(_sync_data)
     ftruncate = staticmethod(os.ftruncate)
     replace = staticmethod(os.replace)
@@ -150,6 +155,8 @@ class OsFiles:
     exists = staticmethod(os.path.exists)
 
     def open(self, path: str, /, *, create: bool = False) -> int:
+        if sys.platform == "win32":
+            return native.open_shared(path, create=create)
         return os.open(path, OPEN_FLAGS | os.O_CREAT if create else OPEN_FLAGS, FILE_MODE)
 
     def size(self, fd: int, /) -> int:
@@ -175,17 +182,23 @@ class OsFiles:
                 raise
 
     def sync_folder(self, path: str, /) -> None:
-        fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        if sys.platform == "win32":  # it has no such call
+            return
+        fd = os.open(path, os.O_RDONLY | PLAIN)
         try:
             _sync(fd)
         finally:
             os.close(fd)
 
     def free_bytes(self, path: str, /) -> int:
+        if sys.platform == "win32":
+            return shutil.disk_usage(path).free
         found = os.statvfs(path)
         return found.f_bavail * found.f_frsize
 
     def total_bytes(self, path: str, /) -> int:
+        if sys.platform == "win32":
+            return shutil.disk_usage(path).total
         found = os.statvfs(path)
         return found.f_blocks * found.f_frsize
 

@@ -7,9 +7,14 @@ from __future__ import annotations
 
 import contextlib
 import gc
-import resource
 import sys
 import time
+
+if sys.platform != "win32":
+    import resource
+
+#: Windows' ``select`` takes 512 sockets. Half of this limit is for segments, and the rest stays below that.
+WINDOWS_FILES = 1_024
 
 #: More handles than this gain nothing, even where the system has no limit.
 MAX_SEGMENT_FILES = 16_384
@@ -71,12 +76,24 @@ def room_for_connections(segment_files: int) -> int | None:
 
 
 def _limit() -> int | None:
+    if sys.platform == "win32":
+        return WINDOWS_FILES
     soft_limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return None if soft_limit == resource.RLIM_INFINITY else soft_limit
 
 
+def peak_bytes_and_max_files() -> tuple[int, int] | None:
+    """The peak of resident memory, and the limit on open files. None if the system doesn't say."""
+    if sys.platform == "win32":
+        return None
+    peak_bytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
+    return peak_bytes, resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+
+
 def raise_file_limit() -> None:
     """Let this process open as many files as the system allows it: each connection and each segment takes some."""
+    if sys.platform == "win32":
+        return
     soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     for limit in (hard_limit, *FALLBACK_FILE_LIMITS):
         if soft_limit != resource.RLIM_INFINITY and (limit == resource.RLIM_INFINITY or limit > soft_limit):

@@ -167,4 +167,5 @@ def _after_fork() -> None:
         _running.pop()._release_sockets()
 
 
-os.register_at_fork(after_in_child=_after_fork)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_after_fork)

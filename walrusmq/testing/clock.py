@@ -2,22 +2,10 @@
 
 from __future__ import annotations
 
-import ctypes
 import datetime
-import time
 
 from walrusmq.runtime.clock import SystemClock
-
-_Timespec = ctypes.c_long * 2
-_clock_gettime = ctypes.PyDLL(None).clock_gettime
-
-
-def real_now_ms() -> int:
-    """Milliseconds since 1970, from the C library: time-machine replaces each of Python's ways to read them."""
-    now = _Timespec()
-    _clock_gettime(time.CLOCK_REALTIME, now)
-    seconds, nanoseconds = now
-    return int(seconds * 1000 + nanoseconds // 1_000_000)
+from walrusmq.runtime.wall_time import real_now_ms
 
 
 class Clock(SystemClock):

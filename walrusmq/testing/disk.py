@@ -9,6 +9,7 @@ import tempfile
 import weakref
 
 from walrusmq.runtime.files import Buffer, OsFiles
+from walrusmq.runtime.system import native
 
 KILLED = "this broker was killed"
 
@@ -34,7 +35,7 @@ class TemporaryDisk(OsFiles):
 
     def pwrite(self, fd: int, data: Buffer, position: int, /) -> int:  # type: ignore[override]
         self._check()
-        return os.pwrite(fd, data, position)
+        return native.pwrite(fd, data, position)
 
     def ftruncate(self, fd: int, size: int, /) -> None:
         self._check()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.offset_gaps import gaps_of
@@ -13,6 +12,7 @@ from walrusmq.client.records import Record
 from walrusmq.protocol.errors import NotLeaderOrFollower
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.batch import decode_batches
+from walrusmq.runtime.system import native
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.reads.committed_reads import CommittedRead
 from walrusmq.testing.contents import Span, View
@@ -73,6 +73,6 @@ def _bytes_of(region: FileRegion | bytes) -> bytes:
     if isinstance(region, bytes):
         return region
     try:
-        return os.pread(region.handle.fd, region.size, region.position)
+        return native.pread(region.handle.fd, region.size, region.position)
     finally:
         region.handle.unpin()

@@ -1,0 +1,50 @@
+"""What differs between POSIX and Windows. ``native`` has ``pread``, ``pwrite`` and a socket's ``write``."""
+
+from __future__ import annotations
+
+import mmap
+import os
+import sys
+
+#: Whether a file has a uid and a mode that say who can read it.
+HAS_OWNERS = sys.platform != "win32"
+
+if sys.platform == "win32":
+    from walrusmq.runtime import windows
+
+    native = windows
+    PLAIN = os.O_BINARY | os.O_NOINHERIT
+    WARY = PLAIN
+    set_lock = windows.set_lock
+
+    def private_memory(size_bytes: int) -> mmap.mmap:
+        return mmap.mmap(-1, size_bytes)
+
+    def user_name() -> str:
+        return os.environ.get("USERNAME", "unknown")
+
+else:
+    import fcntl
+
+    native = os
+    #: Flags for ``os.open``: bytes as they are, and not for child processes.
+    PLAIN = os.O_CLOEXEC
+    #: Flags for a path that may be a link or a pipe.
+    WARY = os.O_NOFOLLOW | os.O_NONBLOCK
+
+    def set_lock(fd: int, *, is_locked: bool) -> None:
+        """Lock a file for this descriptor alone, or unlock it. Raises OSError at once if another has the lock."""
+        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB if is_locked else fcntl.LOCK_UN)
+
+    def private_memory(size_bytes: int) -> mmap.mmap:
+        """Zeroed memory outside the heap. A shared mapping would take twice as long to free."""
+        return mmap.mmap(-1, size_bytes, mmap.MAP_PRIVATE)
+
+    def user_name() -> str:
+        """The name of this process's user, or the uid if it has no name."""
+        import pwd
+
+        try:
+            return pwd.getpwuid(os.geteuid()).pw_name
+        except KeyError:
+            return str(os.geteuid())
