@@ -4,69 +4,63 @@ from __future__ import annotations
 
 import sys
 
-assert sys.platform == "win32"
+if sys.platform == "win32":  # elsewhere this module is empty
+    import ctypes
+    import msvcrt
+    import os
+    import socket
+    from ctypes.wintypes import DWORD, HANDLE
 
-import ctypes  # noqa: E402
-import msvcrt  # noqa: E402
-import os  # noqa: E402
-import socket  # noqa: E402
-from ctypes.wintypes import DWORD, HANDLE  # noqa: E402
+    READ_AND_WRITE, SHARE_ALL, OPEN_EXISTING, OPEN_ALWAYS, NORMAL = 0xC0000000, 7, 3, 4, 0x80
+    END_OF_FILE = 38
+    #: A locked byte can't be read by others, so it lies beyond the file's content.
+    LOCKED_POSITION = 1 << 30
+    _kernel = ctypes.WinDLL("kernel32", use_last_error=True)
+    _kernel.CreateFileW.restype = HANDLE
 
-READ_AND_WRITE, SHARE_ALL, OPEN_EXISTING, OPEN_ALWAYS, NORMAL = 0xC0000000, 7, 3, 4, 0x80
-END_OF_FILE = 38
-#: A locked byte can't be read by others, so it lies beyond the file's content.
-LOCKED_POSITION = 1 << 30
-_kernel = ctypes.WinDLL("kernel32", use_last_error=True)
-_kernel.CreateFileW.restype = HANDLE
+    class _Overlapped(ctypes.Structure):
+        _fields_ = (("internal", HANDLE * 2), ("position", ctypes.c_uint64), ("event", HANDLE))
 
+    def open_shared(path: str, *, create: bool) -> int:
+        """A binary descriptor for reading and writing, whose file may be renamed or deleted while it is open."""
+        how = OPEN_ALWAYS if create else OPEN_EXISTING
+        handle = _kernel.CreateFileW(os.fspath(path), DWORD(READ_AND_WRITE), SHARE_ALL, None, how, NORMAL, None)
+        if handle == HANDLE(-1).value:
+            code = ctypes.get_last_error()
+            raise OSError(None, ctypes.FormatError(code), path, code)
+        return msvcrt.open_osfhandle(handle, os.O_NOINHERIT)
 
-class _Overlapped(ctypes.Structure):
-    _fields_ = (("internal", HANDLE * 2), ("position", ctypes.c_uint64), ("event", HANDLE))
+    def pread(fd: int, size: int, position: int, /) -> bytes:
+        """Reads at a position in one call: seeking first would race between threads."""
+        buffer, count, at = ctypes.create_string_buffer(size), DWORD(), _Overlapped(position=position)
+        is_read = _kernel.ReadFile(
+            HANDLE(msvcrt.get_osfhandle(fd)), buffer, size, ctypes.byref(count), ctypes.byref(at)
+        )
+        if not is_read and ctypes.get_last_error() != END_OF_FILE:
+            raise ctypes.WinError(ctypes.get_last_error())
+        return ctypes.string_at(buffer, count.value)
 
+    def pwrite(fd: int, data: bytes | bytearray | memoryview, position: int, /) -> int:
+        content, count, at = bytes(data), DWORD(), _Overlapped(position=position)
+        handle = HANDLE(msvcrt.get_osfhandle(fd))
+        if not _kernel.WriteFile(handle, content, len(content), ctypes.byref(count), ctypes.byref(at)):
+            raise ctypes.WinError(ctypes.get_last_error())
+        return count.value
 
-def open_shared(path: str, *, create: bool) -> int:
-    """A binary descriptor for reading and writing, whose file may be renamed or deleted while it is open."""
-    how = OPEN_ALWAYS if create else OPEN_EXISTING
-    handle = _kernel.CreateFileW(os.fspath(path), DWORD(READ_AND_WRITE), SHARE_ALL, None, how, NORMAL, None)
-    if handle == HANDLE(-1).value:
-        code = ctypes.get_last_error()
-        raise OSError(None, ctypes.FormatError(code), path, code)
-    return msvcrt.open_osfhandle(handle, os.O_NOINHERIT)
+    def write(socket_fd: int, data: bytes, /) -> int:
+        """Send on a non-blocking socket, which is no file here."""
+        borrowed = socket.socket(socket.AF_INET, socket.SOCK_STREAM, 0, socket_fd)
+        try:
+            borrowed.setblocking(False)
+            return borrowed.send(data)
+        finally:
+            borrowed.detach()
 
+    def set_lock(fd: int, *, is_locked: bool) -> None:
+        os.lseek(fd, LOCKED_POSITION, os.SEEK_SET)
+        msvcrt.locking(fd, msvcrt.LK_NBLCK if is_locked else msvcrt.LK_UNLCK, 1)
 
-def pread(fd: int, size: int, position: int, /) -> bytes:
-    """Reads at a position in one call: seeking first would race between threads."""
-    buffer, count, at = ctypes.create_string_buffer(size), DWORD(), _Overlapped(position=position)
-    is_read = _kernel.ReadFile(HANDLE(msvcrt.get_osfhandle(fd)), buffer, size, ctypes.byref(count), ctypes.byref(at))
-    if not is_read and ctypes.get_last_error() != END_OF_FILE:
-        raise ctypes.WinError(ctypes.get_last_error())
-    return ctypes.string_at(buffer, count.value)
-
-
-def pwrite(fd: int, data: bytes | bytearray | memoryview, position: int, /) -> int:
-    content, count, at = bytes(data), DWORD(), _Overlapped(position=position)
-    handle = HANDLE(msvcrt.get_osfhandle(fd))
-    if not _kernel.WriteFile(handle, content, len(content), ctypes.byref(count), ctypes.byref(at)):
-        raise ctypes.WinError(ctypes.get_last_error())
-    return count.value
-
-
-def write(socket_fd: int, data: bytes, /) -> int:
-    """Send on a non-blocking socket, which is no file here."""
-    borrowed = socket.socket(socket.AF_INET, socket.SOCK_STREAM, 0, socket_fd)
-    try:
-        borrowed.setblocking(False)
-        return borrowed.send(data)
-    finally:
-        borrowed.detach()
-
-
-def set_lock(fd: int, *, is_locked: bool) -> None:
-    os.lseek(fd, LOCKED_POSITION, os.SEEK_SET)
-    msvcrt.locking(fd, msvcrt.LK_NBLCK if is_locked else msvcrt.LK_UNLCK, 1)
-
-
-def real_now_ms() -> int:
-    ticks = ctypes.c_uint64()  # of 100 ns, since 1601
-    _kernel.GetSystemTimePreciseAsFileTime(ctypes.byref(ticks))
-    return ticks.value // 10_000 - 11_644_473_600_000
+    def real_now_ms() -> int:
+        ticks = ctypes.c_uint64()  # of 100 ns, since 1601
+        _kernel.GetSystemTimePreciseAsFileTime(ctypes.byref(ticks))
+        return ticks.value // 10_000 - 11_644_473_600_000

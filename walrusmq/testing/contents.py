@@ -17,8 +17,8 @@ from walrusmq.client.isolation import IsolationLevel, isolation_of
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import HeadersLike, Record
 from walrusmq.runtime.clock import perf_counter
+from walrusmq.runtime.wall_time import real_now_ms
 from walrusmq.testing.broker_thread import Forked
-from walrusmq.testing.clock import real_now_ms
 
 __tracebackhide__ = True
 
