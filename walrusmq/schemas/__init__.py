@@ -4,6 +4,8 @@
 - ``framing`` is how a record names its schema.
 - ``formats`` finds a format's class by its name, and says what to install if a library is missing.
 - ``limits`` has the limits on size, depth and steps that all formats share.
+- ``json_text`` reads and prints the JSON in which two of the formats are written.
+- ``avro`` is the Avro format.
 - ``protobuf`` is the Protobuf format.
 
 Importing this package imports no format's library.

@@ -1,8 +1,45 @@
 """The limits that all formats share."""
 
+from collections.abc import Iterable
+from itertools import islice
+
+from walrusmq.schemas.schema import Problem
+
 MAX_SCHEMA_BYTES = 1024 * 1024
 """The size of one schema's text, in UTF-8."""
 MAX_DEPTH = 100
 """How deeply a schema or a value may nest."""
 MAX_STEPS = 1_000_000
 """How many parts of schemas or values one call may visit."""
+MAX_PROBLEMS = 50
+"""How many problems one comparison reports."""
+
+
+class LimitExceeded(Exception):
+    """A walk went too deep or took too long. Each format turns this into the error that its contract names."""
+
+
+class Budget:
+    """The steps that one call has left."""
+
+    __slots__ = ("_left", "_steps")
+
+    def __init__(self, steps: int = MAX_STEPS) -> None:
+        self._left = self._steps = steps
+
+    def spend(self, steps: int = 1, *, depth: int = 0) -> None:
+        """Raises ``LimitExceeded`` once the steps are used up, or if ``depth`` is too great."""
+        self._left -= steps
+        if self._left < 0:
+            raise LimitExceeded(f"it takes more than {self._steps:,} steps")
+        if depth > MAX_DEPTH:
+            raise LimitExceeded(f"it nests more than {MAX_DEPTH} levels deep")
+
+
+def first_problems(problems: Iterable[Problem], root: str) -> list[Problem]:
+    """The first few problems of a comparison. One that exceeds a limit proves nothing, which is a problem too."""
+    try:
+        return list(islice(problems, MAX_PROBLEMS))
+    except LimitExceeded as error:
+        way_out = "Simplify the schemas, or set the subject's level to NONE."
+        return [Problem("TOO_COMPLEX", root, f"The comparison was given up, because {error}.", way_out)]

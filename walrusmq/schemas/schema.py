@@ -39,6 +39,11 @@ class Schema(ABC):
     def parse(cls, text: str, references: Mapping[str, Self]) -> Self:
         """``references`` has the schemas that the text may name, by that name. Raises ``InvalidSchema``."""
 
+    @classmethod
+    def parse_stored(cls, text: str, references: Mapping[str, Self]) -> Self:
+        """Like ``parse``, for a text that some registry has accepted. It overlooks what older registries overlooked."""
+        return cls.parse(text, references)
+
     @abstractmethod
     def canonical(self, *, normalize: bool = False) -> str:
         """The text that a registry stores and compares."""

@@ -1,0 +1,91 @@
+"""Avro's rules of schema resolution. As in Confluent's registry, namespaces and logical types don't count."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import cache
+
+from avro.compatibility import ReaderWriterCompatibilityChecker, SchemaCompatibilityType
+from avro.schema import PrimitiveSchema
+
+from walrusmq.schemas.avro.model import NO_DEFAULT, PRIMITIVES, Field, Type
+from walrusmq.schemas.limits import Budget
+from walrusmq.schemas.schema import Problem
+
+_NEW_FIELD = "Keep the type, or add a field of another name with a default."
+
+
+class Comparison:
+    """Compares two schemas. Each pair of records is looked at once, which ends cycles and keeps the work small."""
+
+    def __init__(self) -> None:
+        self._seen: set[tuple[Type, Type]] = set()
+        self._budget = Budget()
+
+    def problems(self, reader: Type, writer: Type, path: str, depth: int = 0) -> Iterator[Problem]:
+        self._budget.spend(depth=depth)
+        if writer.kind == "union":
+            for branch in writer.members:
+                yield from self.problems(reader, branch, path, depth)
+        elif reader.kind == "union":
+            yield from self._union(reader, writer, path, depth)
+        elif reader.kind != writer.kind:
+            if not _is_promoted(reader.kind, writer.kind):
+                reason = f"The reader's {reader} can't read the writer's {writer}."
+                yield Problem("TYPE_MISMATCH", path, reason, f"Use a union of both types. {_NEW_FIELD}")
+        elif reader.members:
+            yield from self.problems(reader.members[0], writer.members[0], f"{path}[]", depth + 1)
+        elif reader.full_name and (reader, writer) not in self._seen:
+            self._seen.add((reader, writer))
+            yield from self._named(reader, writer, path, depth)
+
+    def _union(self, reader: Type, writer: Type, path: str, depth: int) -> Iterator[Problem]:
+        """Judges the branch that a reader would take: libraries choose it by name and kind, not by its fields."""
+        self._budget.spend(len(reader.members) // 8)
+        alike = [branch for branch in reader.members if branch.kind == writer.kind]
+        chosen = [branch for branch in alike if branch.full_name == writer.full_name]
+        chosen = chosen or [branch for branch in alike if self._has_name_of(branch, writer)]
+        if chosen:
+            yield from self.problems(chosen[0], writer, path, depth)
+        elif not any(_is_promoted(branch.kind, writer.kind) for branch in reader.members):
+            reason = f"The reader's union {reader} has no branch for the writer's {writer}."
+            yield Problem("MISSING_UNION_BRANCH", path, reason, f"Keep {writer.label} in the reader's union.")
+
+    def _has_name_of(self, reader: Type, writer: Type) -> bool:
+        self._budget.spend(1 + len(reader.aliases) // 8)
+        return reader.name == writer.name or writer.full_name in reader.aliases
+
+    def _named(self, reader: Type, writer: Type, path: str, depth: int) -> Iterator[Problem]:
+        if not self._has_name_of(reader, writer):
+            reason = f"The reader's {reader} has another name than the writer's {writer}."
+            way_out = f'Keep the name, or give the reader "aliases": ["{writer.full_name}"].'
+            yield Problem("NAME_MISMATCH", path, reason, way_out)
+        if reader.size != writer.size:
+            reason = f"The reader's {reader} has {reader.size} bytes, and the writer's has {writer.size}."
+            yield Problem("FIXED_SIZE_MISMATCH", path, reason, _NEW_FIELD)
+        self._budget.spend((len(reader.symbols) + len(writer.symbols)) // 8)
+        if reader.default_symbol is None and (missing := sorted(set(writer.symbols) - set(reader.symbols))):
+            reason = f"The reader's {reader} lacks {', '.join(missing[:8])}{', ...' if missing[8:] else ''}."
+            way_out = 'Keep the symbols the same, or give the reader\'s enum a "default".'
+            yield Problem("MISSING_ENUM_SYMBOLS", path, reason, way_out)
+        for field in reader.fields.values():
+            yield from self._field(field, writer, f"{path}.{field.name}", depth)
+
+    def _field(self, field: Field, writer: Type, path: str, depth: int) -> Iterator[Problem]:
+        self._budget.spend(1 + len(field.aliases))
+        written = [writer.fields[name] for name in (field.name, *field.aliases) if name in writer.fields]
+        if written:
+            yield from self.problems(field.type, written[0].type, path, depth + 1)
+        elif field.default is NO_DEFAULT:
+            reason = f"The reader's field {field.name} has no default, and the writer's schema lacks it."
+            way_out = 'Give the field a "default". If it was renamed, list the other name in its "aliases".'
+            yield Problem("READER_FIELD_MISSING_DEFAULT_VALUE", path, reason, way_out)
+
+
+@cache
+def _is_promoted(reader_kind: str, writer_kind: str) -> bool:
+    if reader_kind not in PRIMITIVES or writer_kind not in PRIMITIVES:
+        return False
+    reader, writer = PrimitiveSchema(reader_kind), PrimitiveSchema(writer_kind)
+    verdict = ReaderWriterCompatibilityChecker().get_compatibility(reader, writer)
+    return verdict.compatibility is SchemaCompatibilityType.compatible

@@ -1,0 +1,190 @@
+"""Checks an Avro schema's text, and builds its types."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from walrusmq.schemas import json_text
+from walrusmq.schemas.avro.encoder import Encoder, Form
+from walrusmq.schemas.avro.model import NO_DEFAULT, PRIMITIVES, Field, Misfit, Type
+from walrusmq.schemas.json_text import shown
+from walrusmq.schemas.limits import LimitExceeded
+from walrusmq.schemas.schema import InvalidSchema
+
+MAX_NAME_CHARACTERS = 1000
+"""A namespace is repeated in each full name, so a long one would multiply."""
+
+_TYPE_KEYS = {"type", "name", "namespace", "doc", "aliases", "fields", "symbols", "size", "items", "values"}
+_FIELD_KEYS = {"name", "type", "doc", "default", "order", "aliases"}
+_NAME = re.compile(r"[^\W\d]\w*")  # Java takes the letters of any script.
+_STRING_OR_COMMENT = re.compile(r'"(?:[^"\\]|\\.)*+"?|//[^\r\n]*|/\*.*?(?:\*/|\Z)', re.DOTALL)
+
+
+def _blank_comment(found: re.Match[str]) -> str:
+    """Java's parser allows comments. Blanks in their place keep the lines and columns of errors right."""
+    is_kept = found[0].startswith('"') or (found[0].startswith("/*") and not found[0].endswith("*/"))
+    return found[0] if is_kept else re.sub(r"[^\n]", " ", found[0])
+
+
+class Parser:
+    """Parses one text. Unless strict, it lets odd names and bad defaults pass, as older registries did."""
+
+    def __init__(self, referenced: Mapping[str, Type], *, is_strict: bool) -> None:
+        self.named = dict(referenced)
+        """All named types so far, by full name."""
+        self._is_strict = is_strict
+        self._with_defaults: list[tuple[str, Field]] = []
+
+    def parse(self, text: str) -> Type:
+        json_text.check_size(text)
+        root = self._type(json_text.read_schema(_STRING_OR_COMMENT.sub(_blank_comment, text)), "", "The schema")
+        if self._is_strict:
+            self._check_defaults()
+        return root
+
+    def _check_defaults(self) -> None:
+        encoder = Encoder(Form.DEFAULT)
+        for where, field in self._with_defaults:
+            try:
+                encoder.write(field.type, field.default)
+            except Misfit as misfit:
+                raise InvalidSchema(f"{where} has a bad {misfit.message('default')}") from None
+            except LimitExceeded as error:
+                raise InvalidSchema(f"{where} has a bad default: {error}.") from None
+
+    def _type(self, node: Any, namespace: str, where: str) -> Type:
+        if isinstance(node, str):
+            return Type(node) if node in PRIMITIVES else self._look_up(node, namespace, where)
+        if isinstance(node, list):
+            return self._union(node, namespace, where)
+        if not isinstance(node, dict):
+            raise InvalidSchema(f'{where} has {shown(node)} where a type belongs, such as "string" or "null".')
+        kind = _required(node, "type", str, where)
+        extras = {key: value for key, value in node.items() if key not in _TYPE_KEYS}
+        if kind in PRIMITIVES:
+            return Type(kind, extras=extras)
+        if kind in ("array", "map"):
+            member = _required(node, "items" if kind == "array" else "values", object, where)
+            return Type(kind, extras=extras, members=(self._type(member, namespace, where),))
+        if kind not in ("record", "error", "enum", "fixed"):
+            return self._look_up(kind, namespace, where)
+        named = self._declare(node, namespace, where)
+        named.extras = extras
+        {"record": self._fill_record, "enum": self._fill_enum, "fixed": self._fill_fixed}[named.kind](named, node)
+        return named
+
+    def _look_up(self, name: str, namespace: str, where: str) -> Type:
+        found = self.named.get(_qualified(name, namespace)) or self.named.get(name)
+        if found is None:
+            raise InvalidSchema(
+                f"{where} has the unknown type {shown(name)}. Use one of {', '.join(PRIMITIVES)}, "
+                "define the type before its first use, or add a reference to its schema."
+            )
+        return found
+
+    def _union(self, node: list[Any], namespace: str, where: str) -> Type:
+        if any(isinstance(branch, list) for branch in node):
+            raise InvalidSchema(f"{where} has a union directly inside a union. Merge them.")
+        branches = tuple([self._type(branch, namespace, where) for branch in node])
+        _refuse_repeats((branch.label for branch in branches), f"{where} has a union with the type")
+        return Type("union", members=branches)
+
+    def _declare(self, node: dict[str, Any], namespace: str, where: str) -> Type:
+        if node.get("namespace") is not None:
+            namespace = _required(node, "namespace", str, where)
+        full_name = _qualified(_required(node, "name", str, where), namespace)
+        self._check_name(full_name, where, full_name.split("."))
+        if full_name in PRIMITIVES:
+            raise InvalidSchema(f"{where} names a type {full_name!r}, like a primitive. Choose another name.")
+        if full_name in self.named:
+            raise InvalidSchema(f"{where} defines {shown(full_name)} again. Give only its name here.")
+        is_error = node["type"] == "error"
+        named = Type("record" if is_error else node["type"], full_name, doc=_doc(node), is_error=is_error)
+        named.aliases = tuple(dict.fromkeys(_qualified(alias, named.namespace) for alias in _aliases(node, full_name)))
+        self.named[full_name] = named
+        return named
+
+    def _fill_record(self, record: Type, node: dict[str, Any]) -> None:
+        for entry in _required(node, "fields", list, record.name):
+            if not isinstance(entry, dict):
+                raise InvalidSchema(f'{record.name} has {shown(entry)} as a field. Write {{"name": ..., "type": ...}}.')
+            name = _required(entry, "name", str, f"A field of {record.name}")
+            self._check_name(name, record.name, [name])
+            if name in record.fields:
+                raise InvalidSchema(f"{record.name} has the field {shown(name)} twice.")
+            record.fields[name] = self._field(entry, record.namespace, f"{record.name}.{name}")
+
+    def _field(self, node: dict[str, Any], namespace: str, where: str) -> Field:
+        order = node.get("order", "ascending")
+        if not isinstance(order, str) or order.lower() not in ("ascending", "descending", "ignore"):
+            raise InvalidSchema(f"{where} has the order {shown(order)}. Use ascending, descending or ignore.")
+        field = Field(
+            name=node["name"],
+            type=self._type(_required(node, "type", object, where), namespace, where),
+            default=node.get("default", NO_DEFAULT),
+            doc=_doc(node),
+            order=order.lower(),
+            aliases=_aliases(node, where),
+            extras={key: value for key, value in node.items() if key not in _FIELD_KEYS},
+        )
+        if field.default is not NO_DEFAULT:
+            self._with_defaults.append((where, field))
+        return field
+
+    def _fill_enum(self, enum: Type, node: dict[str, Any]) -> None:
+        enum.symbols = tuple(_required(node, "symbols", list, enum.name))
+        for symbol in enum.symbols:
+            if not isinstance(symbol, str):
+                raise InvalidSchema(f"{enum.name} has the symbol {shown(symbol)}, which is no string.")
+            self._check_name(symbol, enum.name, [symbol])
+        _refuse_repeats(enum.symbols, f"{enum.name} has the symbol")
+        enum.default_symbol = enum.extras.pop("default", None)
+        if enum.default_symbol is not None and enum.default_symbol not in enum.symbols:
+            raise InvalidSchema(f"{enum.name} has the default {shown(enum.default_symbol)}, which is not a symbol.")
+
+    def _fill_fixed(self, fixed: Type, node: dict[str, Any]) -> None:
+        fixed.size = _required(node, "size", int, fixed.name)
+        if isinstance(fixed.size, bool) or not 0 <= fixed.size < 2**31:
+            raise InvalidSchema(f"{fixed.name} has the size {shown(fixed.size)}. Give a number of bytes.")
+
+    def _check_name(self, name: str, where: str, parts: list[str]) -> None:
+        if len(name) > MAX_NAME_CHARACTERS:
+            raise InvalidSchema(f"{where} has a name of more than {MAX_NAME_CHARACTERS} characters: {shown(name)}")
+        if not (all(map(_NAME.fullmatch, parts)) if self._is_strict else parts[-1] and name.isprintable()):
+            raise InvalidSchema(
+                f"{where} has the name {shown(name)}. Use only letters, digits and _, and don't begin with a digit."
+            )
+
+
+def _qualified(name: str, namespace: str) -> str:
+    return name.removeprefix(".") if "." in name or not namespace else f"{namespace}.{name}"
+
+
+def _required(node: dict[str, Any], key: str, kind: type, where: str) -> Any:
+    if key not in node:
+        raise InvalidSchema(f'{where} lacks "{key}".')
+    if not isinstance(node[key], kind):
+        wanted = {str: "a string", list: "an array", int: "a whole number"}[kind]
+        raise InvalidSchema(f'{where} has {shown(node[key])} as "{key}", where {wanted} belongs.')
+    return node[key]
+
+
+def _doc(node: dict[str, Any]) -> str | None:
+    doc = node.get("doc")
+    return doc if isinstance(doc, str) else None
+
+
+def _aliases(node: dict[str, Any], where: str) -> tuple[str, ...]:
+    aliases = node.get("aliases", [])
+    if not isinstance(aliases, list) or not all(isinstance(alias, str) for alias in aliases):
+        raise InvalidSchema(f'{where} needs an array of strings as "aliases".')
+    return tuple(dict.fromkeys(aliases))
+
+
+def _refuse_repeats(names: Iterable[str], lead: str) -> None:
+    for name, count in Counter(names).items():
+        if count > 1:
+            raise InvalidSchema(f"{lead} {shown(name)} twice.")

@@ -1,0 +1,60 @@
+"""Avro behind the contract that all formats share."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Self
+
+from walrusmq.schemas.avro.compatibility import Comparison
+from walrusmq.schemas.avro.decoder import Decoder
+from walrusmq.schemas.avro.encoder import Encoder, Form
+from walrusmq.schemas.avro.model import Misfit, Type
+from walrusmq.schemas.avro.parser import Parser
+from walrusmq.schemas.avro.printer import Printer
+from walrusmq.schemas.limits import LimitExceeded, first_problems
+from walrusmq.schemas.schema import DoesNotFit, Problem, Schema
+
+
+class AvroSchema(Schema):
+    """An Avro schema. It may use every named type of its references, and of theirs, whatever the references' names."""
+
+    def __init__(self, text: str, references: Mapping[str, Self], *, is_strict: bool) -> None:
+        self._referenced: dict[str, Type] = {}
+        for reference in references.values():
+            self._referenced |= reference._named
+        parser = Parser(self._referenced, is_strict=is_strict)
+        self._root = parser.parse(text)
+        self._named: dict[str, Type] = parser.named
+        self._path = self._root.name or "value"
+
+    @classmethod
+    def parse(cls, text: str, references: Mapping[str, Self]) -> Self:
+        return cls(text, references, is_strict=True)
+
+    @classmethod
+    def parse_stored(cls, text: str, references: Mapping[str, Self]) -> Self:
+        return cls(text, references, is_strict=False)
+
+    def canonical(self, *, normalize: bool = False) -> str:
+        return Printer(self._referenced, normalize=normalize).text(self._root)
+
+    def problems(self, writer: Self) -> list[Problem]:
+        return first_problems(Comparison().problems(self._root, writer._root, self._path), self._path)
+
+    def encode(self, value: Any, *, as_json: bool = False) -> bytes:
+        encoder = Encoder(Form.JSON if as_json else Form.PYTHON)
+        try:
+            encoder.write(self._root, value)
+        except Misfit as misfit:
+            raise DoesNotFit(misfit.message(self._path)) from None
+        except LimitExceeded as error:
+            raise DoesNotFit(f"{self._path}: {error}.") from None
+        return encoder.buffer.getvalue()
+
+    def decode(self, data: bytes, *, as_json: bool = False) -> Any:
+        try:
+            return Decoder(data, as_json=as_json).read_all(self._root)
+        except Misfit as misfit:
+            raise DoesNotFit(misfit.message(self._path)) from None
+        except LimitExceeded as error:
+            raise DoesNotFit(f"{self._path}: {error}.") from None
