@@ -178,3 +178,18 @@ def test_a_compatible_reader_gets_every_field_that_it_shares_with_the_writer():
         read = reader.decode(writer.encode(value))
         assert {name for name in read if read[name]} == set(value), (old, new)
     assert 100 < compatible < 600
+
+
+def test_names_are_short_unless_normalized_or_hidden():
+    schema = parse("""syntax = "proto3"; package sea; import "google/type/date.proto"; message Port {} message string {}
+        message Tide { .sea.Port a = 1; .sea.Tide.Port b = 2; google.type.Date c = 3; .sea.string d = 4;
+        message Port {} }""")
+    assert "  sea.Port a = 1;\n  Port b = 2;\n  google.type.Date c = 3;\n  sea.string d = 4;\n" in schema.canonical()
+    assert "  .sea.Tide.Port b = 2;\n" in schema.canonical(normalize=True)
+    assert parse(schema.canonical()).serialized() == schema.serialized()
+
+
+def test_a_delimited_message_is_another_kind():
+    text = 'edition = "2023"; {} message T {{ T a = 1; }}'
+    (problem,) = parse(text.format("option features.message_encoding = DELIMITED;")).problems(parse(text.format("")))
+    assert (problem.field, problem.rule) == ("T.a", "FIELD_KIND_CHANGED")

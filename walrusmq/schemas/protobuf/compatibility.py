@@ -27,6 +27,7 @@ def problems(readers: list[Any], writers: list[Any]) -> Iterator[Problem]:
         yield Problem("PACKAGE_CHANGED", "package", reason, "Keep the package, or use a new subject.")
         return
     ours, theirs = ({name: each for file in files for name, each in messages_of(file)} for files in (readers, writers))
+    our_delimited, their_delimited = _delimited(readers), _delimited(writers)
     pairs = [(name, name) for name, message in messages_of(writers[-1]) if not message.options.map_entry]
     seen = set(pairs)
     for our_name, their_name in pairs:  # grows as fields lead to maps and to imported messages
@@ -51,11 +52,25 @@ def problems(readers: list[Any], writers: list[Any]) -> Iterator[Problem]:
                 pair = new.type_name, old.type_name
                 if pair[0] != pair[1] and not (ours[pair[0]].options.map_entry and theirs[pair[1]].options.map_entry):
                     yield Problem("FIELD_NAMED_TYPE_CHANGED", where, change, _NEW_NUMBER)
+                elif ((our_name, number) in our_delimited) != ((their_name, number) in their_delimited):
+                    yield Problem("FIELD_KIND_CHANGED", where, "only one side encodes it as DELIMITED", _NEW_NUMBER)
                 elif pair not in seen:
                     seen.add(pair)
                     pairs.append(pair)
             elif old.label == Field.LABEL_REPEATED != new.label and old.type not in _ALIKE[-1]:
                 yield Problem("FIELD_NUMERIC_LABEL_CHANGED", where, "only the writer repeats this number", _NEW_NUMBER)
+
+
+def _delimited(files: list[Any]) -> set[tuple[str, int]]:
+    """The fields, by message and number, for which an edition's feature puts an end mark in place of a length."""
+    return {
+        (name, field.number)
+        for file in files
+        for name, message in messages_of(file)
+        for field in message.field
+        if (field.options.features.message_encoding or file.options.features.message_encoding)
+        == file.options.features.DELIMITED
+    }
 
 
 def _is_required(field: Any) -> bool:

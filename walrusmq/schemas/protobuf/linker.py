@@ -9,7 +9,7 @@ from typing import Any
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format
 
-from walrusmq.schemas.protobuf.parser import Field, Parser
+from walrusmq.schemas.protobuf.parser import KEYWORDS, Field, Parser
 from walrusmq.schemas.schema import InvalidSchema
 
 MAX_NAME_LENGTH = 511
@@ -72,52 +72,72 @@ def _scopes(file: Any) -> list[tuple[str, Any]]:
     return [(_root(file), file), *messages_of(file)]
 
 
-def link(file: Any, imports: dict[str, Any], custom_options: list[tuple[Any, str, str, str]]) -> Any:
-    """Completes ``file`` in place, and returns a pool of its own that holds it and its imports."""
-    symbols: dict[str, Any] = {}  # a message's or enum's field type, "extension" or "package"
-    for each in (*imports.values(), file):
-        package = _root(each)
-        if len(package) > MAX_NAME_LENGTH + 1:
-            raise InvalidSchema(f"the package's name is longer than {MAX_NAME_LENGTH} characters")
-        while package:
-            symbols[package] = "package"
-            package = package.rpartition(".")[0]
-        for scope, owner in _scopes(each):
-            if owner is not each:
-                symbols[scope] = Field.TYPE_MESSAGE
-            symbols.update({f"{scope}.{enum.name}": Field.TYPE_ENUM for enum in owner.enum_type})
-            symbols.update({f"{scope}.{field.name}": "extension" for field in owner.extension})
+class Names:
+    """The names that a file and its imports define. Full names and scopes begin with a dot."""
 
-    def resolve(name: str, scope: str, *kinds: Any) -> str:
-        full, outer = name, scope
-        if not name.startswith("."):
-            first = name.partition(".")[0]
-            passed_over = (None,) if "extension" in kinds else (None, "extension", "package" if first == name else None)
-            while outer and symbols.get(f"{outer}.{first}") in passed_over:
-                outer = outer.rpartition(".")[0]
-            full = f"{outer}.{name}"
-        if symbols.get(full) not in kinds:
+    def __init__(self, file: Any, imports: dict[str, Any]) -> None:
+        self._root = _root(file)
+        self.kinds: dict[str, Any] = {}  # a message's or enum's field type, "extension" or "package"
+        for each in (*imports.values(), file):
+            package = _root(each)
+            if len(package) > MAX_NAME_LENGTH + 1:
+                raise InvalidSchema(f"the package's name is longer than {MAX_NAME_LENGTH} characters")
+            while package:
+                self.kinds[package] = "package"
+                package = package.rpartition(".")[0]
+            for scope, owner in _scopes(each):
+                if owner is not each:
+                    self.kinds[scope] = Field.TYPE_MESSAGE
+                self.kinds.update({f"{scope}.{enum.name}": Field.TYPE_ENUM for enum in owner.enum_type})
+                self.kinds.update({f"{scope}.{field.name}": "extension" for field in owner.extension})
+
+    def resolve(self, name: str, scope: str, *kinds: Any) -> str:
+        """The full name of what ``name`` means in a scope. Raises ``InvalidSchema`` unless it is of these kinds."""
+        full = self._find(name, scope, is_type="extension" not in kinds)
+        if self.kinds.get(full) not in kinds:
             raise InvalidSchema(f"{name!r} is not defined, in {scope[1:] or 'the file'}")
         return full
 
+    def short(self, full: str, scope: str) -> str:
+        """A type's name as people write it: as short as may be within the package, and otherwise with its package."""
+        parts = full.split(".")
+        shortest = len(parts) - 1 if full.startswith(f"{self._root}.") else 1
+        for start in range(shortest, 0, -1):
+            name = ".".join(parts[start:])
+            if parts[start] not in KEYWORDS and self._find(name, scope, is_type=True) == full:
+                return name
+        return full
+
+    def _find(self, name: str, scope: str, *, is_type: bool) -> str:
+        if name.startswith("."):
+            return name
+        first = name.partition(".")[0]
+        passed_over = (None, "extension", "package" if first == name else None) if is_type else (None,)
+        while scope and self.kinds.get(f"{scope}.{first}") in passed_over:
+            scope = scope.rpartition(".")[0]
+        return f"{scope}.{name}"
+
+
+def link(file: Any, imports: dict[str, Any], names: Names, custom_options: list[tuple[Any, str, str, str]]) -> Any:
+    """Completes ``file`` in place, and returns a pool of its own that holds it and its imports."""
     for scope, owner in _scopes(file):
         for field in (*getattr(owner, "field", ()), *owner.extension):
             if field.type == Field.TYPE_GROUP:
                 raise InvalidSchema(f"{field.name!r}: groups aren't supported: use a nested message")
             if field.type_name:
-                field.type_name = resolve(field.type_name, scope, Field.TYPE_MESSAGE, Field.TYPE_ENUM)
-                field.type = symbols[field.type_name]
+                field.type_name = names.resolve(field.type_name, scope, Field.TYPE_MESSAGE, Field.TYPE_ENUM)
+                field.type = names.kinds[field.type_name]
             if field.extendee:
-                field.extendee = resolve(field.extendee, scope, Field.TYPE_MESSAGE)
+                field.extendee = names.resolve(field.extendee, scope, Field.TYPE_MESSAGE)
     for method in (method for service in file.service for method in service.method):
-        method.input_type = resolve(method.input_type, _root(file), Field.TYPE_MESSAGE)
-        method.output_type = resolve(method.output_type, _root(file), Field.TYPE_MESSAGE)
+        method.input_type = names.resolve(method.input_type, _root(file), Field.TYPE_MESSAGE)
+        method.output_type = names.resolve(method.output_type, _root(file), Field.TYPE_MESSAGE)
     pool: Any = descriptor_pool.DescriptorPool()
     try:
         for each in (*imports.values(), file):
             pool.AddSerializedFile(each.SerializeToString())
         for options, scope, name, rest in custom_options:
-            extension = resolve(name, f"{_root(file)}.{scope}".rstrip("."), "extension")
+            extension = names.resolve(name, f"{_root(file)}.{scope}".rstrip("."), "extension")
             known = with_extensions(type(options)(), pool)
             text_format.Merge(f"[{extension[1:]}]{rest}", known, descriptor_pool=pool)
             options.MergeFromString(known.SerializePartialToString())

@@ -19,6 +19,12 @@ SCALARS = {
     for name, number in Field.Type.items()
     if name not in ("TYPE_GROUP", "TYPE_MESSAGE", "TYPE_ENUM")
 }
+KEYWORDS = {
+    *SCALARS,
+    *("enum", "extend", "extensions", "group", "map", "message", "oneof", "option"),
+    *("optional", "repeated", "required", "reserved", "stream"),
+}
+"""A type's name can't begin with one of these, except after a dot."""
 _TOKEN = re.compile(
     r"""(\s+|//[^\r\n]*|/\*.*?\*/)|[A-Za-z_]\w*|\.?\d(?:[eE][+-]|[\w.])*"""
     r"""|"(?:[^"\\\n]|\\.)*+"|'(?:[^'\\\n]|\\.)*+'|[-+=;:,.(){}<>\[\]]""",

@@ -1,4 +1,4 @@
-"""Prints a linked descriptor. Type names are always in full, so that text and descriptor print alike."""
+"""Prints a linked descriptor. Type names don't depend on how they were written, so both forms print alike."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 from google.protobuf import text_encoding, text_format
 
-from walrusmq.schemas.protobuf.linker import with_extensions
+from walrusmq.schemas.protobuf.linker import Names, with_extensions
 from walrusmq.schemas.protobuf.parser import MAX_ENUM_NUMBER, MAX_FIELD_NUMBER, Field
 
 
@@ -33,8 +33,10 @@ def _range(span: Any, highest: int, past_end: int) -> str:
 class Printer:
     """Prints one file. Messages keep their order, since records name them by position."""
 
-    def __init__(self, file: Any, pool: Any, normalize: bool) -> None:
+    def __init__(self, file: Any, pool: Any, names: Names, normalize: bool) -> None:
         self._file, self._pool, self._normalize = file, pool, normalize
+        self._names = names
+        self._scope = f".{file.package}" if file.package else ""
 
     def text(self) -> str:
         file = self._file
@@ -47,6 +49,9 @@ class Printer:
         sections = [head, sorted(imports) if self._normalize else imports, self._option_lines(file)]
         sections += [self._types(file, file.message_type), self._extends(file), [*map(self._service, file.service)]]
         return "\n\n".join("\n".join(section) for section in sections if section) + "\n"
+
+    def _name(self, kind: str) -> str:
+        return self._names.short(kind, self._scope) if kind.startswith(".") and not self._normalize else kind
 
     def _ordered(self, numbered: Any) -> list[Any]:
         return sorted(numbered, key=lambda each: each.number) if self._normalize else list(numbered)
@@ -91,6 +96,7 @@ class Printer:
         return [f"reserved {item};" for item in items]
 
     def _message(self, message: Any) -> str:
+        outer, self._scope = self._scope, f"{self._scope}.{message.name}"
         plain: list[str] = []
         members: dict[int, list[str]] = {}
         entries = {each.name for each in message.nested_type if each.options.map_entry}
@@ -102,7 +108,7 @@ class Printer:
             is_member = field.HasField("oneof_index") and not field.proto3_optional
             (members.setdefault(field.oneof_index, []) if is_member else plain).append(self._field(field))
         oneofs = [(message.oneof_decl[index], fields) for index, fields in members.items()]
-        return _block(
+        printed = _block(
             f"message {message.name}",
             self._reserved(message, MAX_FIELD_NUMBER, 1),
             self._option_lines(message),
@@ -112,6 +118,8 @@ class Printer:
             self._types(message, nested),
             self._extends(message),
         )
+        self._scope = outer
+        return printed
 
     def _is_map(self, field: Any) -> bool:
         is_message = field.type == Field.TYPE_MESSAGE
@@ -127,9 +135,11 @@ class Printer:
                 else type_of(Field(type=part.type))
                 for part in self._pool.FindMessageTypeByName(kind[1:]).fields
             ]
-            kind = f"map<{', '.join(names)}>"
+            kind = f"map<{', '.join(map(self._name, names))}>"
         elif field.label != Field.LABEL_OPTIONAL or field.proto3_optional or is_proto2:
-            kind = f"{Field.Label.Name(field.label)[6:].lower()} {kind}"
+            kind = f"{Field.Label.Name(field.label)[6:].lower()} {self._name(kind)}"
+        else:
+            kind = self._name(kind)
         more = []
         if field.HasField("default_value"):
             value = field.default_value
@@ -140,14 +150,17 @@ class Printer:
         return f"{kind} {field.name} = {field.number}{self._end(field, *more)}"
 
     def _extends(self, parent: Any) -> list[str]:
-        return [_block(f"extend {field.extendee}", [self._field(field)]) for field in self._ordered(parent.extension)]
+        return [
+            _block(f"extend {self._name(field.extendee)}", [self._field(field)])
+            for field in self._ordered(parent.extension)
+        ]
 
     def _service(self, service: Any) -> str:
         methods = []
         for method in service.method:
             head = (
-                f"rpc {method.name} ({'stream ' * method.client_streaming}{method.input_type}) "
-                f"returns ({'stream ' * method.server_streaming}{method.output_type})"
+                f"rpc {method.name} ({'stream ' * method.client_streaming}{self._name(method.input_type)}) "
+                f"returns ({'stream ' * method.server_streaming}{self._name(method.output_type)})"
             )
             options = self._option_lines(method)
             methods.append(_block(head, options) if options else f"{head};")

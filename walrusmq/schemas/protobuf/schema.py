@@ -12,7 +12,7 @@ from google.protobuf.message import DecodeError, EncodeError, Message
 
 from walrusmq.schemas.limits import MAX_SCHEMA_BYTES
 from walrusmq.schemas.protobuf import compatibility
-from walrusmq.schemas.protobuf.linker import add_built_in, link
+from walrusmq.schemas.protobuf.linker import Names, add_built_in, link
 from walrusmq.schemas.protobuf.parser import Parser
 from walrusmq.schemas.protobuf.printer import Printer
 from walrusmq.schemas.schema import DoesNotFit, InvalidSchema, Problem, Schema
@@ -35,7 +35,8 @@ class ProtobufSchema(Schema):
                 renamed.name = name
             else:
                 add_built_in(name, self._imports)
-        self._pool = link(file, self._imports, custom_options)
+        self._names = Names(file, self._imports)
+        self._pool = link(file, self._imports, self._names, custom_options)
 
     @classmethod
     def parse(cls, text: str, references: Mapping[str, Self]) -> Self:
@@ -55,7 +56,7 @@ class ProtobufSchema(Schema):
         return list((parsed.file if isinstance(parsed, Parser) else parsed).dependency)
 
     def canonical(self, *, normalize: bool = False) -> str:
-        return Printer(self._file, self._pool, normalize).text()
+        return Printer(self._file, self._pool, self._names, normalize).text()
 
     def serialized(self) -> str:
         """The ``FileDescriptorProto`` in base64, as ``format=serialized`` asks."""
