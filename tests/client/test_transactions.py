@@ -511,3 +511,18 @@ async def test_what_a_block_reads_after_its_producer_was_closed_comes_again(boot
         with pytest.raises(ClientError, match="closed"):
             await copy_one(consumer, producer, topic, close_and_read)
         assert (await consumer.getone()).offset == 0
+
+
+@pytest.mark.parametrize("group_protocol", ["classic", "consumer"])
+async def test_a_restarted_program_does_not_wait_for_the_transaction_that_it_left_open(
+    bootstrap: str, topic: str, group_protocol: str
+) -> None:
+    """Only its producer can abort that transaction, and the producer starts after the consumer."""
+    await fill(bootstrap, topic, 1)
+    crashed = Producer(bootstrap, transactional_id=topic, transaction_timeout_ms=600_000)
+    async with crashed, asyncio.timeout(PROCESS_PATIENCE_S):
+        await crashed.begin_transaction()
+        await crashed.send_offsets_to_transaction({TopicPartition(topic, 0): 1}, topic)
+        consumer = Consumer(bootstrap, topic, group=topic, group_protocol=group_protocol)
+        async with consumer, Producer(bootstrap, transactional_id=topic):
+            assert (await consumer.getone()).value == b"0"

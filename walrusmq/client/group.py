@@ -87,7 +87,7 @@ class Group:
         self._doubts = watched(self.committer.resolve_doubts(), "consumer", reader.fetcher.end)
 
     async def joined(self) -> None:
-        """Wait until the member has its first partitions, or has failed."""
+        """Wait until the member has its first partitions, waits for a transaction to get them, or has failed."""
         while not self._has_joined:
             await self._reader.fetcher.change()
 
@@ -344,6 +344,8 @@ class Group:
                 self._has_joined = True
             if not (partitions := partitions - ready) or self._must_join.is_set():
                 return
+            self._has_joined = True  # the producer that can end that transaction may start only after this consumer
+            reader.fetcher.notify()
             self._outages.note(JOINING, pending[min(pending)])
             await asyncio.sleep(RETRY_S)
 
