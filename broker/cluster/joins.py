@@ -86,6 +86,8 @@ class Joins:
                     self._me.node_id,
                 )
         response = self._answer_join(ErrorCode.NONE, None, node_id)
+        if replaced is not None:  # a registration that it sent before it died may have been applied meanwhile
+            replaced = predecessor(request, self._image, log.core.configuration, self._running())
         if replaced is not None:
             logger.warning("node %d has an empty data folder, and replaces node %d", node_id, replaced.id)
             response.replaced_node_id, response.replaced_incarnation = replaced.id, replaced.incarnation

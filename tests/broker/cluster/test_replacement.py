@@ -14,6 +14,7 @@ from support.sealed_copies import consume
 from support.waiting import until
 
 from walrusmq.broker.cluster import founding
+from walrusmq.broker.cluster.joins import Joins
 from walrusmq.broker.cluster.replacement import predecessor
 from walrusmq.broker.metadata.commands import CommandListener
 from walrusmq.broker.node import Node
@@ -90,6 +91,24 @@ async def test_a_replaced_node_with_the_only_copy_stays_but_loses_its_vote(
             await until(lambda: voters(one) == {1, 2, 4} and "can't be removed yet" in caplog.text)
             assert "`walrusmq node remove 3 --lose-records`" in caplog.text
             assert one.image.nodes[3].is_leaving
+
+
+@pytest.mark.slow
+async def test_a_node_is_replaced_although_its_last_registration_is_applied_during_the_join(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    change = Joins._change
+
+    async def change_after_the_registration(joins: Joins, wanted: object) -> None:
+        monkeypatch.undo()
+        await joins._proposer.propose(register(3))
+        await change(joins, wanted)
+
+    async with three_nodes(tmp_path) as (one, _, three):
+        await wipe(three)
+        monkeypatch.setattr(Joins, "_change", change_after_the_registration)
+        async with again(three, join=address_of(one)):
+            await until(lambda: set(one.image.nodes) == {1, 2, 4})
 
 
 @pytest.mark.slow
