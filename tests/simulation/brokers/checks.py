@@ -81,6 +81,7 @@ class Checks:
         self._unregistered: set[int] = set()
         """The machines that have lost files since their node last registered."""
         self._unsyncable: set[tuple[int, str]] = set()
+        """The files whose sync has failed, with their machine's number."""
         self._leaders: dict[tuple[Where, int], int] = {}
         self._machines: dict[int, Machine] = {}
         """By node id."""
@@ -226,7 +227,7 @@ class Checks:
                 record.at_risk.add(machine.number)
             record.written.add(machine.number)
             record.lost.discard(machine.number)
-            if (machine.number, path) in self._unsyncable:
+            if (machine.number, path) in self._unsyncable and self._world.plan.fsync != "batch":
                 self.records.lose(machine, [record])
 
     def _is_no_member(self, machine: Machine, named: re.Match[str]) -> bool:
@@ -260,8 +261,11 @@ class Checks:
     def sync_failed(self, machine: Machine, path: str) -> None:
         machine.note(f"fails to sync {path}")
         self.losers.add(machine)
+        self._unsyncable.add((machine.number, path))
         if not path.startswith(METADATA) and self._world.plan.fsync != "batch":
-            self._unsyncable.add((machine.number, path))
+            # a log's first sync ends with that of its folder, and fails as a whole
+            logs = [file for name, file in machine.disk.files(path) if OPEN_LOG.fullmatch(name) and path != TOPICS]
+            self.records.lose(machine, [each for file in logs[-1:] for each in self.records.found_in(file.cached)])
             self.records.lose(machine, [each for each in self.records.all if machine.number in each.at_risk])
 
     def lost_power(self, machine: Machine) -> None:
@@ -355,11 +359,18 @@ class Checks:
             self._chains[topic.name, place] = {segment.id: segment for segment in partition.sealed}, partition.open
 
     def _rolled_over(self, where: Where, old: OpenSegment, new: OpenSegment) -> None:
+        if new.first_offset < self._promised(where).end and self._may_have_lost_markers(old):
+            self.records.shake(where)
         self._promised(where).is_shaky = False
         self._world.statistics.rollovers += 1
         self._world.statistics.moves += old.leader != new.leader
         if (end := self._promised(where).end) > new.first_offset:
             self.fail(KEEPS_OFFSET, f"{where} is sealed at {new.first_offset}, but {end} records were promised")
+
+    def _may_have_lost_markers(self, segment: OpenSegment) -> bool:
+        """Whether more of its members have lost data than the promise allows. Markers aren't tracked one by one."""
+        losers = [node_id for node_id in segment.members if self._machines[node_id] in self.losers]
+        return self._world.plan.has_transactions and len(losers) >= self._world.plan.min_insync
 
     def _check_sealed(self, topic: TopicImage, index: int, old: SealedSegment | None, new: SealedSegment) -> None:
         path = log_path(topic, index, new)
@@ -380,11 +391,20 @@ class Checks:
                     self._check_copy(machine, path, new)
                     self._check_content(machine, (topic.name, index), path, new)
 
+    def _is_kept_in_journal(self, machine: Machine, path: str, content: bytes) -> bool:
+        """After a log's sync has failed, the journal keeps those of its records that the log lacks."""
+        if (machine.number, path) not in self._unsyncable:
+            return False
+        paths = [path, *(name for name, _ in machine.disk.files(TOPICS) if name.startswith(f"{TOPICS}/journal"))]
+        kept = {each for name in paths for each in self.records.found_in(machine.disk.durable(name) or b"")}
+        return kept.issuperset(self.records.found_in(content))
+
     def _check_content(self, machine: Machine, where: Where, path: str, segment: SealedSegment) -> None:
         if self.found is not None:
             return
         content = bytes(machine.disk.content(path)[: segment.size_bytes])
-        if not (durable := machine.disk.durable(path) or b"").startswith(content):
+        durable = machine.disk.durable(path) or b""
+        if not durable.startswith(content) and not self._is_kept_in_journal(machine, path, content):
             self.fail(HOLDERS, f"{machine} has synced {len(durable)} bytes, or other bytes, of {where} {segment}")
         if path not in self._contents:
             self._contents[path] = content
