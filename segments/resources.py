@@ -67,7 +67,7 @@ class RemoteReader(Protocol):
 
 
 class StoreResources:
-    """The shared resources of a store. Used on the event loop's thread."""
+    """The files, threads, lease and counters that all partitions of a store use. Called on the event loop."""
 
     def __init__(
         self, files: Files, clock: Clock, max_open_files: int | None, fsync_interval_ms: int, slicer: TimeSlicer

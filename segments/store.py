@@ -237,7 +237,7 @@ class SegmentStore:
     def check_open_log(
         self, topic: str, key: PartitionKey, sealed: Sequence[SealedSegment], segment: OpenSegment
     ) -> Callable[[], Verdict]:
-        """Work for a thread, which finds out whether an open log is missing or short. Both raise OSError."""
+        """Returns a function for a thread, which checks whether an open log is missing or short. Both raise OSError."""
         folder = self.own_folder(topic, *key)
         if not folder.is_made:
             return partial(judge, None, 0, has_existed=self._had_folder(folder, sealed))

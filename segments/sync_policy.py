@@ -19,7 +19,10 @@ WhenSynced = Callable[[RecoveryPoint, Callable[[], None]], None]
 
 
 def syncs_each(config: LogConfig, segment: OpenSegment) -> bool:
-    """Whether every batch is synced at once. A segment that opened so stays so, since a failover relies on it."""
+    """Whether every batch is synced at once.
+
+    A segment that opened as synced stays so if the setting changes, because a failover relies on that.
+    """
     return segment.is_synced or config.effective_durability is Durability.BATCH
 
 

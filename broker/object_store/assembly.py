@@ -46,7 +46,7 @@ RETENTION_CHECK_S = 30.0
 SHORTEST_CHECK_S = 0.05
 ANSWER_S = 1.5
 LAST_SNAPSHOT_S = 2.0
-"""Of the time for a stop: how long the store may take to answer at all, and what is kept for the snapshot."""
+"""At a stop, the store has `ANSWER_S` for its first answer, and the last `LAST_SNAPSHOT_S` are for the snapshot."""
 CACHE_FOLDER = "cache"
 WHAT = "be used"
 
@@ -168,7 +168,7 @@ class ObjectStore:
 
 
 def _refuse_store_in(data_dir: str, url: str) -> None:
-    """The node removes files there, such as the whole cache at each start."""
+    """Refuse a store inside the data folder, because the node removes files there, such as the cache at each start."""
     folder = url.removeprefix("file://")
     if folder != url and Path(os.path.realpath(folder)).is_relative_to(os.path.realpath(data_dir)):
         raise SettingError(f"remote.storage.url is {url}, but must be outside the data folder, {data_dir}")

@@ -138,7 +138,10 @@ def open_bucket(url: str, settings: Settings) -> Bucket:
 
 
 def _await_obstore_threads() -> None:
-    """They run Python code to hand over a result. One that still does when the interpreter ends aborts the process."""
+    """Wait until obstore's threads have left Python code.
+
+    They enter it to hand over a result. If one is still there when the interpreter exits, the process aborts.
+    """
     for _ in range(EXIT_POLLS):
         time.sleep(EXIT_POLL_S)
         if sys._current_frames().keys() <= {each.ident for each in threading.enumerate()}:

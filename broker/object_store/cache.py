@@ -50,7 +50,7 @@ class CachedBlock:
         self.is_finished = False
         """Whether the last read reached its end."""
         self.ahead_bytes = 0
-        """How far the reader that is coming has been read ahead for."""
+        """The size of the read-ahead that fetched this block. The next read-ahead doubles it."""
 
 
 class BlockCache:
@@ -73,7 +73,7 @@ class BlockCache:
         self._unread: dict[Key, float] = {}
         """The blocks that wait for their first reader, and since when."""
         self._promised_bytes = 0
-        """The cost of those, and of the ones being downloaded."""
+        """The cache space taken by unread blocks and by those being downloaded."""
         self._passed: OrderedDict[Key, None] = OrderedDict()
         """The blocks here that were read to their end once, and not since. The oldest first."""
         self._passed_bytes = 0

@@ -31,7 +31,10 @@ OWNER = "owner"
 MARKER = "cluster"
 MAX_OWNER_BYTES = 200
 MAX_MADE = 200_000
-"""How many keys a node remembers as its own cluster's, in a store that can't tell. Older objects stay."""
+"""The limit on remembered uploads, for a store without conditional writes.
+
+Turns can't shut a clone out of such a store, so a node deletes only the objects that it remembers storing.
+"""
 MAX_FAILED_DELETES = 20
 """After that many in a row, the store is taken to be down. Refusals don't count."""
 

@@ -1,7 +1,8 @@
 """Local retention: a partition's leader takes the nodes off the stored segments that are past ``local.retention.*``.
 
-It first takes a turn, so that no clone that has never heard of an object can sweep it. And it reads the object, since
-the upload may be long ago. The nodes' inventories read it once more, just before they remove the files.
+It first takes a turn (see ``turns``). That shuts out clones of the cluster, which would delete an object that they
+don't know. Then it verifies the object, since the upload may be long ago. The nodes' inventories verify it once more,
+just before they remove the files.
 """
 
 from __future__ import annotations
@@ -88,9 +89,10 @@ class LocalRetention:
                 self._drops.add(due)
 
     def _candidates(self, partition: Partition, before_ms: int) -> Steps[list[tuple[SealedSegment, bool]]]:
-        """The segments that are due, oldest first. False marks one that is due if its file is old enough.
+        """The segments that may be due, oldest first, each with whether that is certain.
 
-        As in Kafka, a segment is due by size if the later ones fill the limit.
+        It isn't for a segment without timestamps: the caller then checks its file's age. As in Kafka, a segment is due
+        by size if the later ones fill the limit.
         """
         config, later_bytes, found = partition.config, partition.log.position, []
         for segment in partition.chain.sealed[::-1]:
@@ -104,7 +106,11 @@ class LocalRetention:
         return found[::-1]
 
     def _staying(self, partition: Partition, segment: SealedSegment) -> tuple[int, ...]:
-        """Compaction needs all segments on the leader. The other copies stay until it has them."""
+        """The holders that keep their copy of a stored segment that is past local retention.
+
+        Usually none does. But compaction needs all segments on the leader: its copy stays, and so do the others until
+        it has one.
+        """
         if not partition.config.has_local_retention:
             return segment.holders
         if partition.config.compaction is None:
@@ -124,7 +130,7 @@ class LocalRetention:
                 return
             if not await self._downloads.is_intact(segment):
                 return
-            if log.unwritten_producers is not None:  # it can't be rebuilt without the logs
+            if log.unwritten_producers is not None:  # save the producer state: only these logs can rebuild it
                 shared = partition.shared
                 await shared.file_thread(log.folder).run(
                     partial(save_producers, shared.files, log, log.unwritten_producers)

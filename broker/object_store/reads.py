@@ -189,7 +189,7 @@ class StoredReads:
                 self._cache.remove(key)
 
     def _read_ahead(self, partition: Partition, segment: SealedSegment, table: Table, number: int, so_far: int) -> None:
-        """Called at the first read of a block. Each time, it goes twice as far."""
+        """Prefetch what follows a block, at its first read. The distance doubles each time, up to `MAX_AHEAD_BYTES`."""
         ahead = min(max(2 * so_far, BLOCK_BYTES), MAX_AHEAD_BYTES)
         left = self._prefetch(segment, table, number + 1, ahead, ahead)
         place = partition.chain.at_offset(segment.first_offset) + 1

@@ -177,7 +177,9 @@ class Repairs:
                 await changes.record(current, confirmed, confirmed, new)
         if not kept_bytes and not old.crossing_aborts:
             await changes.record(current, [], new=replace(old, generation=old.generation + 1, size_bytes=0))
-        elif not kept_bytes:  # its aborts only outlive it if a holder gives it up
+        elif not kept_bytes:
+            # The metadata keeps a removed segment's crossing aborts only when its last holder drops it. So this node
+            # becomes the holder first.
             await changes.record(current, confirmed, confirmed, stored_key="")
             if (held := find_sealed(self._image, name)) is not None:
                 await changes.record(held, [])

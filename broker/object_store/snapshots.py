@@ -129,7 +129,8 @@ class Snapshots:
             return
         if self._newest_ms is None:
             self._newest_ms = now_ms
-        if 0 < self._due_ms - now_ms <= self._interval_ms:  # further off, the interval or the clock has changed
+        # if it is due even later, the interval or the clock has changed: take one now
+        if 0 < self._due_ms - now_ms <= self._interval_ms:
             return
         try:
             async with self._taking:
@@ -177,7 +178,7 @@ class Snapshots:
         return name
 
     async def _take(self, kept: list[SnapshotName], taken_ms: int, wait_s: float) -> SnapshotName:
-        """Store a snapshot, and read it back: the older ones go in its place. Raises KafkaError."""
+        """Store a snapshot, and read it back, because older ones will be deleted in its favour. Raises KafkaError."""
         slicer = self._parts.slicer
         try:
             await self._copy_compacted(kept, wait_s)
@@ -232,7 +233,7 @@ class Snapshots:
                 chain.sealed = with_earlier(chain, before.partitions[index].sealed)
 
     async def _last_image(self, kept: list[SnapshotName]) -> ClusterImage:
-        """An empty one if no snapshot can be read."""
+        """The image in the newest readable snapshot, or an empty image if there is none."""
         image = ClusterImage()
         for name in reversed(kept):
             with suppress(ObjectMissing, DamagedObject, UnreadableSnapshot):  # the sweeper reports it

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 PATIENCE_S = 20.0
 SLOW_BYTES_PER_S = 4 << 20
-"""Each holder before this one gets that long, plus the time for an upload at this speed."""
+"""Each holder ahead of this one gets `PATIENCE_S`, plus the time for an upload at this speed."""
 CHECKS_PER_PATIENCE = 4
 
 
@@ -43,7 +43,10 @@ class StandIns:
         self._since_s.setdefault(name, (turn, now_s))
 
     def overdue(self, turn_of: Callable[[SegmentName], Turn | None], now_s: float) -> Steps[list[SegmentName]]:
-        """``turn_of`` gives None for a segment that is no longer this node's concern."""
+        """The segments that this node has waited for long enough, and should upload itself.
+
+        ``turn_of`` gives None for a segment that is no longer this node's concern.
+        """
         working: set[tuple[int, ...]] = set()
         found = []
         for name, (turn, since_s) in list(self._since_s.items()):

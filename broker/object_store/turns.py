@@ -60,9 +60,10 @@ class Turns:
             if newest > line.turn:
                 await self._parts.proposer.propose(ClaimStore())  # this node's image may be behind
                 is_own = False
-            elif newest < line.turn:  # it was begun, or someone has deleted it
+            elif newest < line.turn:  # the turn is recorded, and its object isn't written yet or was deleted
                 if await self._bucket.create(_key(folder, line.turn), line.writer.encode()):
-                    stored = await self._stored(folder)  # later turns may have come, and this one have gone
+                    # a clone may have taken later turns, and deleted this one as old
+                    stored = await self._stored(folder)
                 is_own = max(stored, default=0) <= line.turn and await self._is_by(folder, line.turn, line.writer)
             else:
                 is_own = not newest or await self._is_by(folder, line.turn, line.writer)

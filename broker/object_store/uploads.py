@@ -117,7 +117,8 @@ class Uploads:
             return
         try:
             await self._claim.check()
-        except StoreError as error:  # or all holders would upload everything when the store is back
+        except StoreError as error:
+            # Restart the waits. Otherwise every holder would upload everything once the store is back.
             self._health.failed(WHAT, error)
             async for name in slicer.each(overdue):
                 stand_ins.wait_again(name, clock.monotonic())

@@ -20,7 +20,7 @@ from walrusmq.protocol.messages.internal.hand_over_batches import (
 )
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.runtime.tasks import Tasks
-from walrusmq.segments.log.producers import HAND_OVER_MS, is_behind
+from walrusmq.segments.log.producers import HAND_OVER_MS, comes_after
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import SendRequest
@@ -83,7 +83,7 @@ class EarlierBatches:
         """Whether this node is sure that it has seen no earlier batch of that producer."""
         now_s = self._clock.monotonic()
         noted = self._noted.get((topic_id, index, batch.producer_id, batch.producer_epoch))
-        if noted is not None and now_s < noted.until_s and is_behind(batch.base_sequence, noted.base_sequence):
+        if noted is not None and now_s < noted.until_s and comes_after(batch.base_sequence, noted.base_sequence):
             return False
         return now_s >= self._incomplete_until_s
 
@@ -134,7 +134,7 @@ class EarlierBatches:
         """
         now_s, noted = self._clock.monotonic(), self._noted
         known = noted.get(key)
-        if known is not None and now_s < known.until_s and is_behind(base_sequence, known.base_sequence):
+        if known is not None and now_s < known.until_s and comes_after(base_sequence, known.base_sequence):
             return
         noted[key] = _Noted(base_sequence, now_s + min(HAND_OVER_MS, self._settings.producer_id_expiration_ms) / 1000)
         noted.move_to_end(key)

@@ -44,9 +44,12 @@ logger = logging.getLogger("walrusmq.partitions")
 MAX_FAILURES = 20
 """How often a proposal may fail, for example in an election."""
 PARTITIONS_AT_ONCE = 50
-"""Their commands share a sync of the metadata log."""
+"""How many partitions are handled together, so that their commands share a sync of the metadata log."""
 SKIPPED_PRODUCER_IDS = 2**30
-"""Without floors, a restore skips one to two times as many ids. The chance keeps two restores of one backup apart."""
+"""Without floors, a restore skips this many producer ids, plus a random number of up to as many again.
+
+The random part keeps two restores of one backup from giving out the same ids.
+"""
 
 
 class StartupRepair:
@@ -124,7 +127,8 @@ class StartupRepair:
             )
             return
         now_ms = self._clock.now_ms()
-        # a copy becomes the controller only if most voters are copies
+        # A restored node becomes the controller only if most voters were restored. Otherwise the original cluster is
+        # still running, and keeps its folder in the object store.
         keeps_folder = self._proposer.log.leader != me.node_id
         await self._propose(lambda: floors_beyond(self._image, now_ms, keeps_folder=keeps_folder))
         await asyncio.sleep((EPOCH_MS - now_ms % EPOCH_MS) / 1000)  # so that the next restore gets a higher epoch

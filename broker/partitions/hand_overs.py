@@ -50,7 +50,7 @@ from walrusmq.segments.leader.partition import Appended
 from walrusmq.segments.leader.preparation import RecordsOutOfTime, RecordsWithoutKey
 from walrusmq.segments.leader.queued_batches import HandedOver, QueuedBatch
 from walrusmq.segments.leader.tickets import MARKER, Origin, Ticket
-from walrusmq.segments.log.producers import REFUSAL_MS, is_behind
+from walrusmq.segments.log.producers import REFUSAL_MS, comes_after
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import SendRequest
@@ -140,7 +140,7 @@ class _Lane:
     leader: int = -1
     leader_epoch: int = -1
     applied_index: int = 0
-    """An entry of the metadata log from which on that node leads."""
+    """An index of the metadata log at which `leader` is known to lead the partition."""
     is_confirmed: bool = False
     """Whether it has taken a request in that epoch, and has failed none since."""
     is_connected: bool = True
@@ -229,7 +229,7 @@ class HandOvers:
             lane.timer = asyncio.get_running_loop().call_soon(self._resume, lane)
 
     def forget_gaps(self, key: Key) -> None:
-        """This node has led the partition, so producers may have sent their failed batches again without a lane."""
+        """Forget a partition's failed batches. While this node led it, their retries didn't pass through a lane."""
         self._gaps.pop(key, None)
 
     def moved(self, key: Key) -> None:
@@ -305,7 +305,11 @@ class HandOvers:
         return flight
 
     def _add_to_request(self, flight: _Flight, load: _Load) -> None:
-        """Requests are sent in the order in which they were made. So a flight behind an unsent one needs a new one."""
+        """Add a flight to an unsent request of the same senders, or else to a new one.
+
+        Requests are sent in the order in which they were made. So if the lane's previous flight is unsent, this one
+        needs a new request, or it could overtake that one.
+        """
         lane, senders = flight.lane, frozenset([each.sender for each in flight.batches])
         may_join = self._image.feature_level >= SHARED_HAND_OVERS_LEVEL and (
             not lane.flights or lane.flights[-1].is_sent
@@ -429,14 +433,15 @@ class HandOvers:
         self._gaps.setdefault(lane.key, {}).setdefault(place[0], gap)
 
     def _is_behind_gap(self, lane: _Lane, batch: QueuedBatch) -> bool:
-        """Whether the batch would overtake one that has failed. If not, the gap is forgotten.
+        """Whether the batch would overtake one of its producer that has failed. If not, the gap is forgotten.
 
-        A connection to the leader would break, and drop such batches. Here they would reach it once it is back.
+        On a direct connection, such batches would be dropped when the connection broke. Forwarded ones would instead
+        reach the leader once it is back, ahead of the retry.
         """
         gaps = self._gaps.get(lane.key)
         if gaps is None or (place := _place_in_sequence(batch)) is None or (gap := gaps.get(place[0])) is None:
             return False
-        if is_behind(place[1], gap.sequence) and asyncio.get_running_loop().time() < gap.until_s:
+        if comes_after(place[1], gap.sequence) and asyncio.get_running_loop().time() < gap.until_s:
             return True
         del gaps[place[0]]
         if not gaps:

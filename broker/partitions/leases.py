@@ -48,7 +48,7 @@ class Leases:
         self._metrics.count_leases("granted" if is_valid else "expired", self._led)
         if is_valid and self._has_warned:
             logger.info("the controller is reachable again: this node's partitions accept records")
-        # a session that has ended, rather than run out, has had its own message
+        # warn only if the lease has timed out: the end of a session is logged elsewhere
         self._has_warned = not is_valid and until_s != NEVER_S and not self._lifecycle.is_aside
         if self._has_warned:
             logger.warning("no controller has answered for lease.ms: this node's partitions refuse records")

@@ -6,9 +6,9 @@ from walrusmq.broker.metadata.image_parts import EPOCH_RAISING_REASONS, RolledOv
 
 
 class Moves:
-    """It is kept in memory only, with one entry for each partition that has rolled over.
+    """Remembers which partitions this node has handed over, and since which epoch each log has only grown.
 
-    Forgetting is safe: the client then gets the error that it would get from Kafka.
+    It is kept in memory only. Forgetting is safe: the client then gets the error that it would get from Kafka.
     """
 
     __slots__ = ("_intact_since", "_led", "is_redirecting")
@@ -33,7 +33,7 @@ class Moves:
         self._led.setdefault(topic_id, set()).add(index)
 
     def has_led(self, topic_id: bytes, index: int) -> bool:
-        """Whether clients may take this node for the leader, although nothing has failed."""
+        """Whether this node has handed the partition over, so that clients may still take it for the leader."""
         return index in self._led.get(topic_id, ())
 
     def is_intact_since(self, topic_id: bytes, index: int, leader_epoch: int) -> bool:
@@ -46,7 +46,7 @@ class Moves:
         self._led.clear()
 
     def image_replaced(self, topic_ids: set[bytes]) -> None:
-        """A snapshot doesn't say why its segments were sealed."""
+        """Forget which logs are intact, because a snapshot doesn't say why its segments were sealed."""
         self._intact_since.clear()
         self._led = {topic_id: indexes for topic_id, indexes in self._led.items() if topic_id in topic_ids}
 

@@ -23,7 +23,7 @@ logger = logging.getLogger("walrusmq.partitions")
 
 
 class Rebalancing:
-    """Evens out the nodes' leaderships. Only the controller's acts: it checks every ``monitor.check.ms``."""
+    """Evens out how many partitions each node leads. It acts only on the controller, every ``monitor.check.ms``."""
 
     def __init__(
         self,

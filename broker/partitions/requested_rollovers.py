@@ -43,7 +43,7 @@ class UncleanFailover(Protocol):
 
 
 class RequestedRollovers:
-    """Carries out rollover requests. Used on the event loop."""
+    """Carries out requested rollovers and unclean elections, on this node or by asking the one that is in charge."""
 
     failover: Callable[[], UncleanFailover]
     """Set before the start."""

@@ -145,7 +145,8 @@ class Rollovers:
                     if not self._is_wanted(partition, segment_id):
                         return
                     sealed = await seal(partition)
-                    if partition.log.is_rewound:  # consumers may have seen what a failed sync has lost
+                    # a sync has failed: a new epoch tells consumers that records they saw may be lost
+                    if partition.log.is_rewound:
                         reason = "recovery"
                     if not self._is_wanted(partition, segment_id):
                         return

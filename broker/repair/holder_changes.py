@@ -93,7 +93,8 @@ class HolderChanges:
         name, image = name_of(current), self._image
         last = max(self.transfers.kept_generations(name) | {current.segment.generation})
         if image.feature_level >= COPIES_LEVEL and image.applied_index <= last:
-            # an attempt at this index has failed: a new version refuses its command, if that still arrives
+            # An earlier attempt has used this number. Raise the segment's version, which advances the index, and makes
+            # the metadata refuse that attempt's command if it still arrives.
             await self.record(current, current.segment.holders)
             current = replace(current, segment=replace(current.segment, version=current.segment.version + 1))
         if find_sealed(image, name) != current:

@@ -48,7 +48,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.repair")
 
 SEGMENTS_AT_ONCE = 50
-"""The commands about them share entries of the metadata log."""
+"""How many segments are checked at once, so that their commands share entries of the metadata log."""
 FIRST_RETRY_S = 0.25
 LAST_RETRY_S = 30.0
 """The pause before another look at a segment that had to wait for something. It doubles each time."""
@@ -62,10 +62,10 @@ class _Notes:
 
     def __init__(self) -> None:
         self.unneeded_since_s: dict[int, float | None] = {}
-        """By generation, for each log that may be here. None while it is needed."""
+        """For each generation that may have a log here: since when it has been unneeded, or None while it is needed."""
         self.damage: dict[int, str] = {}
         self.may_be_unknown = False
-        """Whether it was found after a restore: then compaction may not be why the metadata lacks it."""
+        """Whether restored metadata lacks the segment. Then it may be too old to know it, so the log is set aside."""
         self.timer: asyncio.TimerHandle | None = None
         self.backoff = Backoff(FIRST_RETRY_S, LAST_RETRY_S)
 
@@ -209,7 +209,8 @@ class Inventory:
                 if sizes or size != segment.size_bytes:
                     self._mismatched.add(name := SegmentName(topic_id, index, segment.id))
                     self._add(name, sizes, URGENT)
-        # with copies, the other members have kept the partition going, and their compaction explains what has left it
+        # Only a partition with one copy can have segments that restored metadata doesn't know. With more, the other
+        # members have kept the metadata current, so a segment that it lacks was compacted away.
         is_doubted = (
             self._is_first_listing and self._store.is_restored and not topic.partitions[index].open.is_replicated
         )
@@ -324,7 +325,7 @@ class Inventory:
             elif current is not None and await self._is_needed(current, generation, size):
                 notes.unneeded_since_s[generation] = None
                 return None
-            elif not self._is_leaving():  # it won't be there after the delay
+            elif not self._is_leaving():  # a leaving node skips the delay, since it may be gone by then
                 now_s = asyncio.get_running_loop().time()
                 since_s = notes.unneeded_since_s[generation] = notes.unneeded_since_s[generation] or now_s
                 if (wait_s := since_s + config.file_delete_delay_ms / 1000 - now_s) > 0:
@@ -359,7 +360,10 @@ class Inventory:
 
 
 def _was_sealed_empty(partition: PartitionImage, segment_id: int, first_offset: int) -> bool:
-    """Whether the chain goes on where this segment began. A member that was down may still have batches of it."""
+    """Whether the segment was sealed empty: the next one in the chain begins at the same offset.
+
+    A member that was down at the time may still have batches of it.
+    """
     place = bisect_right(partition.sealed, segment_id, key=attrgetter("id"))
     later = partition.sealed[place] if place < len(partition.sealed) else partition.open
     return later.id > segment_id and later.first_offset == first_offset

@@ -81,7 +81,10 @@ class Mending:
         return False
 
     async def mend(self, held: LocalSegment, *, has_bytes: bool, spare_generation: int | None) -> None:
-        """Take the next step. A spare generation is what a backup may have instead. Raises KafkaError, OSError."""
+        """Take the next step to mend a copy. Raises KafkaError, OSError.
+
+        ``spare_generation`` is another generation of the segment that has a log here, as it may after a restore.
+        """
         me = self._parts.me.node_id
         others = [each for each in held.segment.holders if each != me]
         if held.segment.stored_key and not has_bytes:

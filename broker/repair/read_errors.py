@@ -37,7 +37,7 @@ class ReadErrors:
             logger.error("%s can't be read: %s. Check the disk%s", path, reason, more)
 
     def _mend(self, path: str, reason: str) -> bool:
-        """Returns whether the file is looked after."""
+        """Start the repair of an unreadable file. Returns True only for a sealed log that will be mended."""
         store, (folder_path, name) = self._store, os.path.split(path)
         key, named = parse_folder_name(os.path.basename(folder_path)), FILE_NAME.fullmatch(name)
         topic = None if key is None else self._parts.image.topics.get(key[0])
@@ -58,7 +58,8 @@ class ReadErrors:
         if suffix != LOG:
             store.shared.file_thread(folder).start(f"removing {path}", partial(self._remove, path))
             return False
-        if store.holds_alone(segment):  # the error may pass, and records that consumers have skipped are lost to them
+        # Don't give up the only copy: the error may be temporary, and consumers never return to what they skipped.
+        if store.holds_alone(segment):
             return False
         return store.shared.report_damage(folder, segment, f"it can't be read: {reason}")
 

@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.repair")
 
 SCANS_AT_ONCE = 2
-"""So that a partition which has just arrived doesn't wait for a scan of all others."""
+"""Several scans run at once, so that a partition which has just arrived doesn't wait for a scan of all others."""
 SMALL_AT_ONCE = 32
 LARGE_AT_ONCE = 4
 """Small segments have their own queue, so that they share syncs and commands, and never wait for large ones."""
@@ -150,9 +150,12 @@ class Reconciler:
         await self._parts.slicer.run(step for topic in scanned for step in self._scan_topic(topic, only))
 
     def _scan_topic(self, topic: TopicImage, only: int | None) -> Steps[None]:
-        """A change of anything that a verdict depends on causes another scan."""
+        """Queue the segments whose holders can be improved.
+
+        The verdicts are cached during the scan. That is safe, because any change that affects them starts another scan.
+        """
         config = self._log_config(topic)
-        verdicts: dict[object, bool] = {}  # few of a topic's segments differ in what matters
+        verdicts: dict[object, bool] = {}  # by placement: most of a topic's segments share one
         for index in range(len(topic.partitions)) if only is None else [only]:
             yield
             partition = topic.partitions[index]
@@ -226,11 +229,13 @@ class Reconciler:
             unasked = [each for each in wanted if each not in answers and image.is_live(each)]
             if not unasked:
                 break
-            is_last = sum(map(image.is_live, wanted)) == 1  # then the other copies go, and can't mend this one
+            # if only one live copy will be left, verify it first: no other could mend it later
+            is_last = sum(map(image.is_live, wanted)) == 1
             answers |= await self._changes.ask(current, unasked, must_verify=is_last or leaves_store)
             refusing = [each for each, answer in answers.items() if isinstance(answer, KafkaError)]
             errors = [answers[each] for each in refusing if each not in present]
-            if any(isinstance(error, CorruptMessage) for error in errors):  # so that the holders notice it
+            # the source is damaged: have the holders verify their copies
+            if any(isinstance(error, CorruptMessage) for error in errors):
                 await self._changes.ask(current, live_holders(image, current.segment), must_verify=True)
             if any(isinstance(error, CorruptMessage | ReplicaNotAvailable) for error in errors):
                 raise ReplicaNotAvailable(refusals(answers))  # another node would do no better

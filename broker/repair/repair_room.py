@@ -20,11 +20,14 @@ from walrusmq.segments.sealed.local_segments import LocalSegment
 from walrusmq.segments.store import SegmentStore
 
 RECOUNT_S = 1.0
-"""Counting what the node holds takes a pass over all segments."""
+"""How long a count of the held bytes is reused, since counting takes a pass over all segments."""
 
 
 class RepairRoom:
-    """Only a copy that can't wait may take the last part of the disk: new records need it too."""
+    """Decides whether this node has room for another copy of a sealed segment.
+
+    The last part of the disk is kept for new records. Only an urgent copy may use it.
+    """
 
     def __init__(self, parts: NodeParts, store: SegmentStore, log_config: Callable[[TopicImage], LogConfig]) -> None:
         self._parts = parts
@@ -48,7 +51,11 @@ class RepairRoom:
             raise NotLeaderOrFollower(f"{space}, which it keeps for new records: add a node, or make room")
 
     def _can_wait(self, copy: LocalSegment) -> bool:
-        """Compaction can't, since it makes room, and neither can a leader that needs all of its segments."""
+        """Whether a copy isn't urgent.
+
+        It is urgent if it is a new generation (compaction frees space), if this node leads a partition that needs all
+        its segments here, or if fewer than ``min.insync.replicas`` live nodes hold the segment.
+        """
         image = self._parts.image
         if find_sealed(image, name_of(copy)) != copy:
             return False

@@ -20,11 +20,11 @@ logger = logging.getLogger("walrusmq.repair")
 T = TypeVar("T")
 
 SPREAD = 2_654_435_761
-"""A large prime, so that near incarnations begin far apart."""
+"""A large prime, so that consecutive starts of a node begin their passes far apart."""
 PAUSE_BYTES = 1 << 30
 """Before each pass, it pauses as long as it would take to read this much. So a small store isn't read all the time."""
 MIN_READ_BYTES = 1 << 16
-"""What a read counts as, at least."""
+"""The least that one read is charged against ``scrub.bytes.per.second``."""
 MIN_PAUSE_S = 0.1
 
 
@@ -56,7 +56,10 @@ class Scrubber:
                 logger.warning("a segment can't be scrubbed: %s", error)
 
     def _held(self) -> Iterator[SegmentName | None]:
-        """With None for each step that finds none. Each start begins elsewhere, since a pass may take days."""
+        """The segments that this node holds, with None in between so that the caller can yield to other work.
+
+        Each start of the node begins at another segment, since a pass may take days.
+        """
         image, turn = self._parts.image, self._parts.me.incarnation
         for topic in _turned(list(image.topics.values()), turn):
             for index in _turned(list(range(len(topic.partitions))), turn):

@@ -46,7 +46,7 @@ CheckRoom = Callable[[LocalSegment, DiskSpace], Awaitable[None]]
 """Raises a KafkaError unless the node may take a copy that leaves it this much space."""
 
 THREADS = 8
-"""So that small segments share the disk's syncs, and don't wait for large ones."""
+"""Several threads work on files, so that small segments share the disk's syncs, and don't wait for large ones."""
 MAX_SMALL_PULLS = 32
 MAX_LARGE_PULLS = 4
 """How many segments are pulled at once. A large one has more than one part."""
@@ -213,7 +213,7 @@ class Transfers:
         and other KafkaErrors.
         """
         kept = self._keep(current, current.segment.generation)
-        if kept.work is not None:  # it may have had other sources
+        if kept.work is not None:  # let an earlier transfer end, and then try with these sources
             await asyncio.wait([kept.work])
         kept.work = self._begin(self._complete(current, sources))
         await self._outcome(kept, None)

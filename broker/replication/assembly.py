@@ -131,7 +131,8 @@ class ReplicationServices:
             if command.node_id == self._parts.me.node_id:
                 self._rejoins.forgive()
             elif command.loss == Loss.ANY and any(self._parts.image.nodes[command.node_id].losses):
-                self._rest(command.node_id)  # a disk whose syncs fail registers again and again; a new one lost nothing
+                # A node whose syncs fail registers again and again, so it must rest. A new node has no earlier loss.
+                self._rest(command.node_id)
         self.failover.look()
         self._member_changes.look()
 

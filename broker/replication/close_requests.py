@@ -55,17 +55,17 @@ LONGEST_MS = 60_000
 MAX_SENT_QUESTIONS = 50
 """The most that this node sends in one request. Each may carry the state of thousands of producers."""
 TRAVEL_MS = 100
-"""What the network may add to the time that a follower has."""
+"""The allowance for the network, on top of ``replica.lag.time.max.ms``."""
 REPORTS = 4
-"""How often a busy node reports its progress in that time."""
+"""How often a busy node reports its progress before the asking node would give up on it."""
 ASK_AGAIN_S = 0.005
-"""A node that is stopping answers at once that it isn't done."""
+"""The pause before a question is repeated. Without it, a stopping node, which answers at once, would be flooded."""
 
 _UNFINISHED = Answer(error_code=ErrorCode.REQUEST_TIMED_OUT, error_message="it is still at work")
 
 
 class CloseHandler:
-    """Does this node's part in closing a segment. A copy takes no more from the leader once its end was told."""
+    """Answers CloseSegments. Once a copy's size has been reported, that copy takes no more batches from the leader."""
 
     def __init__(
         self, parts: NodeParts, store: SegmentStore, reads: CopyReads, log_config: Callable[[TopicImage], LogConfig],
@@ -147,9 +147,10 @@ class CloseHandler:
         return Answer(may_lead=may_lead, is_synced=self._log_config(topic).effective_durability is Durability.BATCH)
 
     async def stopped_copy(self, question: Question, closer: int) -> FollowerLog:
-        """This node's copy, once it takes nothing more from the leader. Raises KafkaError.
+        """Stop this node's copy from taking the leader's batches, and return it. Raises KafkaError.
 
-        Only the leader may ask before the fence. The answer is final for others, since the image has the fence then.
+        The segment must be fenced, unless its own leader asks this node to hold it. So the size that a failover is told
+        is final.
         """
         topic, partition = self._open(question)
         key, store = (topic.id, question.partition), self._store
@@ -228,7 +229,7 @@ class CloseRequests:
         """When each node last reported that its disk gets work done."""
 
     async def ask(self, node_id: int, question: Question) -> Answer:
-        """Ask any node, even this one. If it makes no progress for the time that a follower has, that is the error."""
+        """Ask any node, even this one. The answer is REQUEST_TIMED_OUT if it makes no progress within the lag limit."""
         loop = asyncio.get_running_loop()
         asked_s = loop.time()
         while loop.time() < (until_s := self._deadline_s(node_id, asked_s)):

@@ -49,7 +49,7 @@ from walrusmq.segments.store import SegmentStore
 logger = logging.getLogger("walrusmq.rollovers")
 
 NEXT_CLOSER_S = 1.0
-"""How long a member waits for each one before it, counted from the last failover of any partition."""
+"""How long a member waits for each member ahead of it in line. The wait restarts when any failover finishes."""
 OTHER_MEMBERS_S = 0.2
 """How long the other live members have to answer once a witness has. They may have more records."""
 LONGEST_RETRY_S = 2.0
@@ -100,7 +100,7 @@ class Failover:
         self._looks.add(None)
 
     def note_progress(self) -> None:
-        """Some node has closed a fenced segment, and so is at work."""
+        """Some node has closed a fenced segment. Restart the wait for the members ahead in line, which may be busy."""
         self._progress_s = self._parts.clock.monotonic()
 
     async def _look(self, _: None) -> None:

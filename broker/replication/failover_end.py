@@ -109,9 +109,10 @@ def why_waiting(members: Members, answered: Container[int]) -> str:
 
 
 def closers(image: ClusterImage, members: Members, turn: int) -> list[int]:
-    """The live members that have lost least, since the next segment gets the closer's producer state.
+    """The live members that may close the segment, in the order in which they try.
 
-    ``turn`` differs by partition, so that a dead node's partitions spread over the others.
+    Only the most reliable kind of member is listed, because the next segment gets the closer's producer state. ``turn``
+    differs by partition, so that a dead node's partitions spread over the others.
     """
     for nodes in (members.witnesses, members.trusted, members.intact, members.registered):
         if live := sorted(filter(image.is_live, nodes)):

@@ -20,10 +20,10 @@ from walrusmq.segments.log_config import Durability, LogConfig
 logger = logging.getLogger("walrusmq.rollovers")
 
 LOOK_AGAIN_S = 0.5
-"""The pause between checks while some partition waits for a node to prove itself."""
+"""The pause between checks while a partition waits for a node that has just started or failed."""
 ROLLOVERS_AT_ONCE = 50
 PATIENCE_S = 1.0
-"""How long the next partitions wait for those before them."""
+"""How long to wait for one group of rollovers before the next group starts."""
 
 Change = tuple[str, int | None]
 """The reason for a rollover, and the node that should lead next, if it matters."""
@@ -32,7 +32,7 @@ Change = tuple[str, int | None]
 def wanted_change(
     image: ClusterImage, partition: PartitionImage, config: LogConfig, unproven: Set[int]
 ) -> Change | None:
-    """Why an unfenced segment should be sealed now. Nothing is done for the sake of ``unproven`` nodes."""
+    """Why an unfenced segment should be sealed now, if at all. No rollover starts just to add ``unproven`` nodes."""
     segment, leader = partition.open, partition.open.leader
     if segment.is_replicated and len(image.current_members(partition)) < len(segment.members):
         return "replica_lost", None
@@ -117,7 +117,7 @@ class MemberChanges:
         parts, image = self._parts, self._image
         begun: list[asyncio.Task[None]] = []
         known: dict[object, tuple[Change | None, bool]] = {}
-        """Thousands of partitions share a few placements."""
+        """The results of `_judge`, by placement: thousands of partitions share a few of those."""
         applied_index = image.applied_index
         led = sorted(image.partitions_led_by(parts.me.node_id), key=lambda each: not is_internal(each[0].name))
         async for topic, index, partition in parts.slicer.each(led):
@@ -146,9 +146,11 @@ class MemberChanges:
             if change is not None and (rollover := self._begin(topic.id, index, change)) is not None:
                 begun.append(rollover)
             if len(begun) >= ROLLOVERS_AT_ONCE:
-                is_stalled = change is not None and change[0] == "replica_lost"  # then waiting spares no producer
+                # a partition that has lost a member acknowledges nothing until it rolls over, so don't wait
+                is_stalled = change is not None and change[0] == "replica_lost"
                 await asyncio.wait(begun, timeout=0 if is_stalled else PATIENCE_S)
-                # a partition that waits in line takes no records, and couldn't move up when a producer comes
+                # Wait for a free slot before starting more. A partition that waits for a slot takes no records, and its
+                # priority wouldn't rise when a producer comes.
                 async with self._rollovers.slots.taken(Urgency.IDLE):
                     begun.clear()
 

@@ -1,4 +1,4 @@
-"""When a node that has started or failed is worth a rollover that makes it a member again. No I/O."""
+"""Decides when a node that has started or failed may become a member of open segments again. No I/O."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ FORGIVEN_S = 600.0
 
 
 class Rejoins:
-    """One leader's experience with other nodes."""
+    """Tracks which nodes have recently started, or failed as followers of this node.
+
+    A node that fails *rests* for ``replica.rejoin.ms``. Each further failure doubles that time, up to a limit.
+    """
 
     def __init__(self, rejoin_s: Callable[[], float]) -> None:
         """``rejoin_s`` gives ``replica.rejoin.ms``, in seconds."""
@@ -29,7 +32,7 @@ class Rejoins:
         self._failures.pop(node_id, None)
 
     def forgive(self) -> None:
-        """This node was the one that was cut off."""
+        """Forget all failures. This node has registered again, so it may have been the one that was cut off."""
         self._rests_until_s.clear()
         self._failures.clear()
 

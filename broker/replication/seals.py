@@ -51,13 +51,13 @@ class Seal:
     sealed: SealedSegment
     next_first_offset: int
     producers: bytes
-    """Their state at the end."""
+    """The encoded producer state at the segment's end."""
     still_open: Sequence[OpenTransaction]
     reason: RolloverReason
     confirmed: Mapping[int, Confirmation]
     """The live nodes, before any was asked anything."""
     members: Sequence[int]
-    """Those that have all of it, or nearly."""
+    """The members that have all or nearly all of the segment. They are the first to be asked to hold it."""
     leaders: Sequence[int]
     """Who may lead the next segment, best first. This node is the last resort."""
     rotates: bool = False
@@ -191,7 +191,7 @@ class Seals:
         return members if len(members) >= needed else wanted_members(image, leader, needed, members, unable)
 
     def _resting(self, seal: Seal) -> set[int]:
-        """A node that has kept up with this segment stays, whatever it did elsewhere."""
+        """The nodes to avoid as next members. One that has kept up with this segment isn't among them."""
         return self._rejoins.resting(self._parts.clock.monotonic()) - set(seal.members)
 
     def _next_assigned(self, seal: Seal, partition: PartitionImage, members: list[int]) -> list[int]:

@@ -24,7 +24,7 @@ from walrusmq.segments.leader.partition import Mark, Partition
 logger = logging.getLogger("walrusmq.replication")
 
 CHECK_S = 0.05
-"""How often the lag is checked while bytes wait. A longer pause is the leader's own, and doesn't count."""
+"""How often the lag is checked while bytes wait. If this node stalls, at most twice this time counts as lag."""
 CONNECT_GRACE_S = 0.1
 """How long bytes wait for a connection, which may be on its way to a node that has just started."""
 SHORTEST_LAG_MS = 100

@@ -104,7 +104,7 @@ async def _survey(parts: NodeParts, url: RestoreUrl, downloads: Downloads, elsew
     settings, sources = parts.settings, Sources(downloads.bucket_at(""), parts.slicer)
     await sources.read()
     names = sources.choose(url, settings.ignored_folders)
-    # the same command may have run before, from a service file: then the store has a newer cluster than it names
+    # A service file may repeat --restore at each start. Look for a newer cluster that an earlier run has founded.
     root, later = url.root, sources.made_by(url)
     if elsewhere is not None and (found := await snapshots_by_folder(elsewhere)):
         root = str(settings.remote_storage_url).rstrip("/")

@@ -34,10 +34,14 @@ class _Unpacked:
         self._header, self._records = unpack(batch, MAX_BYTES)
         self._deltas, self._starts = array("i"), array("i", [0])
         self.size_bytes = 2 * len(self._records)
-        """Including the places, which take about as much as the smallest records."""
+        """The memory used: the records, and as much again for their positions."""
 
     def cut(self, first_offset: int, last_offset: int) -> bytes | None:
-        """None if it has no such records, or they lie too far ahead for now. Raises InvalidRecord."""
+        """A batch with the records of these offsets. Raises InvalidRecord.
+
+        Returns None if there are none, or if reaching them takes more than `RECORDS_PER_FETCH` steps. The next call
+        goes on from where this one stopped.
+        """
         header, deltas, starts = self._header, self._deltas, self._starts
         last_delta, looks_left = last_offset - header.base_offset, RECORDS_PER_FETCH
         while starts[-1] < len(self._records) and (not deltas or deltas[-1] < last_delta):

@@ -82,7 +82,8 @@ class FollowerLogs:
         """Begin a copy that this node has never written to."""
         snapshot = [] if stored.point is None else decode_snapshot(stored.point.producers)
         log = self._shared.make_log(stored.folder, segment)
-        log.has_file = bool(snapshot) and stored.is_offered  # such an offer has made the file, and synced its name
+        # an offer with producers has created the file, and synced its name
+        log.has_file = bool(snapshot) and stored.is_offered
         return self.add(key, log, snapshot, config)
 
     async def recover(

@@ -25,7 +25,7 @@ class Offers:
     def __init__(self, shared: StoreResources) -> None:
         self._shared = shared
         self._offers: dict[PartitionKey, list[RecoveryPoint]] = {}
-        """The last one of each list is on the disk."""
+        """By partition: the offers for its next segment. Only the last one's producer state is on the disk."""
 
     async def take(
         self, key: PartitionKey, folder: PartitionFolder, segment_id: int, first_offset: int, producers: bytes
@@ -34,7 +34,7 @@ class Offers:
         snapshot = decode_snapshot(producers)
         offer = RecoveryPoint(segment_id, first_offset, first_offset, 0, NO_TIMESTAMP, -1, producers)
         if snapshot and self._offers.get(key, [])[-1:] == [offer]:
-            return  # its closer has given up waiting, and tries again
+            return  # a repeat of the last offer, whose sender timed out
         if snapshot or folder.is_made:
             await self._shared.file_thread(folder).run(partial(self._write, folder, segment_id, first_offset, snapshot))
         known = self._offers.get(key, [])

@@ -161,7 +161,7 @@ class AppendQueue:
     def refuse(self, partition: Partition, why: str, kind: type[KafkaError] = KafkaStorageError) -> None:
         """Refuse queued and new batches until `resume`, because no segment can be opened."""
         line = self._lines.setdefault(partition, PartitionQueue(partition))
-        # a client that is told anything else would keep trying here
+        # if another node may lead by now, only NotLeaderOrFollower makes clients look for it
         line.refusal = lambda: (NotLeaderOrFollower if partition.may_be_deposed else kind)(why)
         self._soon(line)
 
@@ -367,8 +367,10 @@ class AppendQueue:
             while parked:
                 line.partition.refuse(parked[0].batch, answer, self._now_ms())
                 self._report(line, parked.pop(0), answer)
-        else:  # the later ones may belong to the producer's next transaction, so they ask for themselves
-            if isinstance(answer, TransactionAbortable):  # but none may take the place of this one
+        else:
+            # Refuse only the first batch. Later ones may belong to the producer's next transaction, so they ask for
+            # their own ticket.
+            if isinstance(answer, TransactionAbortable):  # they must not be appended in its place
                 gap = OutOfOrderSequenceNumber("its partition wasn't in the transaction")
                 line.partition.refuse(parked[0].batch, gap, self._now_ms())
             is_fenced = isinstance(answer, InvalidProducerEpoch)

@@ -66,7 +66,10 @@ def is_late(producers: Producers, marker: Marker) -> bool:
 
 
 def _is_new(producers: Producers, producer_id: int, epoch: int, number: int) -> bool:
-    """The epoch comes first, because a coordinator that was restored from a backup repeats numbers."""
+    """Whether this transaction is later than the last one that the producer has ended here.
+
+    Epochs are compared first, because a coordinator that was restored from a backup repeats numbers.
+    """
     current = producers.epoch_of(producer_id)
     if epoch != current:
         return epoch > current

@@ -56,7 +56,7 @@ class ExpectedFiles:
         self._remove()
 
     def rewrite(self, without: Collection[str]) -> None:
-        """Store what the start expected, but for these names, whose files may be removed then. Raises OSError."""
+        """Store the list without these names, so that their files may be removed. Raises OSError."""
         self._sizes = {name: size for name, size in self._sizes.items() if name not in without}
         if self.is_settled or not self._sizes:
             self._remove()

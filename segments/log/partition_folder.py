@@ -92,7 +92,10 @@ class PartitionFolder:
             raise
 
     def mark_unsynced(self, segment_id: int) -> None:
-        """Have the next one who syncs this log write it again first. A power loss drops both the mark and the cache."""
+        """Record that a sync of this log has failed, so that it is rewritten before its next sync.
+
+        The mark needs no sync: a power loss that drops it also drops the unreliable pages from the cache.
+        """
         path = self.file(segment_id, UNSYNCED)
         try:
             self._files.close(self._files.open(path, create=True))

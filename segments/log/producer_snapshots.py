@@ -22,7 +22,9 @@ def up_to(snapshot: Snapshot, end_offset: int) -> Snapshot:
             tuple(each for each in producer.batches if each.end_offset <= end_offset),
             producer.transactions,
         )
-        if known.marker_end_offset > end_offset:  # the transaction before it had ended, or this one couldn't have begun
+        # The last marker is lost, so its transaction is open again. The one before it had ended, since a producer has
+        # only one at a time.
+        if known.marker_end_offset > end_offset:
             known = TransactionState(True, max(known.closed_number - 1, NO_NUMBER), end_offset, known.marker_ms)
         if batches or known.marker_end_offset >= 0:
             kept.append(producer._replace(batches=batches, transactions=known))

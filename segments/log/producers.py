@@ -228,7 +228,7 @@ class Producers:
             raise InvalidProducerEpoch(f"producer {producer_id} sent epoch {epoch}, its epoch here is {state.epoch}")
         if epoch > state.epoch and base_sequence == 0:
             return None
-        is_ahead = epoch > state.epoch or is_behind(base_sequence, state.next_sequence)
+        is_ahead = epoch > state.epoch or comes_after(base_sequence, state.next_sequence)
         if is_ahead and state.end_offset < self.restored_offset:
             return None
         expected = state.next_sequence if epoch == state.epoch else 0
@@ -246,7 +246,7 @@ class Producers:
         if state is None or epoch != state.epoch or base_sequence == state.next_sequence:
             return
         ended = [batch for batch in state.batches if batch.end_offset <= state.transactions.marker_end_offset]
-        if ended and not is_behind(base_sequence, ended[-1].last_sequence):
+        if ended and not comes_after(base_sequence, ended[-1].last_sequence):
             raise UnknownProducerId(
                 f"producer {producer_id}, epoch {epoch}: sequence number {base_sequence} belongs to a transaction "
                 "that has ended. Nothing was written"
@@ -298,7 +298,7 @@ class Producers:
         """
         refusal = self._refusals.get(producer_id)
         if refusal is not None and refusal.epoch == epoch and now_ms < refusal.until_ms:
-            if is_behind(base_sequence, refusal.base_sequence):
+            if comes_after(base_sequence, refusal.base_sequence):
                 return
         elif len(self._refusals) >= MAX_REFUSALS:
             self._forget_refusals()
@@ -317,7 +317,7 @@ class Producers:
             return
         if now_ms >= refusal.until_ms:
             del self._refusals[producer_id]
-        elif refusal.epoch == epoch and is_behind(base_sequence, refusal.base_sequence):
+        elif refusal.epoch == epoch and comes_after(base_sequence, refusal.base_sequence):
             raise refusal.error(f"an earlier batch was refused: {refusal.text}")
 
     def record(
@@ -465,6 +465,6 @@ class Producers:
         self._totals.change(before, len(self._states))
 
 
-def is_behind(sequence: int, other: int) -> bool:
+def comes_after(sequence: int, other: int) -> bool:
     """Whether a sequence number comes after another one, allowing for wraparound."""
     return 0 < (sequence - other) & MAX_SEQUENCE <= MAX_SEQUENCE // 2

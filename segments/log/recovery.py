@@ -194,7 +194,7 @@ class LogRecovery:
         if left < HEADER_BYTES or self._has_lost_power:
             return False
         fd = self._files.open(self._path)
-        try:  # a killed process leaves no bad batch of full length. With other copies at hand, doubt is cheap
+        try:  # a killed process leaves only a partial batch, so a bad one of full length counts as a loss
             return parse_header(self._files.pread(fd, HEADER_BYTES, log.position)).size_bytes <= left
         finally:
             self._files.close(fd)
@@ -315,7 +315,10 @@ class LogRecovery:
             self._folder.unmark_unsynced(segment_id)
 
     def _note(self, verdict: Verdict, size: int) -> None:
-        """A replicated segment loses nothing with one copy, so the caller of `scan_prefix` says what happens."""
+        """Record the verdict, and log a short or missing file.
+
+        For a replicated segment, other copies may have the records, so the caller of `scan_prefix` reports it.
+        """
         self.recovery.verdict = verdict
         if verdict not in (Verdict.SHORT, Verdict.MISSING) or self._log.segment.is_replicated:
             return

@@ -148,7 +148,11 @@ class Transactions:
         self.crossing = NO_ABORTS
         """Those of them that began in an earlier segment."""
         self._ending: deque[tuple[int, int, OpenTransaction]] | None = None
-        """Those whose marker may not be below the high watermark: its offset, and the oldest first offset before it."""
+        """The ended transactions whose markers readers may not see yet.
+
+        Each entry has the marker's offset, the first offset of the oldest transaction that was open then, and the
+        transaction itself.
+        """
 
     @property
     def has_all_aborts(self) -> bool:

@@ -35,7 +35,7 @@ RECORD_COST_BYTES = 64
 """The minimum cost of a record."""
 
 SearchRemote = Callable[[SealedSegment, int, int], Awaitable["tuple[int, int] | None"]]
-"""As `search_sealed`, for a segment that other nodes hold (see `shared.Elsewhere`)."""
+"""As `search_sealed`, for a segment that other nodes hold (see `RemoteReader`)."""
 
 
 def batch_with_max_timestamp(files: Files, fd: int, indexes: SegmentIndexes, size_bytes: int) -> int:

@@ -25,7 +25,7 @@ NOTHING_HERE = b""
 """Returned by `ReadRemote` if the segment has nothing at or after the offset."""
 
 ReadRemote = Callable[[SealedSegment, int, int, bool], FileRegion | bytes | None]
-"""Reads whole batches from a segment that other nodes hold, starting at an offset (see `shared.Elsewhere`)."""
+"""Reads whole batches from a segment that other nodes hold, starting at an offset (see `RemoteReader`)."""
 
 
 class UnreadableRanges:
@@ -96,7 +96,7 @@ def cut_region(
     if not (minimum_one or file.may_be_pinned):
         return None
     handle = file.open()
-    if handle.has_failed:  # regions are sent unread, so this is the only way to learn of it
+    if handle.has_failed:  # sending a region of it has failed, and this read must report that
         handle.has_failed = False
         raise KafkaStorageError(f"{file.path} has lost bytes, or can't be read")
     size = 0

@@ -79,8 +79,8 @@ class FolderStamps:
     def check(self, *, had_lock: bool) -> Restored:
         """Find the parts that are copies, before anything else uses them. They stay so until `renew`. Raises OSError.
 
-        ``had_lock`` says whether the folder came with a lock file. A backup has neither that nor the clean
-        marker, which is all that a folder of the first release can tell.
+        ``had_lock`` says whether the folder came with a lock file. A folder of the first release has no stamps, so it
+        counts as a backup if it has neither a lock file nor the clean marker.
         """
         files = self._files
         is_new = not any(files.exists(each) and files.listdir(each) for each in (self._metadata, self._topics))

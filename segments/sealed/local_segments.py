@@ -56,7 +56,10 @@ class BatchRange(NamedTuple):
 
 
 class LocalSegments:
-    """Reads held segments on the search thread. Used on the event loop."""
+    """Reads this node's sealed segments for their leaders, and keeps the last `MAX_OPEN` of them open.
+
+    It is called on the event loop, and reads on the search thread.
+    """
 
     def __init__(self, files: Files, searches: Background) -> None:
         self._files = files

@@ -57,7 +57,10 @@ Report = Callable[[list[LogSync], float], None]
 
 
 def _is_first(sync: LogSync) -> bool:
-    """Whether this has made the first log in its folder durable. Each later log has a file beside it as proof."""
+    """Whether this sync has made the first log in its folder durable.
+
+    Only that log must be listed as expected. A later one has a companion file, which proves that it existed.
+    """
     return sync.error is None and (sync.log.segment.id == 1 or len(sync.folders) > 1)
 
 
