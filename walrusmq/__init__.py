@@ -28,7 +28,6 @@ if not _os.path.isdir(_os.path.join(__path__[0], "protocol")):
     if _os.path.isdir(_os.path.join(_checkout.ROOT, "protocol")):  # not so in a ZIP file or a frozen program
         _checkout.add_folders(__path__)
 
-_NO_WINDOWS = "WalrusMQ doesn't run on Windows: use WSL 2 or a container."
 __all__ = [
     "Acl",
     "AclFilter",

@@ -14,7 +14,7 @@ import click
 from click.exceptions import Exit
 from click.shell_completion import CompletionItem, shell_complete
 
-from walrusmq import _NO_WINDOWS, __version__
+from walrusmq import __version__
 from walrusmq.cli.commands import HELP_COLUMNS, Group, colors_wanted, report
 from walrusmq.cli.terminal import Interrupted, drop_output
 
@@ -136,9 +136,6 @@ def commands() -> None:
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command line. Returns the exit code."""
-    if sys.platform == "win32":
-        print(_NO_WINDOWS, file=sys.stderr)
-        return FAILED
     try:
         try:
             return _run(list(sys.argv[1:] if arguments is None else arguments))

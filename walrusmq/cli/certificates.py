@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shlex
 
 import click
 
@@ -11,6 +10,7 @@ from walrusmq.certificates import DEFAULT_DAYS, MAX_DAYS, CertificateError, Cert
 from walrusmq.cli.commands import Failed, command, json_option
 from walrusmq.cli.paths import TypedPath
 from walrusmq.cli.terminal import printable
+from walrusmq.runtime.children import command_line
 
 
 @command("certificates")
@@ -69,7 +69,7 @@ def _as_json(made: Certificates) -> dict[str, object]:
 def _in_words(made: Certificates) -> list[str]:
     names = ", ".join(path.name for path in made.written)
     done = f"wrote {names} in {made.ca.parent}" if names else f"{made.ca.parent} has all of them: --renew replaces them"
-    flags = " ".join(f"--{name.replace('.', '-')} {shlex.quote(path)}" for name, path in made.settings().items())
+    flags = " ".join(f"--{name.replace('.', '-')} {command_line(path)}" for name, path in made.settings().items())
     lines = [done, "", "Start a node with:", f"  walrusmq serve --listeners SSL://localhost:9092 {flags}"]
     lines += ["Give clients:", f"  security.protocol=SSL ssl.ca.location={made.ca}"]
     for name, pair in made.clients.items():

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import fcntl
 import itertools
 import json
 import os
@@ -24,7 +23,9 @@ from walrusmq.cli.dev_addresses import FIRST_PORT, MAX_PORT, STEP, DevAddresses,
 from walrusmq.cli.dev_node import POLL_S, DevNode, NodeEnded, NodeRemoved
 from walrusmq.cli.paths import TypedPath
 from walrusmq.cli.ready_file import JsonFile
-from walrusmq.cli.terminal import say, stop_signals
+from walrusmq.cli.terminal import say
+from walrusmq.runtime.folder_lock import is_released, lock_folder
+from walrusmq.runtime.signals import stop_signals
 
 EXAMPLES = """
     walrusmq dev                                 # three nodes
@@ -123,12 +124,9 @@ def dev(
 @contextlib.contextmanager
 def _held(folder: Path) -> Iterator[None]:
     """Keep other commands from running the same cluster. Raises Failed if one does."""
-    descriptor = os.open(folder, os.O_RDONLY)
+    if (descriptor := lock_folder(folder)) is None:
+        raise Failed(f"the cluster in {folder} is already running; --data-dir starts another")
     try:
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise Failed(f"the cluster in {folder} is already running; --data-dir starts another") from None
         yield
     finally:
         os.close(descriptor)
@@ -138,7 +136,7 @@ def node_in(folder: Path) -> DevNode:
     """The node of a running cluster that has this folder. Raises Failed."""
     for node_id, addresses in DevAddresses(folder.parent).present.items():
         if folder.name == f"node-{node_id}":
-            if _is_released(folder.parent, fcntl.LOCK_NB):
+            if is_released(folder.parent, waits=False):
                 raise Failed(f"the cluster in {folder.parent} isn't running: `walrusmq dev` starts all its nodes")
             return DevNode(folder, node_id, addresses)
     raise Failed(f"{folder} isn't the folder of a node of `walrusmq dev`")
@@ -146,18 +144,7 @@ def node_in(folder: Path) -> DevNode:
 
 def wait_for_end(folder: Path) -> None:
     """Block until the command that runs the cluster in this folder has ended."""
-    _is_released(folder, 0)
-
-
-def _is_released(folder: Path, flags: int) -> bool:
-    descriptor = os.open(folder, os.O_RDONLY)
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_SH | flags)
-    except BlockingIOError:
-        return False
-    finally:
-        os.close(descriptor)
-    return True
+    is_released(folder, waits=True)
 
 
 def _watch(

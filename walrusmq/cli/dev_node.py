@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shlex
 import signal
 import subprocess
 import sys
@@ -14,6 +13,7 @@ from typing import Any
 
 from walrusmq.cli import REMOVED
 from walrusmq.cli.ready_file import NODE_FIELDS
+from walrusmq.runtime import children
 
 START_TIMEOUT_S = 60.0
 STOP_TIMEOUT_S = 15.0
@@ -50,14 +50,7 @@ class DevNode:
         if join is not None:
             words += ["--join", join]
         with self.log.open("ab") as log:
-            # in its own session: Ctrl-C only reaches this process, which then stops the nodes gracefully
-            self._process = subprocess.Popen(
-                [sys.executable, "-m", "walrusmq", *words],
-                stdin=subprocess.PIPE,
-                stdout=log,
-                stderr=log,
-                start_new_session=True,
-            )
+            self._process = children.start_apart([sys.executable, "-m", "walrusmq", *words], log)
 
     @property
     def settings(self) -> dict[str, str]:
@@ -73,7 +66,7 @@ class DevNode:
     @property
     def command(self) -> str:
         """The command that restarts this node."""
-        return shlex.join(["walrusmq", "serve", "--dev-node", str(self.folder)])
+        return children.command_line("walrusmq", "serve", "--dev-node", str(self.folder))
 
     def wait_ready(self) -> dict[str, Any]:
         """Wait until the node is ready. Returns the content of its ready file. Raises NodeEnded, NodeRemoved."""
@@ -114,9 +107,9 @@ class DevNode:
         return self._process is not None and self._process.returncode == REMOVED
 
     def ask_to_stop(self) -> None:
-        """Send SIGTERM."""
+        """Start a graceful stop."""
         if self._process is not None:
-            self._process.terminate()
+            children.ask_to_stop(self._process)
 
     def kill(self) -> None:
         """Send SIGKILL, and wait until the process has ended."""

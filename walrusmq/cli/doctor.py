@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import platform
-import resource
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Sequence
@@ -39,6 +38,7 @@ from walrusmq.protocol.messages.describe_cluster import (
 from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
 from walrusmq.runtime.address import address_text
 from walrusmq.runtime.disk_space import DiskSpace
+from walrusmq.runtime.process import hard_file_limit
 
 if TYPE_CHECKING:
     from walrusmq.client.admin import Admin
@@ -107,7 +107,8 @@ async def _findings(bootstrap: str) -> AsyncIterator[Finding]:
     from walrusmq.client.admin import Admin
 
     yield Finding(Verdict.GOOD, f"walrusmq {__version__} on Python {platform.python_version()}")
-    yield file_limit(resource.getrlimit(resource.RLIMIT_NOFILE)[1])
+    if (maximum := hard_file_limit()) is not None:
+        yield file_limit(maximum)
     yield codecs()
     try:
         async with Admin(bootstrap) as admin:
@@ -189,7 +190,7 @@ def _lacks_majority(cluster: DescribeClusterResponse) -> bool:
 
 def file_limit(maximum: int) -> Finding:
     """Check the hard limit, because a broker raises its soft limit to that."""
-    if maximum == resource.RLIM_INFINITY or maximum >= ENOUGH_FILES:
+    if maximum < 0 or maximum >= ENOUGH_FILES:
         return Finding(
             Verdict.GOOD, f"a broker may open {'any number of' if maximum < 0 else f'{maximum:,}'} files here"
         )

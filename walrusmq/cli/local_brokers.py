@@ -12,6 +12,7 @@ from pathlib import Path
 
 from walrusmq.cli.commands import Failed
 from walrusmq.cli.ready_file import JsonFile
+from walrusmq.runtime.user_folder import is_ours, user_folder
 
 USUAL = "127.0.0.1:9092"
 PROBE_TIMEOUT_S = 0.2
@@ -36,7 +37,7 @@ def noted(listen: str, cluster_id: str) -> Iterator[None]:
 
 def forget(listen: str) -> None:
     """Remove the address of a broker that was killed."""
-    if _is_ours(_folder()):
+    if is_ours(user_folder()):
         _file_of(listen).unlink(missing_ok=True)
 
 
@@ -61,7 +62,7 @@ def find() -> str:
 
 def _running() -> Iterator[dict[str, str]]:
     """The address files of running brokers. Removes those of brokers that were killed."""
-    for file in sorted(_folder().glob("*.json")) if _is_ours(_folder()) else ():
+    for file in sorted(user_folder().glob("*.json")) if is_ours(user_folder()) else ():
         with contextlib.suppress(FileNotFoundError):  # its broker has just stopped
             note = json.loads(file.read_text())
             if _listens(note["listen"]):
@@ -71,20 +72,7 @@ def _running() -> Iterator[dict[str, str]]:
 
 
 def _file_of(listen: str) -> Path:
-    return _folder() / f"{listen.rpartition(':')[2]}.json"
-
-
-def _folder() -> Path:
-    base = os.environ.get("XDG_RUNTIME_DIR")
-    return Path(base, "walrusmq") if base else Path(os.environ.get("TMPDIR", "/tmp"), f"walrusmq-{os.getuid()}")
-
-
-def _is_ours(folder: Path) -> bool:
-    """Check the owner: in /tmp, another user could create the folder to redirect us to their broker."""
-    try:
-        return folder.stat().st_uid == os.getuid()
-    except FileNotFoundError:
-        return False
+    return user_folder() / f"{listen.rpartition(':')[2]}.json"
 
 
 def _listens(address: str) -> bool:

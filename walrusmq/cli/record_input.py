@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from walrusmq.cli.record_dumps import BadRecord, DumpReader, OtherJson, Sent
 from walrusmq.runtime.saved_text import LineSplitter, UnreadableText
+from walrusmq.runtime.streams import thread_reader
 
 CHUNK_BYTES = 256 << 10
 MAX_AHEAD_BYTES = 32 << 20
@@ -88,12 +89,13 @@ def _has_lines_ending_in_cr(content: bytes) -> bool:
 
 
 class Input:
-    """A file, pipe or terminal. It is read without a thread, which a signal couldn't interrupt."""
+    """A file, pipe or terminal. Waiting for it never keeps a signal from ending the command."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
         self._ahead: deque[bytes] = deque()
         self.is_file = stat.S_ISREG(os.fstat(descriptor).st_mode)
+        self._thread = None if self.is_file else thread_reader(descriptor, CHUNK_BYTES)
 
     async def read(self, timeout_s: float | None = None) -> bytes | None:
         """The next chunk. It is empty at the end, and None if nothing arrives in time."""
@@ -137,6 +139,8 @@ class Input:
             chunk = await self._read(PAUSE_S)
 
     async def _read(self, timeout_s: float | None) -> bytes | None:
+        if self._thread is not None:
+            return await self._thread.read(timeout_s)
         # Files and /dev/null are always ready, so they never reach the event loop: epoll refuses both, and kqueue
         # refuses /dev/null and never reports the end of a file.
         if not self._is_ready():

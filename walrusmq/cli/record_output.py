@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-import array
 import asyncio
 import contextlib
-import fcntl
 import io
 import os
-import select
 import stat
 import sys
-import termios
 from bisect import bisect_right
 from collections import deque
 from collections.abc import AsyncIterator, Collection, Sequence
@@ -20,6 +16,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from walrusmq.cli.commands import Failed, tell
 from walrusmq.cli.record_lines import Line, shown_line, value_line
+from walrusmq.runtime import streams
 
 if TYPE_CHECKING:
     from walrusmq.client import Consumer, Record, TopicPartition
@@ -77,22 +74,16 @@ class Output:
             return
         at, view = 0, memoryview(data)
         while at < len(data):
-            end = len(data)
             if self._can_block:
-                # O_NONBLOCK would also hit the processes that share the descriptor. A writable pipe takes PIPE_BUF
-                # bytes at once. Each piece ends with a line if it can, so that a signal doesn't cut one.
-                await _writable(self._descriptor)
-                end = data.rfind(b"\n", at, at + select.PIPE_BUF) + 1 or at + select.PIPE_BUF
-            size_bytes = os.write(self._descriptor, view[at:end])
+                size_bytes = await streams.write_piece(self._descriptor, data, at)
+            else:
+                size_bytes = os.write(self._descriptor, view[at:])
             self.written_bytes += size_bytes
             at += size_bytes
 
     def taken_bytes(self) -> int:
         """How much was written, less what is still in the pipe. Linux tells the writer that; other systems report 0."""
-        unread = array.array("i", [0])
-        if self._pipe is not None:
-            fcntl.ioctl(self._pipe, termios.FIONREAD, unread)
-        return self.written_bytes - unread[0]
+        return self.written_bytes - (0 if self._pipe is None else streams.unread_bytes(self._pipe))
 
     async def wait_for_reader(self) -> None:
         """Give a pipe's reader a moment to take the rest. Raises BrokenPipeError if it has left without it."""
@@ -114,22 +105,7 @@ class Output:
             raise BrokenPipeError
 
     def _has_reader_left(self, timeout_s: float) -> bool:
-        if self._pipe is None:
-            return False
-        poll = select.poll()
-        poll.register(self._pipe, select.POLLERR | select.POLLHUP)
-        return bool(poll.poll(timeout_s * 1000))
-
-
-async def _writable(descriptor: int) -> None:
-    if select.select([], [descriptor], [], 0)[1]:
-        return
-    loop, is_writable = asyncio.get_running_loop(), asyncio.Event()
-    loop.add_writer(descriptor, is_writable.set)
-    try:
-        await is_writable.wait()
-    finally:
-        loop.remove_writer(descriptor)
+        return self._pipe is not None and streams.has_reader_left(self._pipe, timeout_s)
 
 
 class Printed(NamedTuple):

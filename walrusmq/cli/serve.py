@@ -8,7 +8,6 @@ import errno
 import json
 import logging
 import os
-import signal
 import sys
 import threading
 from collections.abc import Callable
@@ -27,10 +26,13 @@ from walrusmq.cli.log_lines import log_to_stderr
 from walrusmq.cli.paths import TypedPath
 from walrusmq.cli.ready_file import JsonFile, Readiness
 from walrusmq.cli.settings_command import PRESET, settings_command
-from walrusmq.cli.terminal import say, stop_signals
+from walrusmq.cli.terminal import say
 from walrusmq.runtime.address import Address
+from walrusmq.runtime.keyboard import wait_for_eof
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.process import collect_garbage_quickly, keep_freed_memory, return_freed_memory
+from walrusmq.runtime.signals import stop_this_process, take_stop_signals
+from walrusmq.runtime.streams import run_server
 
 if TYPE_CHECKING:
     from walrusmq.broker.node import Node
@@ -76,7 +78,8 @@ def serve(settings: Settings, as_json: bool, stop_at_eof: bool, wait_for_dev: Ca
     This starts one node with one data folder. Any Kafka client can connect to it.
     """
     log_to_stderr(settings.log_level, settings.log_format)
-    return asyncio.run(_serve(settings, as_json, _wait_for_eof if stop_at_eof else wait_for_dev))
+    # `walrusmq dev` holds the other end of standard input, so its nodes stop even if it is killed.
+    return run_server(_serve(settings, as_json, wait_for_eof if stop_at_eof else wait_for_dev))
 
 
 async def _serve(settings: Settings, as_json: bool, wait_for_owner: Callable[[], None] | None) -> int:
@@ -165,27 +168,20 @@ def _stop_at_signals(extra_s: float) -> None:
     task = asyncio.current_task()
     assert task is not None
 
-    signals = stop_signals()
+    next_signal = take_stop_signals()
 
     def wait() -> None:
-        signal.sigwait(signals)
+        next_signal()
         _end_in_time(extra_s)
         loop.call_soon_threadsafe(task.cancel)
-        os._exit(128 + signal.sigwait(signals))
+        os._exit(128 + next_signal())
 
-    signal.pthread_sigmask(signal.SIG_BLOCK, signals)  # new threads inherit this
     threading.Thread(target=wait, name="signals", daemon=True).start()
 
 
 def _stop_after(wait: Callable[[], None]) -> None:
     wait()
-    os.kill(os.getpid(), signal.SIGTERM)
-
-
-def _wait_for_eof() -> None:
-    """Block until standard input closes. `walrusmq dev` holds the other end, so this works even if it is killed."""
-    while os.read(sys.stdin.fileno(), 1):
-        pass
+    stop_this_process()
 
 
 def _end_in_time(extra_s: float = 0.0) -> None:

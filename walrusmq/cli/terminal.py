@@ -9,6 +9,8 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+from walrusmq.runtime.signals import stop_signals
+
 SIGNALLED = 128
 """A command that a signal has stopped exits with this plus the signal's number."""
 
@@ -39,13 +41,6 @@ def at_stop_signals(react: Callable[[int], None]) -> Iterator[None]:
     finally:
         for each, handler in previous.items():
             signal.signal(each, handler)
-
-
-def stop_signals() -> tuple[signal.Signals, ...]:
-    """The signals that stop a command gracefully. A closing terminal sends SIGHUP, unless ``nohup`` is used."""
-    if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
-        return signal.SIGTERM, signal.SIGINT
-    return signal.SIGTERM, signal.SIGINT, signal.SIGHUP
 
 
 def say(line: str) -> None:

@@ -102,6 +102,13 @@ def raise_file_limit() -> None:
                 return
 
 
+def hard_file_limit() -> int | None:
+    """The most that a process can ask for. Negative for no limit, and None if the system has no such setting."""
+    if sys.platform == "win32":
+        return None
+    return resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+
+
 def collect_garbage_quickly() -> None:
     """Make full garbage collections scan only the objects created since the last one.
 

@@ -1,0 +1,136 @@
+"""Reads and writes pipes and terminals without blocking the event loop.
+
+Windows can't poll them, so there a thread waits.
+"""
+
+from __future__ import annotations
+
+import array
+import asyncio
+import contextlib
+import errno
+import io
+import os
+import select
+import sys
+import threading
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Future
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+#: A pipe on Windows holds this much by default.
+WINDOWS_PIECE_BYTES = 4096
+
+
+def run_server(main: Coroutine[Any, Any, T]) -> T:
+    """`asyncio.run`, on a loop that can watch sockets. The default loop on Windows can't."""
+    if sys.platform == "win32":
+        with asyncio.Runner(loop_factory=asyncio.SelectorEventLoop) as runner:
+            return runner.run(main)
+    return asyncio.run(main)
+
+
+def _in_thread(call: Callable[[], T]) -> asyncio.Future[T]:
+    """Unlike an executor's thread, this one doesn't keep the process from ending while it is blocked."""
+    result: Future[T] = Future()
+    result.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            result.set_result(call())
+        except Exception as error:
+            result.set_exception(error)
+
+    threading.Thread(target=run, name="stream", daemon=True).start()
+    return asyncio.wrap_future(result)
+
+
+def _raw(descriptor: int, mode: str) -> contextlib.closing[io.RawIOBase]:
+    """Unlike `os.read` and `os.write`, it translates between UTF-8 and a Windows console."""
+    raw = open(descriptor, mode, buffering=0, closefd=False)  # noqa: SIM115
+    assert isinstance(raw, io.RawIOBase)
+    return contextlib.closing(raw)
+
+
+class ThreadReader:
+    """Reads on Windows. A read that has timed out goes on, and the next call returns its bytes."""
+
+    def __init__(self, descriptor: int, size_bytes: int) -> None:
+        self._descriptor, self._size_bytes = descriptor, size_bytes
+        self._reading: asyncio.Future[bytes] | None = None
+
+    async def read(self, timeout_s: float | None) -> bytes | None:
+        """The next chunk. It is empty at the end, and None if nothing arrives in time."""
+        reading = self._reading = self._reading or _in_thread(self._read)
+        await asyncio.wait([reading], timeout=timeout_s)
+        if not reading.done():
+            return None
+        self._reading = None
+        return reading.result()
+
+    def _read(self) -> bytes:
+        with _raw(self._descriptor, "rb") as raw:
+            return raw.read(self._size_bytes) or b""
+
+
+def thread_reader(descriptor: int, size_bytes: int) -> ThreadReader | None:
+    """None where the event loop can wait for the descriptor itself."""
+    return ThreadReader(descriptor, size_bytes) if sys.platform == "win32" else None
+
+
+async def write_piece(descriptor: int, data: bytes, at: int) -> int:
+    """Write as much from ``at`` on as a pipe takes at once, and return how much that was.
+
+    O_NONBLOCK would also hit the processes that share the descriptor. Each piece ends with a line if it can, so that a
+    signal doesn't cut one.
+    """
+    limit = at + (WINDOWS_PIECE_BYTES if sys.platform == "win32" else select.PIPE_BUF)
+    piece = data[at : data.rfind(b"\n", at, limit) + 1 or limit]
+    if sys.platform == "win32":
+        return await _in_thread(lambda: _write_on_windows(descriptor, piece))
+    await _writable(descriptor)
+    return os.write(descriptor, piece)
+
+
+def _write_on_windows(descriptor: int, piece: bytes) -> int:
+    try:
+        with _raw(descriptor, "wb") as raw:
+            return raw.write(piece) or 0
+    except OSError as error:
+        if error.errno == errno.EINVAL:  # what the C library makes of a pipe without a reader
+            raise BrokenPipeError from None
+        raise
+
+
+async def _writable(descriptor: int) -> None:
+    if select.select([], [descriptor], [], 0)[1]:
+        return
+    loop, is_writable = asyncio.get_running_loop(), asyncio.Event()
+    loop.add_writer(descriptor, is_writable.set)
+    try:
+        await is_writable.wait()
+    finally:
+        loop.remove_writer(descriptor)
+
+
+def unread_bytes(pipe: int) -> int:
+    """How much is still in a pipe. Linux tells the writer that; other systems report 0."""
+    if sys.platform == "win32":
+        return 0
+    import fcntl
+    import termios
+
+    unread = array.array("i", [0])
+    fcntl.ioctl(pipe, termios.FIONREAD, unread)
+    return unread[0]
+
+
+def has_reader_left(pipe: int, timeout_s: float) -> bool:
+    """Whether a pipe's reader has left, or does so within this time. On Windows only a write finds that out."""
+    if sys.platform == "win32":
+        return False
+    poll = select.poll()
+    poll.register(pipe, select.POLLERR | select.POLLHUP)
+    return bool(poll.poll(timeout_s * 1000))
