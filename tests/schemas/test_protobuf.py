@@ -129,7 +129,8 @@ def test_records_are_those_of_confluents_serializer(message):
         service S { rpc R (stream M) returns (M.N) { option deprecated = true; } }""",
         r"""syntax = "proto2"; message M { required string s = 1 [default = "é\n" 'x']; extensions 10 to max;
         optional bytes b = 2 [default = "\xff\0"]; optional sint32 i = 3 [default = -0x10];
-        optional double d = 4 [default = -inf]; repeated int32 r = 5 [packed = true]; }
+        optional double d = 4 [default = -inf]; repeated int32 r = 5 [packed = true];
+        message A {} repeated group G = 6 { optional A a = 1; } message B {} }
         extend M { optional M x = 10; }""",
         """edition = "2023"; option features.field_presence = IMPLICIT;
         message M { reserved z; int32 a = 1 [features.field_presence = EXPLICIT]; }""",
@@ -193,3 +194,10 @@ def test_a_delimited_message_is_another_kind():
     text = 'edition = "2023"; {} message T {{ T a = 1; }}'
     (problem,) = parse(text.format("option features.message_encoding = DELIMITED;")).problems(parse(text.format("")))
     assert (problem.field, problem.rule) == ("T.a", "FIELD_KIND_CHANGED")
+
+
+def test_a_stored_text_may_have_options_that_nothing_defines():
+    text = 'syntax = "proto3"; message T { int32 a = 1 [(rules).min = 1]; }'
+    with pytest.raises(InvalidSchema, match="'rules' is not defined"):
+        parse(text)
+    assert ProtobufSchema.parse_stored(text, {}).decode(b"\x00\x08\x03") == {"a": 3}

@@ -48,7 +48,7 @@ def problems(readers: list[Any], writers: list[Any]) -> Iterator[Problem]:
             if new.type != old.type and not any({new.type, old.type} <= kinds for kinds in _ALIKE):
                 rule = "FIELD_KIND_CHANGED" if new.type_name or old.type_name else "FIELD_SCALAR_KIND_CHANGED"
                 yield Problem(rule, where, change, _NEW_NUMBER)
-            elif new.type == Field.TYPE_MESSAGE:
+            elif new.type in (Field.TYPE_MESSAGE, Field.TYPE_GROUP):
                 pair = new.type_name, old.type_name
                 if pair[0] != pair[1] and not (ours[pair[0]].options.map_entry and theirs[pair[1]].options.map_entry):
                     yield Problem("FIELD_NAMED_TYPE_CHANGED", where, change, _NEW_NUMBER)

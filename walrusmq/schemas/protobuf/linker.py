@@ -123,8 +123,10 @@ def link(file: Any, imports: dict[str, Any], names: Names, custom_options: list[
     for scope, owner in _scopes(file):
         for field in (*getattr(owner, "field", ()), *owner.extension):
             if field.type == Field.TYPE_GROUP:
-                raise InvalidSchema(f"{field.name!r}: groups aren't supported: use a nested message")
-            if field.type_name:
+                if field.extendee or field.HasField("oneof_index"):
+                    raise InvalidSchema(f"{field.name!r}: a group in a oneof or an extend isn't supported")
+                field.type_name = names.resolve(field.type_name, scope, Field.TYPE_MESSAGE)
+            elif field.type_name:
                 field.type_name = names.resolve(field.type_name, scope, Field.TYPE_MESSAGE, Field.TYPE_ENUM)
                 field.type = names.kinds[field.type_name]
             if field.extendee:

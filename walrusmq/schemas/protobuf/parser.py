@@ -246,13 +246,19 @@ class Parser:
         if entry is not None:
             kind = entry.name = "".join(part[:1].upper() + part[1:] for part in field.name.split("_")) + "Entry"
             field.label = Field.LABEL_REPEATED
-        if kind == "group":
-            raise self._error("groups aren't supported: use a nested message")
+        is_group = kind == "group"
+        if is_group:
+            if self.file.syntax not in ("", "proto2"):
+                raise self._error("only proto2 has groups: use a nested message")
+            kind, field.name, field.type = field.name, field.name.lower(), Field.TYPE_GROUP
         _set_type(field, kind)
         self._expect("=")
         field.number = self._integer()
         self._bracketed_options(field)
-        self._expect(";")
+        if is_group:
+            self._message(messages.add(name=kind))
+        else:
+            self._expect(";")
 
     def _ranges(self, ranges: Any, highest: int, past_end: int) -> None:
         while True:

@@ -10,6 +10,7 @@ from google.protobuf import text_encoding, text_format
 
 from walrusmq.schemas.protobuf.linker import Names, with_extensions
 from walrusmq.schemas.protobuf.parser import MAX_ENUM_NUMBER, MAX_FIELD_NUMBER, Field
+from walrusmq.schemas.schema import InvalidSchema
 
 
 def type_of(field: Any) -> str:
@@ -95,21 +96,30 @@ class Printer:
         items += [name if self._file.edition else _quoted(name) for name in owner.reserved_name]
         return [f"reserved {item};" for item in items]
 
-    def _message(self, message: Any) -> str:
+    def _message(self, message: Any, head: str = "") -> str:
         outer, self._scope = self._scope, f"{self._scope}.{message.name}"
         plain: list[str] = []
         members: dict[int, list[str]] = {}
-        entries = {each.name for each in message.nested_type if each.options.map_entry}
+        by_name = {f"{self._scope}.{each.name}": each for each in message.nested_type}
+        groups = {field.type_name for field in message.field if field.type == Field.TYPE_GROUP}
+        implied = {each.name for name, each in by_name.items() if name in groups or each.options.map_entry}
+        if len(groups) != sum(field.type == Field.TYPE_GROUP for field in message.field):
+            raise InvalidSchema(f"two groups in {message.name} have one type")
         nested = iter(message.nested_type)
         for field in self._ordered(message.field):
-            if field.type_name.rpartition(".")[2] in entries and self._is_map(field):
-                # A map's hidden entry takes a position too, so the messages declared before it stay before it.
-                plain += map(self._message, takewhile(lambda each: not each.options.map_entry, nested))
+            if field.type == Field.TYPE_GROUP or self._is_map(field):
+                # It implies a message, which takes a position too. So those declared before it stay before it.
+                plain += map(self._message, takewhile(lambda each: each.name not in implied, nested))
+            if field.type == Field.TYPE_GROUP:
+                group = by_name[field.type_name]
+                start = f"{Field.Label.Name(field.label)[6:].lower()} group {group.name} = {field.number}"
+                plain.append(self._message(group, start + self._end(field).removesuffix(";")))
+                continue
             is_member = field.HasField("oneof_index") and not field.proto3_optional
             (members.setdefault(field.oneof_index, []) if is_member else plain).append(self._field(field))
         oneofs = [(message.oneof_decl[index], fields) for index, fields in members.items()]
         printed = _block(
-            f"message {message.name}",
+            head or f"message {message.name}",
             self._reserved(message, MAX_FIELD_NUMBER, 1),
             self._option_lines(message),
             plain,

@@ -5,12 +5,13 @@ from __future__ import annotations
 import base64
 import re
 from collections.abc import Mapping
+from itertools import islice
 from typing import Any, Self
 
 from google.protobuf import descriptor_pb2, json_format, message_factory
 from google.protobuf.message import DecodeError, EncodeError, Message
 
-from walrusmq.schemas.limits import MAX_SCHEMA_BYTES
+from walrusmq.schemas.limits import MAX_PROBLEMS, MAX_SCHEMA_BYTES
 from walrusmq.schemas.protobuf import compatibility
 from walrusmq.schemas.protobuf.linker import Names, add_built_in, link
 from walrusmq.schemas.protobuf.parser import Parser
@@ -49,6 +50,17 @@ class ProtobufSchema(Schema):
                 raise InvalidSchema(f"the descriptor is damaged: {error}") from None
         return cls(parser.file, references, parser.custom_options)
 
+    @classmethod
+    def parse_stored(cls, text: str, references: Mapping[str, Self]) -> Self:
+        """Other registries accept custom options that nothing defines. They don't change a record's bytes."""
+        try:
+            return cls.parse(text, references)
+        except InvalidSchema:
+            parser = _parsed(text)
+            if not isinstance(parser, Parser):
+                raise
+            return cls(parser.file, references, [])
+
     @staticmethod
     def imports(text: str) -> list[str]:
         """The names that a text imports, built-in ones included."""
@@ -64,7 +76,7 @@ class ProtobufSchema(Schema):
 
     def problems(self, writer: Self) -> list[Problem]:
         readers, writers = ([*each._imports.values(), each._file] for each in (self, writer))
-        return list(compatibility.problems(readers, writers))
+        return list(islice(compatibility.problems(readers, writers), MAX_PROBLEMS))
 
     def encode(self, value: Any, *, as_json: bool = False, message: str | None = None) -> bytes:
         """``value`` is a generated message, or a dict in Protobuf's JSON mapping for ``message`` (or the first one)."""
