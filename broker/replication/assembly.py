@@ -38,6 +38,7 @@ from walrusmq.broker.replication.member_changes import MemberChanges
 from walrusmq.broker.replication.rejoins import Rejoins
 from walrusmq.broker.replication.seals import Seals
 from walrusmq.broker.replication.stream import Stream
+from walrusmq.broker.replication.warm_up import compile_codecs
 from walrusmq.protocol.messages.internal.close_segments import CloseSegmentsRequest
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.leader.partition import Partition
@@ -56,7 +57,7 @@ class ReplicationServices:
         self._store = store
         self._cluster = cluster
         self._rollovers = rollovers
-        self._tasks = Tasks(logger)
+        self._tasks, self._warming_up = Tasks(logger), Tasks(logger)
         self._has_opened = has_opened = asyncio.Event()
         self._rejoins = Rejoins(lambda: parts.settings.replica_rejoin_ms / 1000)
         self.stream = Stream(
@@ -85,6 +86,10 @@ class ReplicationServices:
             self._parts.image.subscribe(self._follow)
             self._member_changes.start()
             self.failover.look()
+            self._warming_up.run(self._warm_up(), "compiling a failover's codecs")
+
+    async def _warm_up(self) -> None:
+        await self._parts.slicer.run(compile_codecs())
 
     async def stop(self) -> None:
         """Cancel all work, and take no more batches."""
@@ -95,6 +100,7 @@ class ReplicationServices:
         for part in (self.failover, self._member_changes, self._followers, self._handler, self._store.followed):
             await part.stop()
         await self._tasks.end()
+        await self._warming_up.end()
 
     def _follow(self, index: int, command: Any, result: Any) -> None:
         match command:

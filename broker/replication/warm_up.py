@@ -1,0 +1,28 @@
+"""Compiles the codecs that a failover needs, before one begins.
+
+A codec is compiled when it is first used. A failover uses these in turn on each node, while producers wait.
+"""
+
+from __future__ import annotations
+
+from walrusmq.broker.metadata.command_encoding import COMMAND_TYPES
+from walrusmq.broker.metadata.commands import CommandBatch, EndSession, RolloverSegment
+from walrusmq.protocol.codec import codec
+from walrusmq.protocol.messages.internal.close_segments import CloseSegmentsRequest, CloseSegmentsResponse
+from walrusmq.protocol.messages.internal.probe_node import ProbeNodeRequest, ProbeNodeResponse
+from walrusmq.runtime.time_slicer import Steps
+
+MESSAGES = (ProbeNodeRequest, ProbeNodeResponse, CloseSegmentsRequest, CloseSegmentsResponse)
+"""Each has only version 0."""
+COMMANDS = (EndSession, RolloverSegment, CommandBatch)
+
+
+def compile_codecs() -> Steps[None]:
+    """Each step compiles one function, in a few milliseconds."""
+    versions: dict[type, int] = dict.fromkeys(MESSAGES, 0)
+    versions |= {kind.command: len(kind.levels) - 1 for kind in COMMAND_TYPES if kind.command in COMMANDS}
+    for message, version in versions.items():
+        yield
+        _ = codec(message, version).decode
+        yield
+        _ = codec(message, version).encode_parts
