@@ -49,3 +49,28 @@ def test_listing_showing_and_deleting(server, capsys):
     server.answers = [(200, ["t", "s"]), (200, FOUND), (200, [1, 2])]
     assert [main(["schemas", *each.split()]) for each in ("list", "show s", "delete s -y")] == [0, 0, 0]
     assert capsys.readouterr().out == "s\nt\na\\x1b\nb\ndeleted 2 versions of s\n"
+
+
+def test_json_lines_become_protobuf_records_and_back(server, broker, tmp_path, monkeypatch, capsys):
+    def run(line):
+        return main([*line.split(), "-b", broker.bootstrap_servers]), *capsys.readouterr()
+
+    def produce(text):
+        (tmp_path / "lines").write_text(text)
+        with open(tmp_path / "lines") as lines:
+            monkeypatch.setattr("sys.stdin", lines)
+            return run("produce framed --schema s")
+
+    found = 200, {**FOUND, "schemaType": "PROTOBUF", "schema": 'syntax = "proto3"; message O { int32 amount = 1; }'}
+    server.answers = [found] * 3 + [(404, {"error_code": 40403}), (500, b"")]
+    code, _, err = produce('{"amount": 1}\n\n{"amount": "x"}\n')
+    assert (code, "line 3" in err, "amount" in err, "Nothing was sent" in err) == (1, True, True, True)
+    assert produce('{"amount": 7}\n')[0] == 0
+    assert [each.value for each in broker.records("framed")] == [b"\0\0\0\0\1\0\x08\7"]
+    broker.send("framed", b"\0\0\0\0\2raw")
+    code, out, err = run(f"consume framed --schema-registry {server.url}")
+    assert (code, out, "offset 1" in err) == (0, '{"amount": 7}\n\0\0\0\0\2raw\n', True)
+    assert run(f"consume framed -g unlucky --schema-registry {server.url}")[:2] == (1, "")
+    assert run("consume framed -g unlucky")[1].count("\n") == 2
+    server.answers = [found]
+    assert '"value_decoded": {"amount": 7}}' in run(f"consume framed -n 1 --json --schema-registry {server.url}")[1]

@@ -16,6 +16,7 @@ from walrusmq.cli.moments import EXAMPLES as MOMENTS
 from walrusmq.cli.moments import parse_moment
 from walrusmq.cli.record_lines import FIELDS, Line, formatted, json_line
 from walrusmq.cli.record_output import LEAVING_READER_S, Printer, is_terminal, usual_line
+from walrusmq.cli.record_schemas import DecodingLine
 from walrusmq.cli.share_consume import consume_shared
 from walrusmq.cli.topics import existing
 
@@ -114,6 +115,7 @@ def _line(ctx: click.Context, _: click.Parameter, template: str | None) -> Line 
     callback=_line,
     help=f"A template. Put fields in braces: {', '.join(FIELDS)}. kcat's %k and %s work too.",
 )
+@click.option("--schema-registry", cls=Option, section=OUTPUT, metavar="URL", help="Decode records with its schemas.")
 @bootstrap_option
 async def consume(
     topics: tuple[str, ...],
@@ -129,6 +131,7 @@ async def consume(
     uncommitted: bool,
     line: Line | None,
     template: Line | None,
+    schema_registry: str | None,
     bootstrap: str,
 ) -> int:
     """Print the records of topics.
@@ -140,6 +143,9 @@ async def consume(
 
     if formats := [topic for topic in topics if "%" in topic or "{" in topic]:
         raise click.UsageError(f"{formats[0]!r} isn't a topic: -f means --follow here, and a format needs --format")
+    line = template or line or usual_line()
+    if schema_registry is not None:
+        line = DecodingLine(line, schema_registry)
     if share_group is not None:
         if uncommitted or any(each is not None for each in (group, partition, last, start, since)):
             raise click.UsageError(
@@ -151,7 +157,7 @@ async def consume(
             bootstrap,
             topics,
             share_group,
-            template or line or usual_line(),
+            line,
             most=most,
             follows=follow,
             from_beginning=from_beginning,
@@ -167,7 +173,7 @@ async def consume(
     start = start or Start()
     if last is not None and (start.last is None or last < start.last):
         start = start._replace(last=last)
-    printer = Printer(template or line or usual_line(), group)
+    printer = Printer(line, group)
     isolation: IsolationLevel = "read_uncommitted" if uncommitted else "read_committed"
     settings: dict[str, Any] = {"auto_offset_reset": since or "earliest", "isolation_level": isolation}
     if group is not None:  # a member offers every assignor, so that one matches those of the other members

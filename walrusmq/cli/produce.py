@@ -19,6 +19,7 @@ from walrusmq.cli.paths import TypedFile
 from walrusmq.cli.record_dumps import MAX_RECORD_BYTES, Headers, Sent
 from walrusmq.cli.record_input import CHUNK_BYTES, PAUSE_S, Input, LineReader, Syntax
 from walrusmq.cli.record_lines import unescaped
+from walrusmq.cli.record_schemas import json_encoder
 
 if TYPE_CHECKING:
     from rich.progress import Progress
@@ -60,6 +61,14 @@ def _headers(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> Hea
     "--missing-value", type=click.Choice(("tombstone", "empty")), help="What a record without a value is in rpk's dump."
 )
 @click.option("--compression", type=click.Choice(CODECS, case_sensitive=False), default="lz4", help="Default: lz4.")
+@click.option("--schema", metavar="SUBJECT", help="Values are JSON: encode them with this subject's latest schema.")
+@click.option(
+    "--schema-registry",
+    envvar="SCHEMA_REGISTRY_URL",
+    default="http://localhost:8081",
+    metavar="URL",
+    help="For --schema. Default: SCHEMA_REGISTRY_URL, or http://localhost:8081.",
+)
 @bootstrap_option
 async def produce(
     topic: str,
@@ -74,6 +83,8 @@ async def produce(
     repartition: bool,
     missing_value: str | None,
     compression: str,
+    schema: str | None,
+    schema_registry: str,
     bootstrap: str,
 ) -> None:
     """Send records to a topic.
@@ -90,10 +101,18 @@ async def produce(
         raise click.UsageError("--key-separator can't be combined with --key, --file, --tombstone or JSON input")
     if (repartition or missing_value) and (sources or not as_json):
         raise click.UsageError("--repartition and --missing-value are for a dump: add --json, and pipe the dump in")
+    if schema is not None and as_json and not sources:
+        raise click.UsageError("--schema reads one JSON value per line, and --json reads dumps: leave --json out")
     separator = unescaped(key_separator or "")
     given = [_from_argument(value, separator) for value in values]
     if file or tombstone:
         given = [Sent(None, await _whole(file) if file else None)]
+    encode = None if schema is None else await json_encoder(schema_registry, schema)
+    for index, sent in enumerate(given):
+        try:
+            given[index] = sent if encode is None or sent.value is None else sent._replace(value=encode(sent.value))
+        except ValueError as error:
+            raise Failed(f"value {index + 1} doesn't fit the schema: {error}") from None
     try:
         producer = Producer(bootstrap, compression_type=compression)
     except CodecMissing as error:
@@ -105,7 +124,7 @@ async def produce(
             await target.prepare(0)
             await deliveries.send(number, target.placed(sent))
         if not given:
-            await _send_input(Syntax(topic, os.fsencode(separator), as_json, missing_value), target, deliveries)
+            await _send_input(Syntax(topic, os.fsencode(separator), as_json, missing_value, encode), target, deliveries)
     show_result(
         as_json, {"topic": topic, "records": deliveries.count}, f"sent {count(deliveries.count, 'record')} to {topic}"
     )
@@ -135,7 +154,7 @@ async def _send_input(syntax: Syntax, target: Target, deliveries: Deliveries) ->
     if sys.stdin.isatty():
         click.echo("Each line becomes a record. Press Ctrl-D to finish.", err=True)
     source, lines, records = Input(sys.stdin.fileno()), LineReader(syntax), 0
-    needed = await source.check(syntax) if syntax.as_json or syntax.separator else 0
+    needed = await source.check(syntax) if syntax.as_json or syntax.separator or syntax.encode else 0
     with contextlib.closing(InputProgress()) as progress:
         while True:
             chunk = await source.read(PAUSE_S)

@@ -7,7 +7,7 @@ import os
 import select
 import stat
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 from walrusmq.cli.record_dumps import BadRecord, DumpReader, OtherJson, Sent
@@ -34,6 +34,8 @@ class Syntax(NamedTuple):
     separator: bytes = b""
     as_json: bool = False
     missing_value: str | None = None
+    encode: Callable[[bytes], bytes] | None = None
+    """With a schema: turns a value's JSON into its bytes."""
 
 
 class LineReader:
@@ -66,6 +68,15 @@ class LineReader:
             raise BadInput(f"line {self._first_line} {error}{advice}") from None
 
     def _from_text(self, line: bytes) -> Sent | None:
+        sent, encode = self._split(line), self._syntax.encode
+        if sent is None or encode is None:
+            return sent
+        try:
+            return sent._replace(value=encode(sent.value or b"")) if line.strip() else None
+        except ValueError as error:
+            raise BadRecord(f"doesn't fit the schema: {error}") from None
+
+    def _split(self, line: bytes) -> Sent | None:
         separator = self._syntax.separator
         if not separator:
             return Sent(None, line)

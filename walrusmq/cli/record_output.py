@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from walrusmq.cli.commands import Failed, tell
 from walrusmq.cli.record_lines import Line, shown_line, value_line
+from walrusmq.cli.record_schemas import DecodingLine
 from walrusmq.runtime import streams
 
 if TYPE_CHECKING:
@@ -165,6 +166,9 @@ class Printer:
             return
         lines: list[bytes] = []
         try:
+            if isinstance(self._line, DecodingLine):
+                async with self._committing:  # a commit meanwhile would take these records for printed
+                    await self._line.prepare(records)
             lines += (self._line(record) + b"\n" for record in records)
         except ValueError as error:
             raise Failed(str(error)) from None

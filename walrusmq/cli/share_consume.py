@@ -13,6 +13,7 @@ from walrusmq.cli import FAILED
 from walrusmq.cli.commands import Failed, report, tell
 from walrusmq.cli.record_lines import Line
 from walrusmq.cli.record_output import LEAVING_READER_S, Output
+from walrusmq.cli.record_schemas import DecodingLine
 from walrusmq.cli.topics import existing
 
 if TYPE_CHECKING:
@@ -108,6 +109,8 @@ class Worker:
                     raise outcome
 
     async def _print(self, records: list[ShareRecord]) -> None:
+        if isinstance(self._line, DecodingLine):
+            await self._line.prepare(records)
         try:
             lines = b"".join(self._line(record) + b"\n" for record in records)
         except ValueError as error:
