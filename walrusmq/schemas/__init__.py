@@ -6,6 +6,7 @@
 - ``limits`` has the limits on size, depth and steps that all formats share.
 - ``json_text`` reads and prints the JSON in which two of the formats are written.
 - ``avro`` is the Avro format.
+- ``json_schema`` is the JSON Schema format.
 - ``protobuf`` is the Protobuf format.
 
 Importing this package imports no format's library.

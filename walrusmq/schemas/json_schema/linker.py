@@ -1,0 +1,332 @@
+"""Translates JSON Schema of any draft into nodes, and resolves each ``$ref``.
+
+A ``$ref`` leads into its own document, into one of the references, or to a draft's meta-schema. Nothing is fetched.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from functools import cache
+from typing import Any
+from urllib.parse import unquote, urljoin
+
+from jsonschema_specifications import REGISTRY  # type: ignore[import-untyped]
+
+from walrusmq.schemas.json_schema import patterns
+from walrusmq.schemas.json_schema.node import ANYTHING, NOTHING, Node, identity
+from walrusmq.schemas.json_schema.validation import Validation
+from walrusmq.schemas.json_text import shown
+from walrusmq.schemas.limits import Budget
+from walrusmq.schemas.schema import InvalidSchema
+
+MAX_ADDRESS_CHARACTERS = 2000
+"""The length of an ``$id`` or ``$ref``."""
+DEFAULT_DRAFT = 7
+"""For a schema without a known ``$schema``, as in Confluent's registry."""
+
+_META_SCHEMAS = {
+    4: "http://json-schema.org/draft-04/schema",
+    6: "http://json-schema.org/draft-06/schema",
+    7: "http://json-schema.org/draft-07/schema",
+    2019: "https://json-schema.org/draft/2019-09/schema",
+    2020: "https://json-schema.org/draft/2020-12/schema",
+}
+_DRAFTS = {address.partition(":")[2]: draft for draft, address in _META_SCHEMAS.items()}
+_PLAIN = (
+    *("maximum", "minimum", "exclusiveMaximum", "exclusiveMinimum", "multipleOf", "maxLength", "minLength", "pattern"),
+    *("maxItems", "minItems", "uniqueItems", "maxProperties", "minProperties", "required", "default"),
+)
+# The first draft that has each of the other keywords, by what the keyword holds.
+_NEWER_PLAIN = {"maxContains": 2019, "minContains": 2019, "dependentRequired": 2019}
+_ONE_SCHEMA = {"not": 4, "additionalProperties": 4, "contains": 6, "propertyNames": 6, "if": 7, "then": 7, "else": 7}
+_ONE_SCHEMA |= {"unevaluatedItems": 2019, "unevaluatedProperties": 2019}
+_NAMED_SCHEMAS = {"properties": 4, "patternProperties": 4, "dependentSchemas": 2019}
+_REFERENCES = {"$ref": 4, "$recursiveRef": 2019, "$dynamicRef": 2020}
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Document:
+    """One schema's JSON, and the documents that it may name."""
+
+    content: Any
+    references: Mapping[str, Document] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class _Place:
+    """What a subschema inherits from its surroundings."""
+
+    document: Document
+    base: str
+    draft: int
+
+
+def link(document: Document, size_bytes: int, *, is_strict: bool) -> Node:
+    """Raises ``InvalidSchema`` or ``LimitExceeded``. Unless strict, a ``$ref`` that leads nowhere allows anything."""
+    validation = Validation(size_bytes)
+    _check(validation, document.content, _draft_of(document.content, DEFAULT_DRAFT), "schema")
+    return _Linker(validation, is_strict=is_strict).link(document)
+
+
+@cache
+def _meta_schema(draft: int) -> Node:
+    return _Linker(None, is_strict=True).link(Document(REGISTRY.contents(_META_SCHEMAS[draft])))
+
+
+def _check(validation: Validation, content: Any, draft: int, where: str) -> None:
+    if not isinstance(content, bool) and (complaint := validation.complaint(_meta_schema(draft), content)):
+        name = {2019: "2019-09", 2020: "2020-12"}.get(draft, draft)
+        raise InvalidSchema(f"This is no JSON Schema of draft {name}. {where}{complaint}.")
+
+
+def _draft_of(content: Any, otherwise: int) -> int:
+    address = content.get("$schema") if isinstance(content, dict) else None
+    return _DRAFTS.get(address.partition(":")[2].rstrip("#"), otherwise) if isinstance(address, str) else otherwise
+
+
+def _joined(base: str, address: str) -> str:
+    if len(base) + len(address) > MAX_ADDRESS_CHARACTERS:
+        raise InvalidSchema(f"The address {shown(address)} is longer than {MAX_ADDRESS_CHARACTERS} characters.")
+    try:
+        return urljoin(base, address)
+    except ValueError:
+        raise InvalidSchema(f"{shown(address)} is no valid address.") from None
+
+
+class _Linker:
+    """Links one schema. It translates only what a meta-schema has passed, so keywords have their proper types."""
+
+    def __init__(self, validation: Validation | None, *, is_strict: bool) -> None:
+        self._validation = validation
+        """None for the meta-schemas themselves."""
+        self._is_strict = is_strict
+        self._budget = Budget()
+        self._nodes: dict[int, Node] = {}
+        """By the id() of their JSON."""
+        self._loaded: set[Document] = set()
+        self._targets: dict[tuple[Document, str], tuple[Any, _Place]] = {}
+        """What an address names in a document: its root, a subschema with an ``$id``, or an anchor."""
+        self._anywhere: dict[str, _Place] = {}
+        """The same addresses across all documents. The first one wins."""
+        self._waiting: deque[tuple[Node, str, str, _Place]] = deque()
+        """References that are not yet resolved."""
+        self._dynamic: deque[tuple[Node, str, str, _Place]] = deque()
+        """Those that wait until ``_entered_from`` is filled."""
+        self._entered_from: dict[str, _Place] = {}
+        """For each base address, where the first reference to it stands."""
+
+    def link(self, document: Document) -> Node:
+        root = self._load(document, "")
+        self._entered_from[root.base] = root
+        while queue := self._waiting or self._dynamic:
+            node, keyword, address, place = queue.popleft()
+            node["allOf"].insert(0, self._resolve(keyword, address, place))
+        heights: dict[int, int | None] = {}
+        for node in self._nodes.values():
+            self._height(node, heights, 0)
+        return self._node(document.content, root)
+
+    def _load(self, document: Document, name: str) -> _Place:
+        place = _Place(document, name, _draft_of(document.content, DEFAULT_DRAFT))
+        self._name(name, document.content, place)
+        self._loaded.add(document)
+        self._node(document.content, place)
+        place = self._inside(document.content, place)
+        waiting = [(place, document)]
+        for outer, referrer in waiting:
+            for address, referenced in referrer.references.items():
+                self._budget.spend()
+                address = _joined(outer.base, address.partition("#")[0])
+                inner = _Place(referenced, address, _draft_of(referenced.content, DEFAULT_DRAFT))
+                self._targets.setdefault((referrer, address), (referenced.content, inner))
+                if referenced not in self._loaded:
+                    self._loaded.add(referenced)
+                    self._name(address, referenced.content, inner)
+                    self._node(referenced.content, inner)
+                    waiting.append((self._inside(referenced.content, inner), referenced))
+        return place
+
+    def _name(self, address: str, content: Any, place: _Place) -> None:
+        """``place`` surrounds the content, so the content's own ``$id`` is not yet applied to it."""
+        self._targets.setdefault((place.document, address), (content, place))
+        self._anywhere.setdefault(address, place)
+
+    def _inside(self, content: Any, place: _Place) -> _Place:
+        own_id = content.get("$id" if place.draft > 4 else "id") if isinstance(content, dict) else None
+        if not isinstance(own_id, str) or own_id.startswith("#"):
+            return place
+        return replace(place, base=_joined(place.base, own_id.partition("#")[0]))
+
+    def _node(self, content: Any, outer: _Place) -> Node:
+        if isinstance(content, bool):
+            return ANYTHING if content else NOTHING
+        if id(content) in self._nodes:
+            return self._nodes[id(content)]
+        self._budget.spend(10)
+        node = self._nodes[id(content)] = Node()
+        place = self._inside(content, outer)
+        self._name_subschema(content, outer, place)
+        for key in ("definitions", "$defs") if place.draft >= 2019 else ("definitions",):
+            for definition in content.get(key, {}).values():
+                self._node(definition, place)
+        if "$ref" not in content or place.draft >= 2019:  # Older drafts ignore what stands beside a $ref.
+            self._translate(content, node, place)
+        elif "default" in content:
+            node["default"] = content["default"]
+        for keyword, since in _REFERENCES.items():
+            if place.draft >= since and keyword in content:
+                if not isinstance(content[keyword], str):
+                    raise InvalidSchema(f"A {keyword} must be a string, not {shown(content[keyword])}.")
+                node.setdefault("allOf", [])
+                queue = self._waiting if keyword == "$ref" else self._dynamic
+                queue.append((node, keyword, content[keyword], place))
+        _simplify(node)
+        return node
+
+    def _name_subschema(self, content: dict[str, Any], outer: _Place, place: _Place) -> None:
+        if place is not outer:
+            self._name(place.base, content, outer)
+        old_anchor = content.get("$id" if place.draft > 4 else "id", "").partition("#")[2]
+        for anchor in (old_anchor, content.get("$anchor"), content.get("$dynamicAnchor")):
+            if anchor and isinstance(anchor, str):
+                self._name(f"{place.base}#{anchor}", content, outer)
+
+    def _translate(self, content: dict[str, Any], node: Node, place: _Place) -> None:
+        def has(keywords: dict[str, int]) -> list[str]:
+            return [key for key in content if key in keywords and place.draft >= keywords[key]]
+
+        if "type" in content:
+            node["type"] = [content["type"]] if isinstance(content["type"], str) else content["type"]
+        node.update({key: content[key] for key in (*_PLAIN, *has(_NEWER_PLAIN)) if key in content})
+        for key in has(_NAMED_SCHEMAS):
+            node[key] = {name: self._node(schema, place) for name, schema in content[key].items()}
+        for key in has(_ONE_SCHEMA):
+            node[key] = self._node(content[key], place)
+        parts = [self._node(schema, place) for schema in content.get("allOf", ())]
+        for key in has({"anyOf": 4, "oneOf": 4}):
+            parts.append(Node({key: [self._node(schema, place) for schema in content[key]]}))
+        if "enum" in content:
+            node["enum"] = self._enum(content["enum"])
+        if has({"const": 6}):
+            parts.append(Node(enum=self._enum([content["const"]])))
+        if parts:
+            node["allOf"] = parts
+        self._translate_items(content, node, place)
+        self._translate_older_keywords(content, node, place)
+        for pattern in (*node.get("patternProperties", ()), *([node["pattern"]] if "pattern" in node else ())):
+            self._check_pattern(pattern)
+
+    def _enum(self, values: list[Any]) -> dict[Any, Any]:
+        return {identity(value, self._budget): value for value in values}
+
+    def _translate_items(self, content: dict[str, Any], node: Node, place: _Place) -> None:
+        first, rest = "prefixItems", "items"
+        if place.draft < 2020:
+            first, rest = ("items", "additionalItems") if isinstance(content.get("items"), list) else ("", "items")
+        if first and first in content:
+            node["prefixItems"] = [self._node(schema, place) for schema in content[first]]
+        if rest in content:
+            node["items"] = self._node(content[rest], place)
+
+    def _translate_older_keywords(self, content: dict[str, Any], node: Node, place: _Place) -> None:
+        for bound, exclusive in (("maximum", "exclusiveMaximum"), ("minimum", "exclusiveMinimum")):
+            if place.draft == 4 and node.pop(exclusive, False):
+                node[exclusive] = node.pop(bound)
+        for name, needed in content.get("dependencies", {}).items() if place.draft < 2019 else ():
+            if isinstance(needed, list):
+                node.setdefault("dependentRequired", {})[name] = needed
+            else:
+                node.setdefault("dependentSchemas", {})[name] = self._node(needed, place)
+
+    def _check_pattern(self, pattern: str) -> None:
+        try:
+            if self._validation is not None:
+                self._budget.spend(20 + 2 * patterns.size_of(pattern))
+                patterns.compiled(pattern)
+        except ValueError as error:
+            raise InvalidSchema(f"The pattern {shown(pattern)} can't be used: {error}.") from None
+
+    def _resolve(self, keyword: str, address: str, place: _Place) -> Node:
+        self._budget.spend(10)
+        found = self._find(address, place)
+        if found is None and not self._is_strict:
+            return Node(unresolved=address)
+        if found is None:
+            raise InvalidSchema(
+                f"The {keyword} {shown(address)} leads nowhere. Nothing is ever fetched: "
+                "define it in this schema, or register it and list it under that name in the references."
+            )
+        self._entered_from.setdefault(self._inside(*found).base, place)
+        content, place = found if keyword == "$ref" else self._outermost(address, found, place)
+        if id(content) not in self._nodes and self._validation is not None:  # No keyword holds it: still unchecked.
+            _check(self._validation, content, place.draft, shown(address))
+        return self._node(content, place)
+
+    def _outermost(self, address: str, found: tuple[Any, _Place], place: _Place) -> tuple[Any, _Place]:
+        """A dynamic reference takes the outermost anchor of its name, along the first way that leads to it."""
+        anchor = address.partition("#")[2]
+        key, wanted = ("$dynamicAnchor", anchor) if anchor else ("$recursiveAnchor", True)
+
+        def is_dynamic(content: Any) -> bool:
+            return isinstance(content, dict) and content.get(key) == wanted
+
+        passed = set()
+        while is_dynamic(found[0]) and place.base not in passed:
+            self._budget.spend(10)
+            passed.add(place.base)
+            place = self._entered_from.get(place.base, place)
+            outer = self._find(f"#{anchor}", place)
+            found = outer if outer and is_dynamic(outer[0]) else found
+        return found
+
+    def _find(self, address: str, place: _Place) -> tuple[Any, _Place] | None:
+        location, _, fragment = address.partition("#")
+        location = _joined(place.base, location)
+        found = self._targets.get((place.document, location))
+        if found is None and location not in self._anywhere and location in REGISTRY:
+            if "draft-03" in location:
+                return None
+            self._load(Document(REGISTRY.contents(location)), location)
+        if found is None and location in self._anywhere:
+            found = self._targets[self._anywhere[location].document, location]
+        if found is None or not fragment:
+            return found
+        if fragment.startswith("/"):
+            return self._follow(unquote(fragment), *found)
+        place = self._inside(*found)
+        return self._targets.get((place.document, f"{place.base}#{fragment}"))
+
+    def _follow(self, pointer: str, content: Any, place: _Place) -> tuple[Any, _Place] | None:
+        for step in pointer.split("/")[1:]:
+            self._budget.spend()
+            place, key = self._inside(content, place), step.replace("~1", "/").replace("~0", "~")
+            if isinstance(content, dict) and key in content:
+                content = content[key]
+            elif isinstance(content, list) and key.isdecimal() and len(key) < 10 and int(key) < len(content):
+                content = content[int(key)]
+            else:
+                return None
+        return content, place
+
+    def _height(self, node: Node, heights: dict[int, int | None], depth: int) -> int:
+        """Refuses a schema that applies itself to the same value, since validating it would never end."""
+        self._budget.spend(depth=depth)
+        if id(node) not in heights:
+            heights[id(node)] = None
+            heights[id(node)] = 1 + max([self._height(part, heights, depth + 1) for part in node.in_place()], default=0)
+        height = heights[id(node)]
+        if height is None:
+            raise InvalidSchema("A $ref leads back to itself without passing through a property or an item.")
+        self._budget.spend(depth=height)
+        return height
+
+
+def _simplify(node: Node) -> None:
+    """Where no other subschema evaluates anything, the unevaluated keywords mean the same as the older ones."""
+    if node.keys() & {"allOf", "if", "dependentSchemas", "contains"}:
+        return
+    for newer, older in (("unevaluatedProperties", "additionalProperties"), ("unevaluatedItems", "items")):
+        if newer in node:
+            node.setdefault(older, node.pop(newer))

@@ -1,0 +1,47 @@
+"""A subschema after linking."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable
+from typing import Any
+
+from walrusmq.schemas.limits import Budget
+
+
+class Node(dict[str, Any]):
+    """The keywords of draft 2020-12 that constrain a value, and ``default``. Nodes may be shared, and form cycles.
+
+    - A ``$ref``, an ``anyOf`` and a ``oneOf`` are members of ``allOf``. The last two stand alone in their nodes.
+    - ``type`` is always a list. The schema ``false`` has an empty one.
+    - ``enum`` maps the ``identity`` of each value to that value. ``const`` is an ``enum``.
+    - ``unresolved`` has a ``$ref`` that leads nowhere, which only a stored schema may have.
+    """
+
+    __slots__ = ()
+
+    def __repr__(self) -> str:
+        return "the schema"  # The validator prints schemas, and shared nodes would multiply.
+
+    def in_place(self) -> list[Node]:
+        """The subschemas that apply to the same value, not to a part of it."""
+        found = [self[key] for key in ("not", "if", "then", "else") if key in self]
+        for key in ("allOf", "anyOf", "oneOf"):
+            found += self.get(key, ())
+        return [*found, *self.get("dependentSchemas", {}).values()]
+
+
+ANYTHING, NOTHING = Node(), Node(type=[])
+
+
+def identity(value: Any, budget: Budget) -> Hashable:
+    """Equal for values that JSON Schema counts as equal: 1 and 1.0, but not 1 and true."""
+    if isinstance(value, dict):
+        budget.spend(1 + len(value) // 8)
+        return frozenset([(key, identity(item, budget)) for key, item in value.items()])
+    if isinstance(value, list):
+        budget.spend(1 + len(value) // 8)
+        return tuple([identity(item, budget) for item in value])
+    if isinstance(value, int | float) and not isinstance(value, bool):
+        # As bytes, since it is easy to find many integers with one hash.
+        return repr(int(value) if value == int(value) else value).encode()
+    return value  # type: ignore[no-any-return]

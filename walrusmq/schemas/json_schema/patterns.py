@@ -1,0 +1,76 @@
+"""Regular expressions from schemas. ``re`` can't be interrupted, so they run in ``regex``, which has a timeout."""
+
+from __future__ import annotations
+
+import re
+import time
+from functools import lru_cache
+from typing import TYPE_CHECKING
+
+from walrusmq.schemas.json_text import shown
+from walrusmq.schemas.limits import LimitExceeded
+
+if TYPE_CHECKING:
+    import regex
+
+MAX_PATTERN_SIZE = 20_000
+"""A pattern's length with its repeats written out, as the compiler does: ``(ab){3}`` counts several times."""
+MAX_MATCHING_S = 1.0
+"""The processor time that all patterns of one call may take."""
+
+_TOKEN = re.compile(r"\\.|\[\^?\]?(?:\[:\^?\w+:\]|\\.|[^\]\\])*+\]?|\{(\d+)(?:,\d*)?\}|.", re.DOTALL)
+_UNCOUNTABLE = re.compile(r"\(\?(?:#|[\w-]*[xV][\w-]*[:)])")
+
+
+def size_of(pattern: str) -> int:
+    """Raises ``ValueError`` if the pattern is too large."""
+    if _UNCOUNTABLE.search(pattern):
+        raise ValueError("JSON Schema's patterns have no comments and no verbose mode")
+    groups, last, total = [0], 0, 0
+    for token in _TOKEN.finditer(pattern):
+        if token[0] == ")" and len(groups) > 1:
+            last = groups.pop()
+            groups[-1] += last
+            continue
+        if token[0] == "(":
+            groups.append(0)
+        is_repeat = token[0] == "+" or token[1] is not None
+        added = last * int(token[1] or 1) if is_repeat else len(token[0])
+        last = last + added if is_repeat else 1
+        groups[-1] += added
+        total += added
+        if total > MAX_PATTERN_SIZE:
+            raise ValueError(f"with its repeats written out, it has more than {MAX_PATTERN_SIZE:,} characters")
+    return total
+
+
+@lru_cache(maxsize=256)
+def compiled(pattern: str) -> regex.Pattern[str]:
+    """Raises ``ValueError``."""
+    try:
+        import regex  # Most schemas have no pattern.
+    except ImportError:
+        raise ValueError("patterns need regex: pip install 'walrusmq[schema-registry]'") from None
+    size_of(pattern)
+    try:
+        return regex.compile(pattern, regex.VERSION0, cache_pattern=False)
+    except Exception as error:  # Besides its own error, the compiler raises several built-in ones.
+        raise ValueError(str(error)) from None
+
+
+class Matcher:
+    """Runs the patterns of one call, and keeps count of their time."""
+
+    def __init__(self) -> None:
+        self._left_s = MAX_MATCHING_S
+
+    def matches(self, pattern: str, text: str) -> bool:
+        started_s = time.thread_time()
+        try:
+            if self._left_s > 0:
+                return compiled(pattern).search(text, timeout=self._left_s, concurrent=True) is not None
+        except (TimeoutError, MemoryError, RuntimeError):
+            self._left_s = 0
+        finally:
+            self._left_s -= time.thread_time() - started_s
+        raise LimitExceeded(f"the pattern {shown(pattern)} takes too long")

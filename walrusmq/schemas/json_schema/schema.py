@@ -1,0 +1,89 @@
+"""JSON Schema behind the contract that all formats share."""
+
+from __future__ import annotations
+
+import json
+import math
+from collections.abc import Mapping
+from typing import Any, Self
+
+from walrusmq.schemas import json_text
+from walrusmq.schemas.json_schema.compatibility import Comparison
+from walrusmq.schemas.json_schema.linker import Document, link
+from walrusmq.schemas.json_schema.validation import Validation
+from walrusmq.schemas.limits import MAX_DEPTH, LimitExceeded, first_problems
+from walrusmq.schemas.schema import DoesNotFit, InvalidSchema, Problem, Schema
+
+
+class JsonSchema(Schema):
+    """A JSON Schema. Its values are JSON already, so ``as_json`` changes nothing."""
+
+    def __init__(self, text: str, references: Mapping[str, Self], *, is_strict: bool) -> None:
+        content = json_text.read_schema(text)
+        self._document: Document = Document(content, {name: other._document for name, other in references.items()})
+        self._size_bytes: int = len(text) + sum(other._size_bytes for other in references.values())
+        try:
+            self._root = link(self._document, self._size_bytes, is_strict=is_strict)
+        except LimitExceeded as error:
+            raise InvalidSchema(f"The schema is too complex: {error}.") from None
+        title = content.get("title", "") if isinstance(content, dict) else ""
+        self._path: str = title if json_text.step_to(title).startswith(".") else "value"
+
+    @classmethod
+    def parse(cls, text: str, references: Mapping[str, Self]) -> Self:
+        return cls(text, references, is_strict=True)
+
+    @classmethod
+    def parse_stored(cls, text: str, references: Mapping[str, Self]) -> Self:
+        return cls(text, references, is_strict=False)
+
+    def canonical(self, *, normalize: bool = False) -> str:
+        content = self._document.content
+        return json_text.printed(json_text.with_sorted_keys(content) if normalize else content)
+
+    def problems(self, writer: Self) -> list[Problem]:
+        comparison = Comparison(self._size_bytes + writer._size_bytes)
+        return first_problems(comparison.all_problems(self._root, writer._root, self._path), self._path)
+
+    def encode(self, value: Any, *, as_json: bool = False) -> bytes:
+        try:
+            _check_is_json(value, self._path, 0)
+            data = json.dumps(value, separators=(",", ":"), ensure_ascii=False).encode()
+        except DoesNotFit:
+            raise
+        except ValueError as error:
+            raise DoesNotFit(f"{self._path} can't be written as JSON: {error}.") from None
+        self.decode(data)  # What counts is what a reader gets: a list for a tuple, and a string for a numeric key.
+        return data
+
+    def decode(self, data: bytes, *, as_json: bool = False) -> Any:
+        try:
+            value = json_text.read(data.decode("utf-8-sig"))
+        except ValueError as error:
+            raise DoesNotFit(f"{self._path} is not valid JSON: {error}.") from None
+        try:
+            complaint = Validation(len(data)).complaint(self._root, value)
+        except LimitExceeded as error:
+            complaint = f" can't be validated: {error}"
+        if complaint:
+            raise DoesNotFit(f"{self._path}{complaint}.")
+        return value
+
+
+def _check_is_json(value: Any, path: str, depth: int) -> None:
+    """``json.dumps`` would refuse the same values, but wouldn't say where they are."""
+    if depth > MAX_DEPTH:
+        raise DoesNotFit(f"{path}: it nests more than {MAX_DEPTH} levels deep.")
+    if not isinstance(value, dict | list | tuple):
+        if not _is_scalar(value):
+            raise DoesNotFit(f"{path}: JSON has no {json_text.shown(value)}.")
+        return
+    for key, item in value.items() if isinstance(value, dict) else enumerate(value):
+        if not _is_scalar(key):
+            raise DoesNotFit(f"{path}: JSON has no key like {json_text.shown(key)}.")
+        if not _is_scalar(item):
+            _check_is_json(item, path + json_text.step_to(key), depth + 1)
+
+
+def _is_scalar(value: Any) -> bool:
+    return value is None or isinstance(value, str | int) or (isinstance(value, float) and math.isfinite(value))
