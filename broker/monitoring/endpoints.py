@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from importlib import import_module
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.security.authorizer import UNRESTRICTED, Access
 from walrusmq.broker.server.http import HttpRequest, HttpResponse, Page
 from walrusmq.protocol.acls import Operation, ResourceType
-from walrusmq.runtime.background import Background
+from walrusmq.runtime.background import import_in_thread
 from walrusmq.runtime.tasks import SharedWork
 from walrusmq.runtime.time_slicer import TimeSlicer
 
@@ -118,12 +117,3 @@ class ReadyPage:
         if reasons:
             return HttpResponse(503, "".join(f"{reason}\n" for reason in reasons).encode())
         return HttpResponse(200, "".join(f"{line}\n" for line in ("ready", *self._warnings())).encode())
-
-
-async def import_in_thread(module: str) -> None:
-    """Import ``module`` without holding the loop, and leave no thread behind."""
-    background = Background("walrusmq-import")
-    try:
-        await background.run(partial(import_module, module))
-    finally:
-        await background.stop()

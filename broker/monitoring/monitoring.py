@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.monitoring import node_metrics
 from walrusmq.broker.monitoring.catching_up import CatchingUp
-from walrusmq.broker.monitoring.endpoints import OPEN_PATHS, endpoints, import_in_thread
+from walrusmq.broker.monitoring.endpoints import OPEN_PATHS, endpoints
 from walrusmq.broker.monitoring.host_guard import refuse_foreign_name
 from walrusmq.broker.monitoring.node_metrics import ScrapeTotals
 from walrusmq.broker.monitoring.readiness import Readiness, without_names
@@ -30,6 +30,7 @@ from walrusmq.metrics.catalogue import (
     STORE_UNSTORED_LATE,
 )
 from walrusmq.runtime.address import HostPort
+from walrusmq.runtime.background import import_in_thread
 from walrusmq.runtime.sockets import naming_setting
 
 if TYPE_CHECKING:

@@ -8,6 +8,7 @@ Every node can answer for the cluster. Nothing here runs unless a page is reques
 - ``record_pages`` answers a ``record_query``: it merges a ``record_walk`` through each partition, keeps what the
   ``record_search`` finds, and gives it one of the ``record_forms``.
   It asks through a ``viewers_client``.
+- ``viewers_registry`` asks a schema registry: ``record_schemas`` decodes records, and ``topic_schemas`` lists versions.
 - ``static/`` has the page itself. ``overview.js`` says which script does what.
 
 Each viewer sees only the topics and groups that it may describe.
@@ -15,9 +16,9 @@ Each viewer sees only the topics and groups that it may describe.
 
 SCRIPTS = (
     "overview", "cluster", "connection", "routes", "elements", "table", "commands", "health", "home", "topics", "card",
-    "strip", "topic", "records", "record_form", "record_rows", "values", "groups", "group", "nodes",
+    "strip", "topic", "records", "record_form", "record_rows", "values", "schemas", "groups", "group", "nodes",
 )  # fmt: skip
 FILES = {"/": "index.html", "/overview.css": "overview.css"} | {f"/{name}.js": f"{name}.js" for name in SCRIPTS}
 """The files in ``static/``, by path."""
-PATHS = (*FILES, "/live", "/records", "/browse", "/members", "/metrics/kafka")
+PATHS = (*FILES, "/live", "/records", "/browse", "/schemas", "/members", "/metrics/kafka")
 """The paths that this package serves on ``http.listen``."""

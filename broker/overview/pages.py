@@ -17,7 +17,7 @@ from walrusmq.broker.overview.kafka_metrics import CONTENT_TYPE, KafkaMetrics
 from walrusmq.broker.overview.lag import Lag, LagWatch
 from walrusmq.broker.overview.live_picture import LivePicture
 from walrusmq.broker.overview.record_pages import Browsing
-from walrusmq.broker.overview.record_query import BadQuery, RecordQuery, may_read, parameters
+from walrusmq.broker.overview.record_query import BadQuery, RecordQuery, may_read, parameters, wanted_versions
 from walrusmq.broker.overview.segment_map import Json
 from walrusmq.broker.overview.viewers_client import CLIENT_ID, Viewer, ViewersThread
 from walrusmq.broker.security.authorizer import Access
@@ -29,11 +29,13 @@ from walrusmq.client.errors import BrokerError, ClientError
 from walrusmq.protocol.acls import USER_PREFIX, Operation, ResourceType
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.background import import_in_thread
 from walrusmq.runtime.tasks import SharedWork
 
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
     from walrusmq.broker.overview.own_activity import OwnActivity
+    from walrusmq.broker.overview.viewers_registry import ViewersRegistry
     from walrusmq.broker.server.encryption import Encryption
 
 MAX_VIEWERS = 16
@@ -79,6 +81,9 @@ class OverviewPages:
         """Scrapes poll separately, because the picture tracks changes since its own last poll."""
         self._scrapes = SharedWork()
         self._reading, self._describing = ViewersThread(), ViewersThread()
+        self._listing_schemas = ViewersThread()
+        """A registry that hangs mustn't hold up the other pages."""
+        self._registry: ViewersRegistry | None = None
         self._waiting: Counter[str] = Counter()
         """How many clients wait for each page, by path."""
 
@@ -102,7 +107,7 @@ class OverviewPages:
         if request.path == "/live":
             return self._live(access)
         try:
-            if request.path in ("/records", "/browse"):
+            if request.path in ("/records", "/browse", "/schemas"):
                 return await self._records(request, access)
             if request.path == "/members":
                 return await self._members(request, access)
@@ -154,11 +159,30 @@ class OverviewPages:
         topic = self._image.topics_by_name.get(name)
         if topic is None:
             return _refused(404, f"There is no topic {name}.")
+        if request.path == "/schemas":
+            return await self._schemas(request, name, wanted_versions(given))
         is_last = request.path == "/records"
-        browsing = Browsing(self._image, topic, RecordQuery.of({} if is_last else given, len(topic.partitions)))
+        query = RecordQuery.of({} if is_last else given, len(topic.partitions))
+        registry = await self._schema_registry() if query.decodes else None
+        browsing = Browsing(self._image, topic, query, None if registry is None else registry.decoder(request, access))
         await self._node.slicer.run(browsing.prepare())
         work = browsing.last_records if is_last else browsing.page
         return await self._within_quota(request, lambda: self._as_viewer(request, self._reading, work))
+
+    async def _schema_registry(self) -> ViewersRegistry | None:
+        if self._node.settings.schema_registry_url is None:
+            return None
+        if self._registry is None:
+            await import_in_thread("walrusmq.broker.overview.viewers_registry")
+            from walrusmq.broker.overview.viewers_registry import ViewersRegistry
+
+            self._registry = self._registry or ViewersRegistry(self._node)
+        return self._registry
+
+    async def _schemas(self, request: HttpRequest, topic: str, wanted: dict[str, int | None]) -> HttpResponse:
+        if (registry := await self._schema_registry()) is None:
+            return HttpResponse(200, b'{"subjects": [], "problem": null}', "application/json", SECURITY_HEADERS)
+        return await self._as_viewer(request, self._listing_schemas, lambda _: registry.schemas(request, topic, wanted))
 
     async def _within_quota(self, request: HttpRequest, read: Callable[[], Awaitable[HttpResponse]]) -> HttpResponse:
         """Charge the viewer for what it is shown. No listener does, since this node vouches for its client."""

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from codecs import getincrementaldecoder
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.overview.segment_map import Json
 from walrusmq.client.records import Record
+
+if TYPE_CHECKING:
+    from walrusmq.broker.overview.record_schemas import Decoder
 
 MAX_CHARACTERS = 1_000
 """``/records`` truncates each key and value to this length."""
@@ -27,13 +30,17 @@ IN_LIST = Room(256, 2 << 10, 16, 128)
 WHOLE = Room(64 << 10, 1 << 20, 200, 4 << 10)
 
 
-def shown(record: Record, room: Room) -> Json:
+def shown(record: Record, room: Room, decoder: Decoder | None = None) -> Json:
     """A record of ``/browse``. Its headers are pairs, since a name may repeat."""
     headers = [
         [_data(name.encode(errors="surrogateescape"), room.header_bytes), _data(value, room.header_bytes)]
         for name, value in record.headers[: room.headers]
     ]
     contents = {"key": _data(record.key, room.key_bytes), "value": _data(record.value, room.value_bytes)}
+    for part, max_bytes in (("key", room.key_bytes), ("value", room.value_bytes)):
+        if decoder and (data := contents[part]) and (decoded := decoder.decode(record, is_key=part == "key")):
+            text = {"text": _decoded(decoded.text, max_bytes), "isCut": len(decoded.text) > max_bytes}
+            data["decoded"] = {"schema": decoded.schema, "type": decoded.schema_type} | text
     return _place(record) | contents | {"headers": headers, "headerCount": len(record.headers)}
 
 

@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
+from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
@@ -28,6 +29,9 @@ from walrusmq.client.records import Record
 from walrusmq.runtime.background import Pace
 from walrusmq.runtime.time_slicer import Steps
 
+if TYPE_CHECKING:
+    from walrusmq.broker.overview.record_schemas import Decoder
+
 LAST_RECORDS = 20
 """How many records ``/records`` has."""
 READING_S = 1.0
@@ -39,7 +43,10 @@ MAX_PROBLEMS = 5
 class Browsing:
     """One request. `prepare` runs on the node's loop, and the rest on the viewers' thread."""
 
-    def __init__(self, image: ClusterImage, topic: TopicImage, query: RecordQuery) -> None:
+    def __init__(
+        self, image: ClusterImage, topic: TopicImage, query: RecordQuery, decoder: Decoder | None = None
+    ) -> None:
+        self._decoder = decoder
         self._topic = topic
         self._query = query
         self._live = {node.id for node in image.live_nodes}
@@ -58,7 +65,8 @@ class Browsing:
     async def page(self, admin: Admin) -> Json:
         """The answer of ``/browse``, with the oldest record first. Raises a ClientError."""
         query = self._query
-        records = await self._read(admin._cluster, partial(shown, room=WHOLE if query.is_whole else IN_LIST))
+        show = partial(shown, room=WHOLE if query.is_whole else IN_LIST, decoder=self._decoder)
+        records = await self._read(admin._cluster, show)
         walks = self._walks
         older, newer = ({each.where.partition: pick(each.first, each.place) for each in walks} for pick in (min, max))
         return {
@@ -86,6 +94,8 @@ class Browsing:
 
     def _all_problems(self) -> list[str]:
         found = [f"Partition {index} can't be read: {why}." for index, why in sorted(self._problems.items())]
+        if self._decoder is not None and self._decoder.problem is not None:
+            found.append(self._decoder.problem)
         for walk in self._walks:
             low, high = sorted((walk.first, walk.place))
             found += [f"Partition {walk.where.partition} can't be read further: {walk.problem}."] * bool(walk.problem)
@@ -100,7 +110,7 @@ class Browsing:
 
     async def _read(self, cluster: Cluster, show: Callable[[Record], Json]) -> list[Json]:
         query, clock, pace = self._query, asyncio.get_running_loop().time, Pace()
-        await self._begin(Reading(cluster, query.is_backward, query.search, show, query.limit, pace))
+        await self._begin(Reading(cluster, query.is_backward, query.search, show, query.limit, pace, self._decoder))
         walks, records = self._walks, list[Json]()
         width = min(query.limit, 2 * query.limit // max(1, sum(each.needs_reading for each in walks)) + 1)
         pick, ends_s = max if query.is_backward else min, clock() + READING_S

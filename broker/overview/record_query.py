@@ -50,11 +50,13 @@ class RecordQuery:
     limit: int
     is_whole: bool
     """Whether it asks for one record, with as much of it as is ever shown."""
+    decodes: bool = False
+    """Whether keys and values that name a schema are also shown and searched as JSON."""
 
     @classmethod
     def of(cls, given: Mapping[str, str], partition_count: int) -> RecordQuery:
         """Raises BadQuery."""
-        if unknown := given.keys() - {"topic", "partition", "find", "in", "limit", "whole", *STARTS}:
+        if unknown := given.keys() - {"topic", "partition", "find", "in", "limit", "whole", "decode", *STARTS}:
             raise BadQuery(f"There is no parameter {min(unknown)!r}")
         if len(starts := [name for name in STARTS if name in given]) > 1:
             raise BadQuery(f"Give only one of {' and '.join(starts)}")
@@ -73,7 +75,15 @@ class RecordQuery:
             search=_search(given),
             limit=1 if is_whole else _number("limit", given.get("limit", str(PAGE_RECORDS)), 1, MAX_RECORDS),
             is_whole=is_whole,
+            decodes=_choice(given, "decode", ("0", "1")) == "1",
         )
+
+
+def wanted_versions(given: Mapping[str, str]) -> dict[str, int | None]:
+    """The versions that ``/schemas`` is asked for, of ``value`` and ``key``. None is the latest. Raises BadQuery."""
+    if unknown := given.keys() - {"topic", "value", "key"}:
+        raise BadQuery(f"There is no parameter {min(unknown)!r}")
+    return {part: _number(f"{part}'s version", given[part], 1) if part in given else None for part in ("value", "key")}
 
 
 def _number(name: str, text: str, least: int = 0, most: int = MAX_NUMBER) -> int:

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import json
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 from walrusmq.client.records import Record
 from walrusmq.runtime.background import Pace
+
+if TYPE_CHECKING:
+    from walrusmq.broker.overview.record_schemas import Decoder
 
 PLACES = ("all", "key", "value", "headers")
 PIECE_BYTES = 64 << 10
@@ -30,11 +34,15 @@ class Search:
             with suppress(ValueError):  # then it is only text
                 self._exact = bytes.fromhex(text[2:])
 
-    def matches(self, record: Record) -> bool:
+    def matches(self, record: Record, decoder: Decoder | None = None) -> bool:
         """Whether the text is in the key, the value, or a header's name or value, as far as those are searched."""
         has = self._has
         if (self._in_value and has(record.value)) or (self._in_key and has(record.key)):
             return True
+        if decoder is not None:
+            for is_key, is_searched in ((False, self._in_value), (True, self._in_key)):
+                if is_searched and (decoded := decoder.decode(record, is_key=is_key)) and has(decoded.text):
+                    return True
         if not (self._in_headers and record.headers):
             return False
         parts = [

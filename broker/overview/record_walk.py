@@ -7,9 +7,9 @@ begin short and grow: a page costs little, and a search few fetches.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Container, Iterator
+from collections.abc import AsyncIterator, Callable, Container
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.metadata.image_parts import PartitionImage
 from walrusmq.broker.metadata.offset_gaps import gaps_of
@@ -27,6 +27,9 @@ from walrusmq.client.positions import Position
 from walrusmq.client.records import Record
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.background import Pace
+
+if TYPE_CHECKING:
+    from walrusmq.broker.overview.record_schemas import Decoder
 
 GROWTH = 4
 FIRST_FETCH_BYTES = 16 << 10
@@ -60,6 +63,11 @@ class Reading:
     show: Callable[[Record], Json]
     limit: int
     pace: Pace
+    decoder: Decoder | None = None
+
+    def finds(self, record: Record) -> bool:
+        """Whether the record belongs on the page."""
+        return self.search is None or self.search.matches(record, self.decoder)
 
 
 class Walk:
@@ -107,8 +115,8 @@ class Walk:
             self._reach(min(self.end, max(start, self.start)), None)
             return
         last, found = None, 0
-        for last in self._records(position, self.end):
-            if self._reading.search is None or self._reading.search.matches(last):
+        async for last in self._records(position, self.end):
+            if self._reading.finds(last):
                 self._add(last, last.offset + 1)
                 if (found := found + 1) == self._width:
                     self._width = min(self._width * GROWTH, self._reading.limit)
@@ -117,7 +125,7 @@ class Walk:
         self._reach(min(self.end, position.fetched or start), last)
 
     async def _read_backward(self) -> None:
-        end, search = self._read, self._reading.search
+        end = self._read
         at = start = max(self.start, start_of_last(self._width, end, self._gaps))
         found: deque[Record] = deque(maxlen=self._reading.limit)
         oldest, size_bytes = None, 0
@@ -128,10 +136,10 @@ class Walk:
             if (position := await self._fetch(at)) is None:
                 return
             fetched, fetched_bytes, unpacked_bytes = position.fetched, position.buffered_bytes, 0
-            for record in self._records(position, end):
+            async for record in self._records(position, end):
                 oldest = oldest or record
                 unpacked_bytes += len(record.value or b"")
-                if search is None or search.matches(record):
+                if self._reading.finds(record):
                     found.append(record)
             if position.fetched != fetched:  # it was cut short, perhaps for its keys or headers
                 unpacked_bytes = max(unpacked_bytes, UNPACKED_BYTES)
@@ -159,7 +167,7 @@ class Walk:
         else:
             self.place = place
 
-    def _records(self, position: Position, end: int) -> Iterator[Record]:
+    async def _records(self, position: Position, end: int) -> AsyncIterator[Record]:
         """The fetched records before ``end``. Raises Unreadable."""
         while (position.next_offset or 0) < end:
             self._reading.pace.step()
@@ -168,7 +176,12 @@ class Walk:
             if not (records := position.unpacked[position.at :]):
                 return
             position.at += len(records)
-            yield from records if records[-1].offset < end else (each for each in records if each.offset < end)
+            if records[-1].offset >= end:
+                records = [each for each in records if each.offset < end]
+            if self._reading.decoder is not None:
+                await self._reading.decoder.learn(records)
+            for record in records:
+                yield record
 
     async def _fetch(self, offset: int) -> Position | None:
         """At least one batch, or None if retention has just deleted the offset. Raises a ClientError."""

@@ -14,6 +14,7 @@ from walrusmq.broker.settings.sources import (
     kafkas,
     ours,
 )
+from walrusmq.broker.settings.store_settings import EndpointText
 from walrusmq.broker.settings.value_types import (
     LOOPBACK,
     MAX_INT32,
@@ -130,6 +131,18 @@ class DeclaredSettings:
         AddressText(bare_port_host=LOOPBACK),
         Address(LOOPBACK, 9094),
         "The address of the overview page, /metrics, /healthz and /readyz. The default port is the listen port plus 2.",
+    )
+    schema_registry_url: str | None = ours(
+        EndpointText(),
+        None,
+        "An outside schema registry, with which the overview page decodes records and shows schemas. Unset: the page "
+        "uses this cluster's own registry, if that is on.",
+    )
+    schema_registry_username: str | None = ours(
+        Text(), None, "The user name or API key for schema.registry.url. Unset: the page doesn't log in."
+    )
+    schema_registry_password: HiddenText | None = ours(  # noqa: RUF009
+        SecretText(1), None, "The password for schema.registry.url. Set it in the environment or in a file."
     )
     authorizer: str = ours(
         Choice("none", "standard"),

@@ -10,10 +10,13 @@ class Planned(BaseHTTPRequestHandler):
     def answer(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         self.server.asked.append((self.command, self.path, json.loads(body or "null"), self.headers["Authorization"]))
-        if not self.server.answers:
+        if not (self.server.answers or self.server.by_path):
             self.rfile.read(1)  # until the client gives up
             return
-        status, answer = self.server.answers.pop(0)
+        missing = 404, {"error_code": 40401, "message": "not found"}
+        status, answer = (
+            self.server.answers.pop(0) if self.server.answers else self.server.by_path.get(self.path, missing)
+        )
         self.send_response(status)
         self.send_header("Location", "/elsewhere")
         self.end_headers()
@@ -29,6 +32,7 @@ class Planned(BaseHTTPRequestHandler):
 def planned_registry():
     with ThreadingHTTPServer(("127.0.0.1", 0), Planned) as server:
         server.asked, server.answers, server.url = [], [], f"http://127.0.0.1:{server.server_port}"
+        server.by_path = {}  # for when no answer is planned
         threading.Thread(target=server.serve_forever, args=(0.005,), daemon=True).start()
         yield server
         server.shutdown()

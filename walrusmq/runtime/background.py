@@ -10,6 +10,7 @@ from collections import defaultdict, deque
 from collections.abc import Callable
 from functools import partial
 from heapq import heappop, heappush
+from importlib import import_module
 from threading import Event
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -210,3 +211,12 @@ class FairThreads:
         if self._executor is not None:
             executor, self._executor = self._executor, None
             executor.shutdown(wait=True)
+
+
+async def import_in_thread(module: str) -> None:
+    """Import ``module`` without holding the loop, and leave no thread behind."""
+    background = Background("walrusmq-import")
+    try:
+        await background.run(partial(import_module, module))
+    finally:
+        await background.stop()

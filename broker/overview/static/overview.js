@@ -1,7 +1,7 @@
 // The page of a node. It shows the view that its URL names. Names and values from the cluster are only ever set as text.
 //
 //   state    connection (asks the node), cluster (what it has said), routes (the URL)
-//   views    home, topics, topic with its records, groups, group, nodes; health is above all of them
+//   views    home, topics, topic with its records and schemas, groups, group, nodes; health is above all of them
 //   parts    card with a strip for each partition, record_form, record_rows with their values, table, commands, elements
 //
 // A view has an `element` and a `title`. Its `draw` runs each second, and its `show` gets the URL's parameters.

@@ -8,7 +8,7 @@ import { inFull, inLine, moment, ofHeader } from "/values.js"
 const ZONE = new Intl.DateTimeFormat("en", { timeZoneName: "short" }).formatToParts().find(part => part.type === "timeZoneName").value
 const COLUMNS = [["offset", "offset"], ["part", "partition"], ["time", `time (${ZONE})`], ["key", "key"], ["value", "value"], ["headers", "headers"]]
 
-const isCut = ({ key, value, headers, headerCount }) => headers.length < headerCount || [key, value, ...headers.flat()].some(data => data?.isCut)
+const isCut = ({ key, value, headers, headerCount }) => headers.length < headerCount || [key, value, ...headers.flat()].some(data => data?.isCut || data?.decoded?.isCut)
 
 /** A null value deletes its key from a compacted topic. */
 const nullValue = record => record.key ? "null (tombstone)" : "null"
@@ -35,7 +35,7 @@ class Row {
     if (!this.details) return
     cell.append(this.#described(this.record))
     if (!isCut(this.record)) return
-    const { answer, refusal } = await ask("/browse", { topic, partition, offset, whole: 1 }), whole = answer?.records.find(each => each.offset === offset)
+    const { answer, refusal } = await ask("/browse", { topic, partition, offset, whole: 1, decode: 1 }), whole = answer?.records.find(each => each.offset === offset)
     if (whole) cell.replaceChildren(this.#described(whole))
     else cell.prepend(make("p", { className: "warn" }, `The rest can't be shown. ${refusal ?? answer.problems[0] ?? "The record has been deleted."}`))
   }

@@ -39,7 +39,7 @@ export class Records {
   async show(parameters) {
     const start = parameters.follow ? {} : pick(parameters, "before", "after", "offset", "time", "from")
     const isKept = this.keepsPage && !parameters.follow
-    Object.assign(this, { parameters, start, keepsPage: false, query: { topic: this.topic, ...pick(parameters, "partition", "find", "in") } })
+    Object.assign(this, { parameters, start, keepsPage: false, query: { topic: this.topic, decode: 1, ...pick(parameters, "partition", "find", "in") } })
     this.form.show(parameters)
     this.follow.href = changed(parameters.follow ? { ...NOWHERE, before: this.page?.after } : { ...NOWHERE, order: "", follow: 1 })
     this.follow.classList.toggle("on", Boolean(parameters.follow))

@@ -1,4 +1,4 @@
-// One topic: its segments, its records, and commands for it.
+// One topic: its segments, its records, its schemas, and commands for it.
 
 import { Card } from "/card.js"
 import { cluster } from "/cluster.js"
@@ -6,6 +6,7 @@ import { command, commandLine } from "/commands.js"
 import { fill, make, plural, quiet, section } from "/elements.js"
 import { drawLegend } from "/nodes.js"
 import { Records } from "/records.js"
+import { Schemas } from "/schemas.js"
 import { facts } from "/strip.js"
 
 const PARTITIONS_SHOWN = 8
@@ -18,7 +19,8 @@ export class Topic {
   constructor(name) {
     this.name = this.title = name
     this.records = new Records(name)
-    this.element = make("div", {}, section("segments", make("bdi", {}, name), [this.legend], this.place, this.facts), this.records.element,
+    this.schemas = new Schemas(name)
+    this.element = make("div", {}, section("segments", make("bdi", {}, name), [this.legend], this.place, this.facts), this.records.element, this.schemas.element,
       section("commands", "In a terminal", [], make("div", { className: "empty" },
         command("Follow its records", commandLine("consume", name, " --follow --last 10")),
         command("Send one", commandLine("produce", name, "", " hello")),
@@ -46,5 +48,6 @@ export class Topic {
     }
     drawLegend(this.legend)
     this.records.draw()
+    if (topic || cluster.topicsLeftOut) this.schemas.draw()
   }
 }

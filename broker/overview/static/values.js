@@ -1,4 +1,5 @@
 // How a record's bytes are shown: as text, as formatted JSON, or as binary. Each is `{ size, isCut }` with `text` or `hex`, or null.
+// One that names a schema also has `decoded`: `{ schema, type, text, isCut }`.
 
 import { copier, exact, make, quiet, size } from "/elements.js"
 
@@ -12,6 +13,8 @@ const MAX_MARKS = 500            // of matches and invisible characters in one t
 // Controls, and the marks that change the direction of text. Joiners stay: emoji and many scripts need them.
 const INVISIBLE = /([\0-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\u061c\u200b\u200e\u200f\u2028-\u202e\u2066-\u2069\ufeff])/
 const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s"{}[\],:]+/g
+
+export const FORMATS = new Map([["AVRO", "Avro"], ["JSON", "JSON Schema"], ["PROTOBUF", "Protobuf"]])
 
 const tag = (text, className = "") => make("span", { className: `tag ${className}` }, text)
 
@@ -28,7 +31,7 @@ function finder(text, find) {
 }
 
 /** Text with its invisible characters spelled out. */
-function visible(text) {
+export function visible(text) {
   const parts = text.split(INVISIBLE), spelled = part => `U+${part.charCodeAt(0).toString(16).toUpperCase().padStart(4, "0")}`
   if (parts.length > 2 * MAX_MARKS) return [parts.map((part, at) => at % 2 ? `‹${spelled(part)}›` : part).join("")]
   return parts.map((part, at) => at % 2 ? tag(spelled(part)) : part)
@@ -47,6 +50,7 @@ function marked(text, find) {
 /** One line for a table. */
 export function inLine(data, find, ifNull = "null") {
   if (data === null) return [tag(ifNull)]
+  if (data.decoded) return [tag(FORMATS.get(data.decoded.type)), " ", ...inLine({ ...data.decoded, size: data.size || 1 }, find)]
   if (!data.size) return [tag("empty")]
   if (data.hex !== undefined) return [tag(`binary, ${size(data.size)}`), " ", data.hex.slice(0, 2 * LINE_BYTES).match(/../g).join(" "), data.size > LINE_BYTES ? " …" : ""]
   const text = data.text.replace(/\s*[\n\r]\s*/g, " "), match = finder(text, find)(0), start = match > 2 * BEFORE_MATCH ? match - BEFORE_MATCH : 0
@@ -55,7 +59,7 @@ export function inLine(data, find, ifNull = "null") {
 }
 
 /** The tokens of an object or array, or else null. They stay as they were written: parsing would round large numbers. */
-function jsonTokens(text) {
+export function jsonTokens(text) {
   if (!/^\s*[{[]/.test(text)) return null
   try {
     JSON.parse(text)
@@ -88,8 +92,17 @@ function dump(hex) {
   }).join("\n")
 }
 
+/** The JSON, and the bytes on request. */
+function decodedInFull({ decoded: { schema, type, text, isCut }, ...stored }, find) {
+  const tokens = isCut ? null : jsonTokens(text), block = tokens ? formatted(tokens, find) : make("pre", {}, ...marked(text, find))
+  block.tabIndex = 0
+  return [make("p", {}, quiet(`${FORMATS.get(type)}, schema ${schema}${isCut ? ", of which this is the beginning" : ""}`), isCut ? null : copier(text, block)), block,
+    make("details", {}, make("summary", {}, "As stored"), ...inFull(stored, find))]
+}
+
 /** All that is known of a key or value, under a line that says what it is. */
 export function inFull(data, find, ifNull = "null") {
+  if (data?.decoded) return decodedInFull(data, find)
   if (!data?.size) return inLine(data, find, ifNull)
   const isBinary = data.hex !== undefined, tokens = isBinary || data.isCut ? null : jsonTokens(data.text)
   const block = isBinary ? make("pre", { className: "dump" }, dump(data.hex)) : tokens ? formatted(tokens, find) : make("pre", {}, ...marked(data.text, find))
@@ -100,4 +113,4 @@ export function inFull(data, find, ifNull = "null") {
 }
 
 /** A header's value, which is usually short. */
-export const ofHeader = (data, find) => data?.text && !data.isCut ? marked(data.text, find) : data?.size > LINE_BYTES ? inFull(data, find) : inLine(data, find)
+export const ofHeader = (data, find) => data?.decoded ? inFull(data, find) : data?.text && !data.isCut ? marked(data.text, find) : data?.size > LINE_BYTES ? inFull(data, find) : inLine(data, find)

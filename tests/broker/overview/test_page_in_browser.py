@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import subprocess
 import time
@@ -12,6 +13,7 @@ import pytest
 from support.broker_process import installed_command
 from support.browser import CHROMIUM, browser_page
 from support.clusters import cluster
+from support.planned_registry import planned_registry
 from support.waiting import eventually
 
 from walrusmq.blocking import Admin, Consumer, Producer, ShareConsumer
@@ -228,3 +230,26 @@ def test_records_are_paged_searched_opened_and_followed_and_each_view_has_a_url(
         see_offsets(121, 11)
         page.set_viewport_size({"width": 360, "height": 740})
         eventually(lambda: page.evaluate("document.documentElement.scrollWidth") <= 360)
+
+
+def test_records_are_decoded_and_a_schemas_changes_are_marked(tmp_path):
+    item, count = {"name": "item", "type": "string"}, {"name": "count", "type": "int", "default": 1}
+    note = {"name": "note", "type": ["null", "string"], "default": None, "doc": HOSTILE}
+    with planned_registry() as registry:
+        registry.by_path["/subjects/orders-value/versions"] = 200, [1, 2]
+        for number, fields in ((1, [count, item]), (2, [item, note])):
+            text = json.dumps({"type": "record", "name": "Order", "fields": fields})
+            answer = 200, {"subject": "orders-value", "version": number, "id": number, "schema": text}
+            registry.by_path |= {f"/schemas/ids/{number}": answer, f"/subjects/orders-value/versions/{number}": answer}
+        with cluster(tmp_path, 1, settings={"schema.registry.url": registry.url}) as nodes, browser_page() as page:
+            with Producer(nodes.bootstrap) as producer:
+                producer.send("orders", b"\0\0\0\0\x02\x06tea\x02" + bytes([2 * len(HOSTILE)]) + HOSTILE.encode())
+            page.goto(f"http://{nodes.nodes[1].http}/#/topics/orders?find=note")
+            page.locator(".record", has_text=f'{{"item": "tea", "note": "{HOSTILE}"}}').click()
+            page.locator(".details", has_text="Avro, schema 2").wait_for()
+            page.locator("#schemas", has_text="Lines since version 1: 1 added, 1 removed.").wait_for()
+            assert HOSTILE in page.inner_text("#schemas ins")
+            assert '"count"' in page.inner_text("#schemas del")
+            assert page.locator("img").count() == 0
+            page.select_option("#schemas select", "1")
+            page.locator("#schemas", has_text="It is the first version.").wait_for()

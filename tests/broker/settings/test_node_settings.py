@@ -41,6 +41,7 @@ OTHER_TEXTS = {
     "remote.storage.url": "s3://records/cluster",
     "remote.storage.endpoint": "http://127.0.0.1:8333",
     "remote.snapshot.count": "3",
+    "schema.registry.url": "http://127.0.0.1:8081",
     "restore": "s3://records/cluster",
     "log.remote.storage.enable": "false",
     "lease.margin.ms": "1000",

@@ -1,0 +1,158 @@
+"""Decodes the keys and values that name a schema, on the viewers' thread. What can't be decoded stays as it is."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from collections import Counter
+from collections.abc import Iterable
+from itertools import product
+from typing import NamedTuple
+from uuid import UUID
+
+from walrusmq.client.records import Record
+from walrusmq.client.registry import RegistryError, SchemaRegistry, SchemaText
+from walrusmq.client.registry_http import NOT_FOUND, RegistryUnavailable
+from walrusmq.client.registry_values import parsed
+from walrusmq.runtime.background import Pace
+from walrusmq.schemas.framing import Framed, unframe
+from walrusmq.schemas.schema import DoesNotFit, InvalidSchema, Schema
+
+MAX_LOOKUPS = 100
+"""For the keys of one page, and again for its values."""
+MAX_MISSES = 10
+"""Then the keys, or the values, are taken for other data: each big-endian number begins with byte 0."""
+LOOKUPS_S = 4.0
+DECODING_S = 5.0
+"""One page's time for finding schemas, and for decoding. Together they leave time to read the records."""
+MAX_DECODED_BYTES = 1 << 20
+"""Larger data isn't decoded, and longer JSON is cut: a few bytes can stand for a million fields."""
+MAX_KEPT = 32
+KEPT_S = 10.0
+"""How long a parsed schema, or the registry's failure, is remembered. What a reference means can change."""
+
+_JSON = json.JSONEncoder(ensure_ascii=False)
+
+
+class Decoded(NamedTuple):
+    """A key or value as JSON, with the id or GUID and the type of the schema that it names."""
+
+    schema: int | str
+    schema_type: str
+    text: bytes
+
+
+class Kept(NamedTuple):
+    """A parsed schema, and when it is to be parsed again."""
+
+    schema: Schema
+    until_s: float
+
+
+class Memory:
+    """What one page leaves for the next, since a search asks for many. Only the reading thread uses it."""
+
+    def __init__(self) -> None:
+        self._kept: dict[tuple[object, SchemaText], Kept] = {}
+        self._failure, self._failing_until_s = "", 0.0
+
+    async def find(self, registry: SchemaRegistry, rights: object, named: int | UUID) -> tuple[str, Schema]:
+        """A schema's type, and the schema. Raises RegistryError and InvalidSchema."""
+        if time.monotonic() < self._failing_until_s:
+            raise RegistryUnavailable(self._failure)
+        try:
+            text = await registry.schema(named)
+            kept = self._kept.pop((rights, text), None)
+            if kept is None or kept.until_s <= time.monotonic():
+                kept = Kept(await parsed(registry, text), time.monotonic() + KEPT_S)
+        except RegistryUnavailable as error:
+            self._failure, self._failing_until_s = str(error), time.monotonic() + KEPT_S
+            raise
+        self._kept[rights, text] = kept
+        if len(self._kept) > MAX_KEPT:
+            del self._kept[next(iter(self._kept))]
+        return text.schema_type, kept.schema
+
+
+class Decoder:
+    """Decodes the records of one page, for a viewer whose ``rights`` the ``registry`` applies."""
+
+    def __init__(self, registry: SchemaRegistry, memory: Memory, rights: object) -> None:
+        self._registry, self._memory, self._rights = registry, memory, rights
+        self._schemas: dict[int | UUID, tuple[str, Schema] | None] = {}
+        self._lookups: Counter[bool] = Counter()
+        self._misses: Counter[bool] = Counter()
+        """Both are by whether a key named the schema."""
+        self._lookups_s, self._decoding_s = LOOKUPS_S, DECODING_S
+        self._pace = Pace()
+        self._learning = asyncio.Lock()
+        """Partitions are read together, and each must wait for a schema that another is asking for."""
+        self.problem: str | None = None
+        """Why a record that may name a schema wasn't decoded."""
+
+    async def learn(self, records: Iterable[Record]) -> None:
+        """Find the schemas that these records name."""
+        async with self._learning:
+            for record, is_key in product(records, (False, True)):
+                self._pace.step()
+                framed = _framed(record, is_key=is_key)
+                if framed is not None and framed.schema not in self._schemas and self._misses[is_key] < MAX_MISSES:
+                    await self._look_up(framed.schema, is_key=is_key)
+
+    async def _look_up(self, named: int | UUID, *, is_key: bool) -> None:
+        if self._lookups[is_key] >= MAX_LOOKUPS or self._lookups_s <= 0:
+            self._note("there are too many schemas for one page")
+            return
+        self._lookups[is_key] += 1
+        self._schemas[named], began_s = None, time.monotonic()
+        try:
+            async with asyncio.timeout(self._lookups_s):
+                self._schemas[named] = await self._memory.find(self._registry, self._rights, named)
+        except RegistryError as error:
+            self._misses[is_key] += 1
+            if isinstance(error, RegistryUnavailable) or error.status != NOT_FOUND:
+                self._note(str(error))
+        except InvalidSchema as error:
+            self._note(f"schema {named} can't be used: {error}")
+        except TimeoutError:
+            self._note(f"it took too long to get schema {named}")
+        self._lookups_s -= time.monotonic() - began_s
+
+    def decode(self, record: Record, *, is_key: bool) -> Decoded | None:
+        """The key or the value as JSON, if it fits a schema that `learn` has found."""
+        framed = _framed(record, is_key=is_key)
+        if framed is None or (found := self._schemas.get(framed.schema)) is None:
+            return None
+        if len(framed.payload) > MAX_DECODED_BYTES:
+            self._note(f"they are larger than {MAX_DECODED_BYTES >> 20} MiB")
+            return None
+        if self._decoding_s <= 0:
+            self._note("they take too long")
+            return None
+        (schema_type, schema), began_s = found, time.monotonic()
+        try:
+            text = self._as_json(schema.decode(framed.payload, as_json=True))
+        except DoesNotFit:
+            return None  # it only begins like such a record
+        finally:
+            self._decoding_s -= time.monotonic() - began_s
+        return Decoded(framed.schema if isinstance(framed.schema, int) else str(framed.schema), schema_type, text)
+
+    def _as_json(self, value: object) -> bytes:
+        """It ends soon after ``MAX_DECODED_BYTES``."""
+        text = bytearray()
+        for piece in _JSON.iterencode(value):
+            self._pace.step()
+            text += piece.encode(errors="backslashreplace")
+            if len(text) > MAX_DECODED_BYTES:
+                break
+        return bytes(text)
+
+    def _note(self, why: str) -> None:
+        self.problem = self.problem or f"Some records aren't decoded: {why.rstrip('.')}."
+
+
+def _framed(record: Record, *, is_key: bool) -> Framed | None:
+    data = record.key if is_key else record.value
+    return None if data is None else unframe(data, record.headers, is_key=is_key)

@@ -1,0 +1,50 @@
+"""The answer of ``/schemas``: a version of each of a topic's subjects, and the version before it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from walrusmq.broker.overview.segment_map import Json
+from walrusmq.client.registry import NO_SUBJECT, NO_VERSION, Registered, RegistryError, SchemaRegistry
+from walrusmq.schemas.limits import MAX_SCHEMA_BYTES
+
+MAX_VERSIONS = 1_000
+"""Only the newest are listed."""
+FORBIDDEN = 403
+
+
+async def subjects_of(registry: SchemaRegistry, topic: str, wanted: Mapping[str, int | None]) -> list[Json]:
+    """``wanted`` has a version, or None for the latest, for ``key`` and for ``value``. Raises RegistryError.
+
+    A subject that the viewer may not read is left out, like one that doesn't exist.
+    """
+    found = []
+    for part, version in wanted.items():
+        try:
+            if versions := sorted(await registry.versions(subject := f"{topic}-{part}")):
+                found.append({"part": part} | await _subject(registry, subject, versions, version))
+        except RegistryError as error:
+            if error.code not in (NO_SUBJECT, NO_VERSION) and error.status != FORBIDDEN:
+                raise
+    return found
+
+
+async def _subject(registry: SchemaRegistry, subject: str, versions: list[int], wanted: int | None) -> Json:
+    at = versions.index(wanted) if wanted in versions else len(versions) - 1
+    return {
+        "subject": subject,
+        "versions": versions[-MAX_VERSIONS:],
+        "shown": _version(await registry.version(subject, versions[at])),
+        "previous": _version(await registry.version(subject, versions[at - 1])) if at else None,
+    }
+
+
+def _version(registered: Registered) -> Json:
+    text, schema_type, references = registered.schema
+    return {
+        "version": registered.version,
+        "id": registered.id,
+        "type": schema_type,
+        "text": text[:MAX_SCHEMA_BYTES],
+        "references": [each._asdict() for each in references],
+    }
