@@ -6,7 +6,7 @@
   ``repair`` looks after the copies of sealed segments, and ``compaction`` compacts them. ``partition_services`` builds
   these four. ``object_store`` keeps sealed segments in a bucket, and ``restore`` founds a cluster from one.
 - Coordinators: ``groups`` and ``transactions``, inside the shell in ``coordination``. ``shares`` hands out a
-  partition's records to the members of share groups, and writes dead letters.
+  partition's records to the members of share groups, and writes dead letters. ``registry`` stores schemas.
 - The node itself: its part in the ``cluster``, the cluster's ``metadata``, its ``settings`` and its ``data_folder``.
   ``formatted_users`` keeps the users of Kafka's ``--add-scram``.
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from walrusmq.broker.assembly import entrances, listed_users, logins, prepared
 from walrusmq.broker.assembly.client_ports import ClientPorts, buffered_bytes
 from walrusmq.broker.assembly.coordinators import Coordinators
+from walrusmq.broker.assembly.schema_registry import SchemaRegistry
 from walrusmq.broker.cluster.cluster import Cluster
 from walrusmq.broker.cluster.errors import RemovedFromCluster
 from walrusmq.broker.cluster.founding import listening_time_s
@@ -172,6 +173,7 @@ class Node:
         )
         partitions.hand_overs.is_failing_over = self.services.failovers.is_under_way
         coordinators.attach(self.services)
+        self.registry = SchemaRegistry(parts, self.services, self._opened)
         self.services.entrances = self._entrances
         self.cluster.register_handlers(self.services.gateway_tokens.peer_handlers)
         new_route = partial(checked_route, self.services, new_route)
@@ -227,6 +229,7 @@ class Node:
         settings = self.settings
         for level, line in settings.notes:
             logger.log(level, "%s", line)
+        self.registry.check_extra()
         self.encryption.start()
         self._opened.push_async_callback(self.encryption.stop)
         await logins.start_logins(settings, self.services.logins, self._opened)
@@ -285,6 +288,8 @@ class Node:
             self.object_store.start()
             self._opened.push_async_callback(self.object_store.stop)
         self._coordinators.start()
+        if settings.schema_registry and settings.schema_registry_listen is not None:
+            await self.registry.open(settings.schema_registry_listen)
         self.partitions.start_background_work(self._opened)
         self._expire_deadlines()
         self.monitoring.loop_lag.start()

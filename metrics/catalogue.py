@@ -429,5 +429,18 @@ GATEWAY_RETRIES = Metric(
     "Reads and writes that the gateway repeated because a partition had moved.",
 )
 
+REGISTRY_RESPONSES = Metric(
+    "walrus_schema_registry_responses_total",
+    Kind.COUNTER,
+    "The schema registry's responses by HTTP status.",
+    ("status",),
+)
+REGISTRY_VERSIONS = Metric(
+    "walrus_schema_registry_versions", Kind.GAUGE, "The versions of all subjects, on the node that leads _schemas."
+)
+REGISTRY_SIZE = Metric(
+    "walrus_schema_registry_bytes", Kind.GAUGE, "The memory for schemas, on the node that leads _schemas."
+)
+
 CATALOGUE: tuple[Metric, ...] = tuple(value for value in list(globals().values()) if isinstance(value, Metric))
 """All metrics above, in the order of a scrape."""

@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable
 from functools import partial
 from typing import Any, Generic, Protocol, TypeVar
 
-from walrusmq.broker.coordination.effects import Alarm, Effect, Reply, Send, Shard, Work, Write
+from walrusmq.broker.coordination.effects import NO_PRODUCER_ID, Alarm, Effect, Reply, Send, Shard, Work, Write
 from walrusmq.broker.coordination.records import UnknownRecord
 from walrusmq.broker.coordination.snapshots import Snapshots
 from walrusmq.broker.coordination.state_log import StateLog, UnknownOutcome
@@ -370,7 +370,7 @@ class Shards(Generic[S]):
             level = logging.ERROR
 
     async def _read_into(self, shard: S, tenure: _Tenure[S]) -> None:
-        async for offset, key, value, producer_id in self._slicer.each(await tenure.snapshots.load()):
+        async for offset, key, value, producer_id in await self._records(shard.index, tenure):
             if tenure.is_over:
                 return
             try:
@@ -380,10 +380,19 @@ class Shards(Generic[S]):
                 self.log.logger.warning("%s has an unknown record at offset %d: %s", name, offset, error)
         await self._slicer.run(shard.loaded(self.now_ms()))
 
+    async def _records(self, index: int, tenure: _Tenure[S]) -> AsyncIterator[tuple[int, Any, Any, int]]:
+        """The offset, key, value and producer id of each record to replay."""
+        return self._slicer.each(await tenure.snapshots.load()) if self.log.has_snapshots else self._whole_log(index)
+
+    async def _whole_log(self, index: int) -> AsyncIterator[tuple[int, Any, Any, int]]:
+        async for batch in self.log.read(index, 0, None):
+            async for record in self._slicer.each(() if batch.header.is_control else batch.records):
+                yield record.offset, record.key, record.value, NO_PRODUCER_ID
+
     def _snapshot_if_due(self, tenure: _Tenure[S]) -> None:
         if tenure.is_writing_snapshot or tenure.is_over or self._image.feature_level < SNAPSHOTS_LEVEL:
             return
-        if tenure.shard is not None and tenure.snapshots.is_due:
+        if tenure.shard is not None and self.log.has_snapshots and tenure.snapshots.is_due:
             tenure.is_writing_snapshot = True
             name = f"{self.log.name}/{tenure.shard.index}"
             self._tasks.run(self._write_snapshot(name, tenure), f"writing a snapshot of {name}")

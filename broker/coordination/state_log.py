@@ -62,6 +62,8 @@ class StateTopic(NamedTuple):
     logger: logging.Logger
     is_durable: bool = False
     """Whether each write must survive a power cut, even in a segment with one member."""
+    has_snapshots: bool = True
+    """False for a topic that other programs read. Its shards replay every record, tombstones too."""
 
 
 class UnknownOutcome(CoordinatorNotAvailable):
@@ -81,6 +83,7 @@ class StateLog:
         self.name = topic.name
         self.records = topic.records
         self.logger = topic.logger
+        self.has_snapshots = topic.has_snapshots
         self._declared = topic
         self._parts = parts
         self._image = parts.image

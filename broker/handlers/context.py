@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, Protocol, TypeVar
 
@@ -147,6 +147,8 @@ class Services:
     """The age of the oldest record that isn't in the object store: 0 if there is none, and -1 without a store."""
     entrances: Callable[[], list[Entrance]] = list
     """Who gets in at each port."""
+    ask_registry: Callable[[str, str, str], Awaitable[tuple[int, Any]]] | None = None
+    """Gets a path of the schema registry for a principal and its host: the status, and the JSON. None if it is off."""
     takes_no_waits: bool = False
     """The node is stopping, so fetches are answered without waiting."""
     metadata_entries: ImageCache[MetadataResponseTopic] = field(init=False)

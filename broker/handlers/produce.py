@@ -20,7 +20,6 @@ from walrusmq.broker.handlers.records.stale_clients import (
     stands_in,
 )
 from walrusmq.broker.metadata.image import TopicKey
-from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.partitions.hand_overs import BATCH_OVERHEAD_BYTES, UNKNOWN_OUTCOMES
 from walrusmq.broker.server.handling import (
     CLOSE_CONNECTION,
@@ -159,7 +158,7 @@ def append_each(request: ProduceRequest, answer: PendingProduce, context: Contex
                 batch = data.records
                 try:
                     if batch is None or context.api_version < FIRST_VERSION_WITH_ZSTD or not partition.takes_directly:
-                        batch = checked(batch, partition.topic, context.api_version)
+                        batch = checked(batch, partition.topic, context)
                     answer.append(partition, batch, part)
                 except KafkaError as error:
                     fail(part, error, partition.log_start_offset)
@@ -265,9 +264,7 @@ class PendingProduce:
         """Send the batch to its leader. Until that has answered, it counts as the memory of its connection."""
         node, connection = self._context.node, self._context.connection
         try:
-            batch = memoryview(
-                bytes(checked(data.records, node.image.topics[topic_id].name, self._context.api_version))
-            )
+            batch = memoryview(bytes(checked(data.records, node.image.topics[topic_id].name, self._context)))
         except KafkaError as refused:
             fail(part, refused, -1)
             return
@@ -413,13 +410,13 @@ def last_of_each(topics: list[TopicProduceData]) -> Steps[list[TopicProduceData]
     ]
 
 
-def checked(batch: memoryview | None, topic: str, version: int) -> memoryview:
+def checked(batch: memoryview | None, topic: str, context: Context) -> memoryview:
     """Refuse what Kafka refuses before it looks at the batch itself."""
     if batch is None:
         raise NotOneBatch("the record batch is null")
-    if version < FIRST_VERSION_WITH_ZSTD and codec_in(batch) == Codec.ZSTD:
+    if context.api_version < FIRST_VERSION_WITH_ZSTD and codec_in(batch) == Codec.ZSTD:
         raise UnsupportedCompressionType("zstd needs Produce 7 or later")
-    if is_internal(topic):
+    if context.node.led.is_reserved(topic):
         raise InvalidTopic(f"{topic} belongs to the broker: clients can't produce to it")
     return batch
 

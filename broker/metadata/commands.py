@@ -37,6 +37,8 @@ SHARED_HAND_OVERS_LEVEL = 5
 """A request that forwards batches may have several partitions."""
 SNAPSHOTS_LEVEL = 5
 """From this level on, the coordinators' topics have snapshots, and the deadlines of silent members."""
+REGISTRY_LEVEL = 5
+"""From this level on, nodes pass requests for the schema registry on to each other."""
 AUTO_COPIES = 0
 """In place of a number of copies: three, or one on each node of a smaller cluster."""
 MAX_BATCHED = 100

@@ -47,6 +47,8 @@ METADATA_LOG_NAME = "__cluster_metadata"
 #: The topics that coordinators keep their state in. Coordinators create them, with their own partition counts.
 OFFSETS_TOPIC = appliers.OFFSETS_TOPIC
 TRANSACTIONS_TOPIC = "__transaction_state"
+#: The schema registry's. It is an ordinary topic unless that is on, since an outside registry may own it.
+SCHEMAS_TOPIC = "_schemas"
 INTERNAL_TOPICS = frozenset((OFFSETS_TOPIC, TRANSACTIONS_TOPIC, "__share_group_state"))
 DEFAULT_FACTOR, OFFSETS_FACTOR = "default.replication.factor", "offsets.topic.replication.factor"
 COORDINATORS_FACTORS = {OFFSETS_TOPIC: OFFSETS_FACTOR, TRANSACTIONS_TOPIC: "transaction.state.log.replication.factor"}
@@ -63,9 +65,11 @@ def configs_in_effect(name: str, configs: Mapping[str, str], settings: Settings)
     """A topic's configs, and those that it has without being given them.
 
     All copies sync the transactions' state, also with ``fsync=interval``. If a power loss took an epoch, it would be
-    given out again, and the new producer's batches would pass for duplicates.
+    given out again, and the new producer's batches would pass for duplicates. The same goes for a schema's id.
     """
-    if name == TRANSACTIONS_TOPIC and settings.fsync == "interval":
+    if settings.fsync == "interval" and (
+        name == TRANSACTIONS_TOPIC or (name == SCHEMAS_TOPIC and settings.schema_registry)
+    ):
         return {"flush.messages": "1", **configs}
     return configs
 

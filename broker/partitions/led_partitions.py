@@ -28,7 +28,7 @@ from walrusmq.broker.metadata.commands import (
 from walrusmq.broker.metadata.image import ClusterImage, ImageReplaced, TopicKey
 from walrusmq.broker.metadata.image_parts import PartitionImage, RolledOver, TopicImage
 from walrusmq.broker.metadata.members import min_insync
-from walrusmq.broker.metadata.topics import configs_in_effect, is_internal
+from walrusmq.broker.metadata.topics import SCHEMAS_TOPIC, configs_in_effect, is_internal
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
 from walrusmq.broker.partitions.hand_overs import HandOvers
 from walrusmq.broker.partitions.moves import Moves
@@ -73,6 +73,7 @@ class LedPartitions:
 
     __slots__ = (
         "_configs",
+        "_has_registry",
         "_image",
         "_me",
         "_rollovers",
@@ -108,6 +109,7 @@ class LedPartitions:
         self.moves = Moves()
         self._slicer = slicer
         self._tasks = Tasks(logger)
+        self._has_registry = False
         self._configs: dict[tuple[bool, frozenset[tuple[str, str]]], LogConfig] = {}
         """Keyed by a topic's overrides, so that topics with the same overrides share one object."""
         self.by_id: dict[bytes, Topic] = {}
@@ -434,10 +436,21 @@ class LedPartitions:
         if topic is not None:
             partition.config = self.log_config(topic)
 
+    def is_reserved(self, name: str) -> bool:
+        """Whether only a coordinator may write this topic."""
+        return is_internal(name) or (name == SCHEMAS_TOPIC and (self._has_registry or self._settings.schema_registry))
+
+    def reserve_schemas(self) -> None:
+        """From now on, the schema registry owns its topic on this node, even without the setting."""
+        self._has_registry = True
+        if (topic := self._image.topics_by_name.get(SCHEMAS_TOPIC)) is not None:
+            for partition in self.by_id.get(topic.id, {}).values():
+                self._configure_one(partition)
+
     def log_config(self, topic: TopicImage) -> LogConfig:
         """The settings of a topic's partitions, whoever leads them."""
         configs = configs_in_effect(topic.name, topic.configs, self._settings)
-        own = is_internal(topic.name), frozenset(configs.items())
+        own = self.is_reserved(topic.name), frozenset(configs.items())
         config = self._configs.get(own)
         if config is None:
             if len(self._configs) >= MAX_SHARED_CONFIGS:

@@ -266,7 +266,9 @@ class HttpConnection:
     async def _answer_all(self, *, is_admitted: bool) -> None:
         try:
             if not is_admitted:
-                raise BadHttpRequest(503, f"more than {MAX_CONNECTIONS} connections are sending requests at once")
+                raise BadHttpRequest(
+                    503, f"more than {self._server.max_connections} connections are sending requests at once"
+                )
             while await self._answer(await self._next_request()):  # noqa: ASYNC110
                 await asyncio.sleep(0)  # pipelined requests mustn't hold the event loop
         except BadHttpRequest as refusal:
@@ -400,6 +402,7 @@ class HttpServer:
         credentials: Credentials | None = None,
         max_token_bytes: int = 0,
         max_logging_in: int = MAX_LOGGING_IN,
+        max_connections: int | None = None,
         api: Page | None = None,
     ) -> None:
         """``address`` is host and port; port 0 takes a free one. With ``credentials``, it speaks HTTPS.
@@ -407,6 +410,7 @@ class HttpServer:
         Pages take GET and HEAD. ``api`` answers all other paths, whatever the method.
         """
         self._api = api
+        self._max_connections = max_connections
         self._host, self._port = address
         self.max_head_bytes = MAX_HEAD_BYTES + max_token_bytes
         self._max_logging_in = max_logging_in
@@ -428,7 +432,7 @@ class HttpServer:
             advice = HttpResponse(400, b"this port speaks TLS: use https://\n")
             plaintext = Plaintext(None, encode_response(advice, with_body=True, keeps_alive=False))
             self._tls = TlsAcceptor(
-                self._credentials, self._new_protocol, self.refused, plaintext, max_handshakes=MAX_CONNECTIONS
+                self._credentials, self._new_protocol, self.refused, plaintext, max_handshakes=self.max_connections
             )
         # start serving separately: otherwise a caller that is cancelled here could never close the server
         self._server = await asyncio.get_running_loop().create_server(
@@ -464,6 +468,11 @@ class HttpServer:
         """Host and port. After ``start``, the port is the one that was actually bound."""
         return self._host, self._port
 
+    @property
+    def max_connections(self) -> int:
+        """The limit on open connections."""
+        return self._max_connections or MAX_CONNECTIONS
+
     def _new_protocol(self) -> asyncio.Protocol:
         return asyncio.StreamReaderProtocol(asyncio.StreamReader(MAX_HEAD_BYTES), self._accept)
 
@@ -475,7 +484,7 @@ class HttpServer:
         others = [each for each in self.connections if each not in logging_in]
         if len(logging_in) > self._max_logging_in:
             self._evict_logging_in(logging_in)
-        is_admitted = len(others) < MAX_CONNECTIONS or self._evict_one(others)
+        is_admitted = len(others) < self.max_connections or self._evict_one(others)
         self.connections[connection] = None
         self._tasks.run(connection.serve(is_admitted=is_admitted), f"the HTTP connection from {connection.peer}")
 
@@ -499,7 +508,7 @@ class HttpServer:
         del self.connections[other]
         other.abort()
         why = "this one was idle the longest" if other is silent else "this one has had the most responses"
-        self.refused(other.peer, f"more than {MAX_CONNECTIONS} connections are open, {why}")
+        self.refused(other.peer, f"more than {self.max_connections} connections are open, {why}")
         return True
 
     def has_answered(self, connection: HttpConnection) -> None:

@@ -102,6 +102,17 @@ class DeclaredSettings:
         "The address advertised to the gateway's clients, for example that of a load balancer. Unset: the address at "
         "which a client's connection arrived. A loopback address is treated as in advertised.listener.",
     )
+    schema_registry: bool = ours(
+        Boolean(),
+        False,
+        "Serve a schema registry with Confluent's API, on port 8081. It takes over the topic _schemas, and needs the "
+        "extra schema-registry. As a flag, it needs no value.",
+    )
+    schema_registry_listen: Address | None = ours(  # noqa: RUF009
+        AddressText(bare_port_host=LOOPBACK),
+        None,
+        "The address of the schema registry, which this turns on. Unset: port 8081, on the host of the first listener.",
+    )
     internal_listen: Address = ours(  # noqa: RUF009
         AddressText(bare_port_host=LOOPBACK),
         Address(LOOPBACK, 9093),
@@ -208,7 +219,9 @@ class DeclaredSettings:
         "else of the first.",
     )
     http_security_protocol: Literal["PLAINTEXT", "SSL"] = ours(
-        Choice("PLAINTEXT", "SSL"), "PLAINTEXT", "The protocol of http.listen. SSL means HTTPS."
+        Choice("PLAINTEXT", "SSL"),
+        "PLAINTEXT",
+        "The protocol of http.listen and of the schema registry. SSL means HTTPS.",
     )
 
     # Sessions

@@ -13,6 +13,7 @@ from walrusmq.runtime.address import MAX_PORT, Address
 PLAINTEXT = "PLAINTEXT"
 LISTEN = "listen"
 """The name of the listener that the setting ``listen`` opens. All other names are in capitals."""
+REGISTRY_PORT = 8081
 GATEWAY = "GATEWAY"
 """The name of the gateway's port in ``listener.name.gateway.ssl...``."""
 CLIENT_LISTENER = "CLIENT"
@@ -118,6 +119,8 @@ def follow_listeners(settings: Settings) -> None:
 
 def derive_ports(settings: Settings) -> None:
     """Derive unset ports from the main listener's, so that a second node on a machine needs only one flag."""
+    if settings.schema_registry and settings.schema_registry_listen is None:
+        settings.schema_registry_listen = settings.listen._replace(port=REGISTRY_PORT)
     names, main_port = ("internal.listen", "http.listen"), settings.listen.port
     taken = {settings.value(name).port for name in names if settings.is_given(name)}
     taken |= {each.address.port for each in settings.client_listeners}
@@ -133,6 +136,7 @@ def refuse_shared_addresses(settings: Settings) -> None:
     """Raise SettingError if two ports have the same address."""
     addresses = [(each.setting, each.address) for each in settings.client_listeners]
     addresses += [(name, settings.value(name)) for name in ("http.listen", "gateway.listen")]
+    addresses += [("schema.registry.listen", settings.schema_registry_listen)] * settings.schema_registry
     owners: dict[Address, str] = {}
     for name, address in addresses:
         if address is not None and address.port and address in owners:

@@ -114,6 +114,9 @@ class Settings(DeclaredSettings, LoginSettings, ShareSettings, TransactionSettin
         settings._take_kafkas(environ, properties)
         settings._settle_protection()
         listening.follow_listeners(settings)
+        if settings.schema_registry_listen is not None and not settings.is_given("schema.registry"):
+            settings.schema_registry = True
+            settings.sources["schema.registry"] = settings.sources["schema.registry.listen"]
         listening.derive_ports(settings)
         if settings.restore is not None and settings.remote_storage_url is None:
             settings.remote_storage_url = RestoreUrl.of(settings.restore).root

@@ -224,7 +224,8 @@ def _readiness(node: Node) -> dict[str, Any]:
         gateway_listen=None if node.gateway_address is None else str(Address(*node.gateway_address)),
     )
     named = {name: str(Address(*address)) for name, address in node.addresses.items() if name != LISTEN}
-    return dataclasses.asdict(readiness) | ({"listeners": named} if named else {})
+    registry = {} if node.registry.port is None else {"schema_registry_url": node.registry.port.url}
+    return dataclasses.asdict(readiness) | ({"listeners": named} if named else {}) | registry
 
 
 def _start_line(node: Node) -> str:
@@ -232,6 +233,8 @@ def _start_line(node: Node) -> str:
     listen = ", ".join(f"{name}{Address(*port.address)}" for port, name in named.items())
     http = f"{'http' if node.encryption.http is None else 'https'}://{Address(*node.http_address)}"
     gateway = "" if node.gateway_address is None else f", gateway on {Address(*node.gateway_address)}"
+    if node.registry.port is not None:
+        gateway += f", schema registry on {node.registry.port.url}"
     return (
         f"walrusmq {__version__} ready on {listen} "
         f"(data in {os.path.abspath(node.settings.data_dir)}, node {node.node_id}{gateway}, overview on {http})"

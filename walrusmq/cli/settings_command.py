@@ -40,6 +40,7 @@ MAIN_SETTINGS = (
     "advertised.listener",
     "join",
     "restore",
+    "schema.registry",
     "num.partitions",
     "log.retention.ms",
     "fsync",
@@ -74,6 +75,7 @@ KAFKAS_OTHERS = "walrusmq.kafkas_others"
 """The key in the context's ``meta`` for the hidden flags, which are only added when an option isn't recognised."""
 PRESET = "walrusmq.preset"
 """The key in the context's ``meta`` for settings that another option implies. Flags override them."""
+SWITCH = "--schema-registry"
 FILE_ENDINGS = (".toml", ".properties")
 #: Placeholders for values in the help, by what is allowed.
 PLACEHOLDERS = {"a folder": "FOLDER", "a file": "FILE"}
@@ -102,6 +104,7 @@ class SettingsCommand(Command):
         return extra
 
     def _parse_flags(self, ctx: click.Context, args: list[str]) -> list[str]:
+        args = list(_with_switch_value(args))
         words = list(args)  # click consumes the list
         try:
             return super().parse_args(ctx, args)
@@ -168,6 +171,13 @@ def _setting_options() -> Iterator[SettingOption]:
             section=section,
             is_rare=setting.name not in MAIN_SETTINGS,
         )
+
+
+def _with_switch_value(words: list[str]) -> Iterator[str]:
+    """`SWITCH` alone means true, also before the name of a file."""
+    for word, following in zip(words, [*words[1:], "-"], strict=False):
+        is_alone = word == SWITCH and (following.startswith("-") or following.endswith(FILE_ENDINGS))
+        yield f"{SWITCH}=true" if is_alone else word
 
 
 def _kafkas_other_options() -> Iterator[SettingOption]:

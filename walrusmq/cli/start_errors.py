@@ -26,6 +26,7 @@ def _explain_address(settings: Settings) -> str | None:
     """Explain the first address that can't be listened on. None if the error had another reason."""
     named: dict[int, str] = {}
     addresses: list[tuple[str, Address | None]] = [(each.setting, each.address) for each in settings.client_listeners]
+    addresses += [("schema.registry.listen", settings.schema_registry_listen)] * settings.schema_registry
     for name, address in addresses + [(name, settings.value(name)) for name in LISTENERS[1:]]:
         if address is None:
             continue

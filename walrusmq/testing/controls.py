@@ -112,6 +112,16 @@ class Controls(Contents):
         return self._open_hosts()[0].security.client_config(library, self.bootstrap_servers, user, password, mechanism)
 
     @property
+    def schema_registry_url(self) -> str:
+        """The address of a schema registry with Confluent's API, which starts on first use.
+
+        All nodes of a cluster serve it. This is the first that runs, and each of ``brokers`` has its own address.
+        """
+        hosts = self._open_hosts()
+        urls = {host: host.registry_url() for host in self._network.hosts if host.thread is not None}
+        return urls[next((host for host in hosts if host.is_awake), hosts[0])]
+
+    @property
     def certificates(self) -> Certificates:
         """The files of ``tls=True``. Clients must trust ``certificates.ca``."""
         return self._open_hosts()[0].security.certificates()
@@ -168,14 +178,31 @@ class Controls(Contents):
                 host.thread.resume()
 
     def reset(self) -> None:
-        """Delete all topics, groups, quotas and planned faults, and abort open transactions. Clients stay connected."""
+        """Delete all topics, groups, schemas, quotas and planned faults, and abort open transactions.
+
+        Clients stay connected. They may remember schemas by their ids, so those aren't given out again.
+        """
         for host in self._open_hosts():
             host.forget_faults()
         self._ask_leaders(abort_transactions, of_topic(TRANSACTIONS_TOPIC))
         self._ask(lambda node: delete_group_configs(node.services))  # first: a worker sets them when it joins again
         self._ask_leaders(delete_groups, of_topic(OFFSETS_TOPIC))
         self._ask(lambda node: delete_quotas(node.services))
+        self._keep_schema_ids()
         self._ask(lambda node: delete_topics(node.services))
+
+    def _keep_schema_ids(self) -> None:
+        async def highest(node: Node) -> dict[str, int]:
+            return {context: number for each in node.registry.shards for context, number in each.highest_ids.items()}
+
+        async def keep(node: Node) -> None:
+            if node.registry.started is not None:
+                node.registry.started.ids_before_reset |= ids
+
+        hosts = [host for host in self._network.hosts if host.is_awake and host.node and host.node.registry.started]
+        ids = {context: number for host in hosts for context, number in host.ask(highest).items()}
+        for host in hosts:
+            host.ask(keep)
 
     def fail(self, request: Request, *, error: str, times: int | None = 1) -> Fault:
         """Fail the next requests of this type with a Kafka error, without carrying them out.

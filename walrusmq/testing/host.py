@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 from walrusmq.broker.data_folder import DataFolder
 from walrusmq.broker.node import Node
 from walrusmq.broker.settings import Settings
+from walrusmq.runtime.address import Address
 from walrusmq.testing.broker_thread import RESPONSE_TIMEOUT_S, BrokerThread, Forked
 from walrusmq.testing.clock import Clock
 from walrusmq.testing.disk import TemporaryDisk, TemporaryFolder
@@ -50,6 +51,8 @@ class Host:
     def __init__(self, settings: Mapping[str, object]) -> None:
         """``settings`` have dotted names."""
         self.settings = {**DEFAULTS, **settings}
+        if "schema.registry" in settings:
+            self.settings.setdefault("schema.registry.listen", ANY_PORT)
         self.clock = Clock()
         self.plan = FaultPlan()
         self.security = Security()
@@ -68,6 +71,8 @@ class Host:
         self._starting: asyncio.Task[None] | None = None
         self._started: Future[None] | None = None
         """The outcome of a start, until somebody has waited for it."""
+        self.registry_address: Address | None = None
+        """Set once a test has asked for the schema registry. A restart reuses it."""
         self._fate = "killed"
         self._disk = TemporaryDisk()
         self._reserved: list[socket.socket] = []
@@ -143,7 +148,7 @@ class Host:
             thread.resume()
             thread.run(self._end(Node.kill))
         finally:
-            self.addresses = {}
+            self.addresses, self.registry_address = {}, None
             while self._reserved:
                 self._reserved.pop().close()
             thread.stop()
@@ -183,6 +188,23 @@ class Host:
         self.folder.remove()
         self.folder, self.last_node = TemporaryFolder(), None
 
+    def registry_url(self) -> str:
+        """Start the schema registry, if the node runs, and with each later start. Raises ImportError for the extra."""
+        from walrusmq.schemas.formats import require
+
+        require()
+        thread, node = self.own_thread(), self.node
+        if node is not None and node.registry.port is not None:
+            self.registry_address = node.registry.port.address
+        elif self.registry_address is None:
+            self.registry_address = self._free_address()
+        if node is not None and node.registry.port is None:
+            opening = thread.submit(node.registry.open(self.registry_address))
+            if not thread.is_paused:
+                thread.result(opening)
+        has_tls = self.last_node is not None and self.last_node.encryption.http is not None
+        return f"{'https' if has_tls else 'http'}://{self.registry_address}"
+
     def forget_faults(self) -> None:
         """Drop the planned faults, and release delayed responses."""
         self.plan.faults.clear()
@@ -200,6 +222,8 @@ class Host:
         self._disk = TemporaryDisk()
         settings = Settings.load(self.security.settings({**self.settings, **self.addresses, "data.dir": folder}))
         settings.hosts_listener = OWN_LISTENER
+        if self.registry_address is not None:
+            settings.schema_registry, settings.schema_registry_listen = True, self.registry_address
         is_founder = self.last_node is None and not settings.join
         if is_founder:
             self._found(settings)
@@ -230,11 +254,17 @@ class Host:
         """
         for name in ("listen", "internal.listen"):
             if sys.platform == "linux" and self.settings[name] == ANY_PORT:
-                holder = socket.socket()
-                self._reserved.append(holder)
-                holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                holder.bind(("127.0.0.1", 0))
-                self.addresses[name] = "{}:{}".format(*holder.getsockname())
+                self.addresses[name] = str(self._free_address())
+
+    def _free_address(self) -> Address:
+        holder = socket.socket()
+        self._reserved.append(holder)
+        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        holder.bind(("127.0.0.1", 0))
+        address = Address(*holder.getsockname())
+        if sys.platform != "linux":
+            holder.close()
+        return address
 
     async def _end(self, end: Callable[[Node], Coroutine[Any, Any, None]]) -> None:
         """Stop or kill the node, if there is one, and return once its files are closed."""

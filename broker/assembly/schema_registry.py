@@ -1,0 +1,87 @@
+"""Starts a node's schema registry and its port. Nothing of it is imported before that."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from walrusmq.broker.settings.sources import SettingError
+from walrusmq.metrics.catalogue import REGISTRY_RESPONSES, REGISTRY_SIZE, REGISTRY_VERSIONS
+from walrusmq.protocol.errors import CoordinatorNotAvailable
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from contextlib import AsyncExitStack
+
+    from walrusmq.broker.cluster.peer_handlers import PeerHandler
+    from walrusmq.broker.handlers.context import Services
+    from walrusmq.broker.node_parts import NodeParts
+    from walrusmq.broker.registry.coordinator import Registry
+    from walrusmq.broker.registry.port import RegistryPort
+    from walrusmq.broker.registry.shard import RegistryShard
+    from walrusmq.runtime.address import Address
+
+
+class SchemaRegistry:
+    """A node without the port starts the rest when another node asks it, as the leader of ``_schemas``."""
+
+    def __init__(self, parts: NodeParts, services: Services, opened: AsyncExitStack) -> None:
+        self.started: Registry | None = None
+        self.port: RegistryPort | None = None
+        self._parts = parts
+        self._services = services
+        self._opened = opened
+        services.cluster.register_handlers(self._peer_handlers)
+        metrics = parts.metrics
+        metrics.provide(REGISTRY_VERSIONS, lambda: sum(each.version_count for each in self.shards))
+        metrics.provide(REGISTRY_SIZE, lambda: sum(each.size_bytes for each in self.shards))
+        metrics.provide(
+            REGISTRY_RESPONSES,
+            lambda: {(str(status),): count for status, count in self.port.responses.items()} if self.port else {},
+        )
+
+    @property
+    def shards(self) -> list[RegistryShard]:
+        """The one shard, if it is loaded here."""
+        return [] if self.started is None else self.started.shards.loaded
+
+    def check_extra(self) -> None:
+        """Raise SettingError if the registry is turned on, but its libraries are missing."""
+        if self._parts.settings.schema_registry:
+            from walrusmq.schemas.formats import MissingExtra, require
+
+            try:
+                require()
+            except MissingExtra as error:
+                origin = self._parts.settings.origin("schema.registry")
+                raise SettingError(f"schema.registry is on ({origin}), but {error}") from None
+
+    async def open(self, address: Address) -> RegistryPort:
+        """Listen, once the partitions are open. Raises OSError."""
+        if self.port is None:
+            from walrusmq.broker.registry.port import RegistryPort
+
+            port = RegistryPort(self._parts, self._services, self._registry(), address)
+            self._opened.push_async_callback(port.stop)
+            await port.start()
+            self.port, self._services.ask_registry = port, self._registry().read
+        return self.port
+
+    def _registry(self) -> Registry:
+        if self.started is None:
+            from walrusmq.broker.registry.coordinator import Registry
+
+            self._services.led.reserve_schemas()
+            self.started = Registry(self._parts, self._services)
+            self.started.start()
+            self._opened.push_async_callback(self.started.stop)
+        return self.started
+
+    async def _answer_peer(self, request: Any, _: object) -> Any:
+        if not self._parts.lifecycle.is_serving:
+            raise CoordinatorNotAvailable("the node is starting or stopping")
+        return await self._registry().answer(request)
+
+    def _peer_handlers(self) -> Mapping[type, PeerHandler]:
+        from walrusmq.protocol.messages.internal.ask_registry import AskRegistryRequest
+
+        return {AskRegistryRequest: self._answer_peer}

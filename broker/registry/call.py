@@ -1,0 +1,141 @@
+"""One request, as the functions that answer it see it: its parameters, its rights, and the stored state."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Any, TypeVar
+
+from walrusmq.broker.coordination.records import StateRecord
+from walrusmq.broker.registry.content import LATEST, Json, is_number
+from walrusmq.broker.registry.errors import Code, Refused, no_subject, no_version
+from walrusmq.broker.registry.names import DEFAULT_CONTEXT, split, topic_of, within
+from walrusmq.broker.registry.parsing import Parser, source_of
+from walrusmq.broker.registry.shard import RegistryShard, Version
+from walrusmq.broker.security.authorizer import Access
+from walrusmq.protocol.acls import Operation, ResourceType
+from walrusmq.runtime.time_slicer import TimeSlicer
+
+MAX_STORED_BYTES = 256 << 20
+"""The limit on the memory for all schemas. Beyond it, only deleting works."""
+
+T = TypeVar("T")
+
+
+class Text(str):
+    """An answer that is sent as it is, and not as a JSON string."""
+
+    __slots__ = ()
+
+
+@dataclass(slots=True)
+class Call:
+    """A function that gets one leaves the shard alone, and adds to ``changes``. Its answer waits for those."""
+
+    shard: RegistryShard
+    parser: Parser
+    slicer: TimeSlicer
+    access: Access
+    cluster_id: str
+    query: dict[str, list[str]]
+    body: bytes
+    context: str = DEFAULT_CONTEXT
+    """That of the path's prefix."""
+    changes: list[StateRecord] = field(default_factory=list)
+
+    def parameter(self, name: str) -> str:
+        """Empty if it isn't given."""
+        return self.query.get(name, [""])[0]
+
+    def flag(self, name: str) -> bool:
+        return self.parameter(name).lower() == "true"
+
+    def page(self, entries: Sequence[T]) -> list[T]:
+        """The part that ``offset`` and ``limit`` ask for. A negative limit means all."""
+        offset, limit = (integer(self.parameter(name) or usual) for name, usual in (("offset", "0"), ("limit", "-1")))
+        if offset is None or limit is None:
+            raise Refused(Code.BAD_REQUEST, "offset and limit must be whole numbers.")
+        return list(entries[max(offset, 0) :][: None if limit < 0 else limit])
+
+    def fields(self) -> Json:
+        """The body."""
+        try:
+            fields = json.loads(self.body or b"null")
+            json.dumps(fields, ensure_ascii=False).encode()  # half a surrogate pair couldn't be stored
+        except (ValueError, RecursionError) as error:
+            raise Refused(Code.BAD_REQUEST, f"The body isn't valid JSON: {error}") from None
+        if not isinstance(fields, dict):
+            raise Refused(Code.BAD_REQUEST if fields else Code.UNPROCESSABLE, "The body must be a JSON object.")
+        return fields
+
+    def subject(self, given: str, operation: Operation = Operation.DESCRIBE) -> str:
+        """The subject that a name or an alias stands for. Raises Refused unless the client may do this with it."""
+        subject = within(self.context, given)
+        if alias := self.shard.configs.get(subject, {}).get("alias"):
+            subject = within(split(subject)[0], str(alias))
+        self.require(operation, subject)
+        return subject
+
+    def require(self, operation: Operation, subject: str) -> None:
+        """A subject has the ACLs of its topic. A context, and the whole registry, have those of the cluster."""
+        if split(subject)[1]:
+            what = f"the topic '{topic_of(subject)}'"
+            refusal = self.access.refusal(operation, ResourceType.TOPIC, topic_of(subject))
+        else:
+            what, refusal = "the cluster", self.access.refusal(operation, ResourceType.CLUSTER)
+        if refusal is not None:
+            raise Refused(Code.FORBIDDEN, f"User is denied operation: this needs {operation.name} on {what}.")
+
+    def sees(self, subject: str) -> bool:
+        """Whether the client may read a subject."""
+        return self.access.allows(Operation.DESCRIBE, ResourceType.TOPIC, topic_of(subject))
+
+    def require_writable(self, subject: str) -> None:
+        if self.shard.mode(subject).startswith("READONLY"):
+            raise Refused(Code.NOT_PERMITTED, f"Subject {subject or 'null'} is in read-only mode")
+
+    def require_room(self) -> None:
+        if self.shard.size_bytes >= MAX_STORED_BYTES:
+            why = f"The registry is full at {MAX_STORED_BYTES} bytes. Delete unused subjects permanently."
+            raise Refused(Code.NOT_PERMITTED, why)
+
+    def version(self, subject: str, given: str, *, deleted: bool = False) -> Version:
+        """The version that a path names."""
+        number = version_number(given)
+        latest = self.shard.latest(subject, deleted=deleted)
+        if latest is None:
+            raise no_subject(subject)
+        found = latest if number == LATEST else self.shard.version(subject, number)
+        if found is None or (found.is_deleted and not deleted):
+            raise no_version(number)
+        return found
+
+    async def schema_of(self, version: Version) -> Json:
+        """The fields that describe a schema, with its text in the ``format`` that was asked for."""
+        fields = {"guid": version.guid, **version.content.fields()}
+        if self.parameter("format") == "serialized" and version.content.schema_type == "PROTOBUF":
+            fields["schema"] = await self.parser.serialized(source_of(self.shard, version.context, version.content))
+        return fields
+
+    async def described(self, version: Version) -> Json:
+        """The fields that describe a version."""
+        place: dict[str, Any] = {"subject": version.subject, "version": version.number, "id": version.id}
+        return place | await self.schema_of(version) | ({"deleted": True} if version.is_deleted else {})
+
+
+def integer(text: str) -> int | None:
+    """None if the text is no number, or a far too long one."""
+    return int(text) if re.fullmatch(r"-?[0-9]{1,19}", text) else None
+
+
+def version_number(given: str) -> int:
+    """A version in a path, which may be `LATEST`."""
+    number = LATEST if given.strip().lower() == "latest" else integer(given.strip())
+    if number is None or not (number == LATEST or is_number(number)):
+        raise Refused(
+            Code.INVALID_VERSION,
+            f"The specified version '{given}' is not a valid version id. Use a number from 1 on, or 'latest'.",
+        )
+    return number

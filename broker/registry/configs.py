@@ -1,0 +1,119 @@
+"""The requests for configurations and modes. Each belongs to a subject, to a context, or to the whole registry."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from walrusmq.broker.registry.call import Call
+from walrusmq.broker.registry.content import Json, checked_metadata, checked_rules
+from walrusmq.broker.registry.errors import Code, Refused, no_subject
+from walrusmq.broker.registry.names import GLOBAL, check_subject, split, within
+from walrusmq.broker.registry.records import CONFIG, MODE, subject_record
+from walrusmq.protocol.acls import Operation
+
+LEVELS = ("NONE", *(level + reach for level in ("BACKWARD", "FORWARD", "FULL") for reach in ("", "_TRANSITIVE")))
+MODES = ("READWRITE", "READONLY", "READONLY_OVERRIDE", "IMPORT")
+_PLAIN_FIELDS = {"alias": str, "normalize": bool, "validateFields": bool, "validateRules": bool}
+_PLAIN_FIELDS |= {"compatibilityGroup": str}
+
+
+async def config(call: Call, given: str = GLOBAL) -> Json:
+    scope = _readable(call, given)
+    if not given or scope == GLOBAL or call.flag("defaultToGlobal"):
+        return call.shard.config(scope)
+    if scope not in call.shard.configs:
+        raise Refused(Code.NO_CONFIG, f"Subject '{scope}' does not have subject-level compatibility configured")
+    return call.shard.configs[scope]
+
+
+async def set_config(call: Call, given: str = GLOBAL) -> Json:
+    """Fields that aren't named stay as they are. The level is ``compatibility`` here, but not when it is read."""
+    scope, fields = _changeable(call, given), call.fields()
+    changed = {name: _checked(name, value) for name, value in fields.items() if value is not None}
+    changed = {name: value for name, value in changed.items() if value is not None}
+    if changed.get("alias"):  # it leads this subject's clients to another one
+        call.require(Operation.ALTER_CONFIGS, within(split(scope)[0], changed["alias"]))
+    call.require_writable(scope)
+    call.require_room()
+    stored = {"compatibilityLevel" if name == "compatibility" else name: value for name, value in changed.items()}
+    call.changes.append(subject_record(CONFIG, scope, call.shard.configs.get(scope, {}) | stored))
+    return changed
+
+
+async def delete_config(call: Call, given: str = GLOBAL) -> Json:
+    scope = _changeable(call, given)
+    if given and scope not in call.shard.configs:
+        raise no_subject(scope)
+    call.require_writable(scope)
+    call.changes += call.shard.removal(CONFIG, scope)
+    return call.shard.configs[scope] if given else call.shard.config(scope)
+
+
+async def mode(call: Call, given: str = GLOBAL) -> Json:
+    scope = _readable(call, given)
+    if not given or scope == GLOBAL or call.flag("defaultToGlobal"):
+        return {"mode": call.shard.mode(scope)}
+    if scope not in call.shard.modes:
+        raise Refused(Code.NO_MODE, f"Subject '{scope}' does not have subject-level mode configured")
+    return call.shard.modes[scope]
+
+
+async def set_mode(call: Call, given: str = GLOBAL) -> Json:
+    shard, scope = call.shard, _changeable(call, given)
+    wanted = str(call.fields().get("mode")).upper()
+    if wanted not in MODES:
+        raise Refused(Code.INVALID_MODE, f"Invalid mode. Valid values are {', '.join(MODES)}.")
+    call.require_room()
+    if wanted == "IMPORT":
+        call.require(Operation.ALTER_CONFIGS, GLOBAL)  # an import takes ids, which all subjects share
+        if shard.mode(scope) != "IMPORT" and not call.flag("force"):
+            versions = shard.in_scope(scope)
+            if not all(each.is_deleted for each in versions):
+                raise Refused(Code.NOT_PERMITTED, "Cannot import since found existing subjects. Set force=true.")
+            unused = [each for each in versions if (each.subject, each.number) not in shard.referrers]
+            call.changes += shard.removal_of(unused if split(scope)[1] else versions)
+    call.changes.append(subject_record(MODE, scope, {"mode": wanted}))
+    return {"mode": wanted}
+
+
+async def delete_mode(call: Call, given: str = GLOBAL) -> Json:
+    scope = _changeable(call, given)
+    if given and scope not in call.shard.modes:
+        raise no_subject(scope)
+    call.changes += call.shard.removal(MODE, scope)
+    return call.shard.modes.get(scope, {"mode": call.shard.mode(scope)})
+
+
+def _readable(call: Call, given: str) -> str:
+    scope = within(call.context, given)
+    if split(scope)[1]:
+        call.require(Operation.DESCRIBE, scope)
+    return scope
+
+
+def _changeable(call: Call, given: str) -> str:
+    scope = within(call.context, given)
+    call.require(Operation.ALTER_CONFIGS, scope)
+    check_subject(scope, may_be_context=True)
+    return scope
+
+
+def _checked(name: str, value: Any) -> Any:
+    """A field's value as it is stored. None for an unknown field."""
+    if name == "compatibility":
+        if str(value).upper() not in LEVELS:
+            raise Refused(Code.INVALID_LEVEL, f"Invalid compatibility level. Valid values are {', '.join(LEVELS)}.")
+        return value.upper()
+    if name == "compatibilityPolicy":
+        if str(value).upper() != "STRICT":
+            raise Refused(Code.INVALID_LEVEL, "Invalid compatibility policy. This registry has only STRICT.")
+        return value.upper()
+    if name in ("defaultMetadata", "overrideMetadata"):
+        return checked_metadata(value)
+    if name in ("defaultRuleSet", "overrideRuleSet"):
+        return checked_rules(value)
+    if name in _PLAIN_FIELDS and not isinstance(value, _PLAIN_FIELDS[name]):
+        raise Refused(
+            Code.UNPROCESSABLE, f"{name} must be {'a string' if _PLAIN_FIELDS[name] is str else 'a boolean'}."
+        )
+    return value if name in _PLAIN_FIELDS else None

@@ -1,0 +1,183 @@
+"""What an id stands for: a schema's text, its references, its metadata and its rules."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import uuid
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+from walrusmq.broker.registry.errors import Code, Refused
+
+Json = dict[str, Any]
+
+MAX_NUMBER = 2**31 - 1
+"""The highest id or version. Records have four bytes for an id."""
+LATEST = -1
+MAX_REFERENCES = 1000
+"""How many schemas one may refer to, directly or not."""
+
+_RULE_LISTS = ("migrationRules", "domainRules", "encodingRules")
+_RULE_FIELDS = ("name", "doc", "kind", "mode", "type", "tags", "params", "expr", "onSuccess", "onFailure")
+
+
+class Reference(NamedTuple):
+    """``name`` is what the text calls the other schema."""
+
+    name: str
+    subject: str
+    version: int
+
+
+class Content(NamedTuple):
+    """Equal contents share an id within a context. ``metadata`` and ``rules`` are JSON, or empty if there are none."""
+
+    schema_type: str
+    text: str
+    references: tuple[Reference, ...] = ()
+    metadata: str = ""
+    rules: str = ""
+
+    @classmethod
+    def of(cls, fields: Json) -> Content:
+        """From a request or a stored value. Raises Refused."""
+        schema_type, text = fields.get("schemaType") or "AVRO", fields.get("schema") or ""
+        if not isinstance(schema_type, str) or not isinstance(text, str):
+            raise Refused(Code.INVALID_SCHEMA, "Invalid schema: schema and schemaType must be strings.")
+        metadata, rules = checked_metadata(fields.get("metadata")), checked_rules(fields.get("ruleSet"))
+        return cls(schema_type, text, _references(fields.get("references") or []), packed(metadata), packed(rules))
+
+    def fields(self) -> Json:
+        """The reverse of `of`."""
+        optional = {
+            "references": [each._asdict() for each in self.references],
+            "metadata": unpacked(self.metadata),
+            "ruleSet": unpacked(self.rules),
+        }
+        present = {name: value for name, value in optional.items() if value}
+        return {"schemaType": self.schema_type, **present, "schema": self.text}
+
+    @property
+    def properties(self) -> dict[str, str]:
+        """Those of the metadata."""
+        return dict(unpacked(self.metadata).get("properties", {}))
+
+    @property
+    def size(self) -> int:
+        """About how many bytes it takes."""
+        names = sum(len(each.name) + len(each.subject) for each in self.references)
+        return len(self.text) + len(self.metadata) + len(self.rules) + names
+
+    def guid(self) -> str:
+        """The MD5 of all its parts."""
+        digest = hashlib.md5(self.text.encode(), usedforsecurity=False)
+        for name, subject, version in self.references:
+            digest.update(name.encode() + subject.encode() + version.to_bytes(4, "big", signed=True))
+        metadata, rules = unpacked(self.metadata), unpacked(self.rules)
+        parts = [metadata.get(name) for name in ("tags", "properties", "sensitive")]
+        for rule in (rule for name in _RULE_LISTS for rule in rules.get(name, ())):
+            parts += [*map(rule.get, _RULE_FIELDS), "\1" if rule.get("disabled") else "\0"]
+        digest.update("".join(_strings(parts)).encode())
+        return str(uuid.UUID(bytes=digest.digest()))
+
+
+def packed(value: Json) -> str:
+    """One text for equal values."""
+    return json.dumps(value, sort_keys=True, separators=(",", ":")) if value else ""
+
+
+def unpacked(text: str) -> Json:
+    """The reverse of `packed`."""
+    return dict(json.loads(text)) if text else {}
+
+
+def checked_metadata(given: Any) -> Json:
+    """Metadata without its empty parts. Raises Refused."""
+    if given is None:
+        return {}
+    if isinstance(given, dict):
+        tags, properties = given.get("tags") or {}, _texts_by_name(given.get("properties") or {})
+        sensitive = given.get("sensitive") or []
+        if isinstance(tags, dict) and properties is not None and all(map(_is_texts, [sensitive, *tags.values()])):
+            tags = {path: sorted(set(names)) for path, names in tags.items()}
+            parts = {"tags": tags, "properties": properties, "sensitive": sorted(set(sensitive))}
+            return {name: part for name, part in parts.items() if part}
+    why = "metadata has tags (lists of strings by path), properties (strings by name) and sensitive (a list of names)"
+    raise Refused(Code.INVALID_SCHEMA, f"Invalid schema: {why}.")
+
+
+def checked_rules(given: Any) -> Json:
+    """A rule set without its empty parts. Clients run the rules, and the registry only keeps them. Raises Refused."""
+    if given is None:
+        return {}
+    if not isinstance(given, dict) or not all(isinstance(given.get(name) or [], list) for name in _RULE_LISTS):
+        raise Refused(Code.INVALID_RULES, f"A rule set has the lists {', '.join(_RULE_LISTS)}.")
+    rules: Json = {name: [_rule(each) for each in given[name]] for name in _RULE_LISTS if given.get(name)}
+    if any(len({rule["name"] for rule in each}) < len(each) for each in rules.values()):
+        raise Refused(Code.INVALID_RULES, "Two rules have the same name.")
+    if rules and isinstance(given.get("enableAt"), str):
+        rules["enableAt"] = given["enableAt"]
+    return rules
+
+
+def merged_metadata(*layers: Json) -> Json:
+    """Later layers win, for each tag and property."""
+    return checked_metadata(
+        {
+            "tags": {path: tags for layer in layers for path, tags in layer.get("tags", {}).items()},
+            "properties": {name: text for layer in layers for name, text in layer.get("properties", {}).items()},
+            "sensitive": [name for layer in layers for name in layer.get("sensitive", ())],
+        }
+    )
+
+
+def merged_rules(*layers: Json) -> Json:
+    """Later layers win, for each rule's name."""
+    merged = {name: value for layer in layers for name, value in layer.items()}
+    for name in merged.keys() & _RULE_LISTS:
+        merged[name] = list({rule["name"]: rule for layer in layers for rule in layer.get(name, ())}.values())
+    return merged
+
+
+def is_number(value: Any, lowest: int = 1) -> bool:
+    """Whether it can be an id or a version."""
+    return type(value) is int and lowest <= value <= MAX_NUMBER
+
+
+def _references(given: Any) -> tuple[Reference, ...]:
+    if isinstance(given, list) and len(given) <= MAX_REFERENCES and all(isinstance(each, dict) for each in given):
+        found = tuple(Reference(*map(each.get, Reference._fields)) for each in given)
+        if all(_is_texts([name, subject]) and is_number(version, LATEST) for name, subject, version in found):
+            return found
+    why = f"references is a list of at most {MAX_REFERENCES} objects, each with a name, a subject and a version number"
+    raise Refused(Code.INVALID_SCHEMA, f"Invalid schema: {why}.")
+
+
+def _rule(given: Any) -> Json:
+    if isinstance(given, dict) and given.get("name"):
+        rule = {name: given[name] for name in _RULE_FIELDS if given.get(name) not in (None, [], {})}
+        tags, params = rule.pop("tags", []), _texts_by_name(rule.pop("params", {}))
+        if _is_texts(tags) and params is not None and _is_texts(list(rule.values())):
+            rule |= {name: part for name, part in (("tags", sorted(set(tags))), ("params", params)) if part}
+            return {**rule, "disabled": given.get("disabled") is True}
+    raise Refused(Code.INVALID_RULES, "A rule needs a name. Its fields are strings, except tags, params and disabled.")
+
+
+def _is_texts(value: Any) -> bool:
+    return isinstance(value, list) and all(isinstance(each, str) for each in value)
+
+
+def _texts_by_name(value: Any) -> dict[str, str] | None:
+    """None unless it is an object of plain values. Numbers and booleans become text."""
+    if not isinstance(value, dict) or any(isinstance(each, dict | list) for each in value.values()):
+        return None
+    return {name: each if isinstance(each, str) else json.dumps(each) for name, each in value.items()}
+
+
+def _strings(value: Any) -> Iterator[str]:
+    if isinstance(value, str):
+        yield value
+    elif value is not None:
+        for each in value.items() if isinstance(value, dict) else value:
+            yield from _strings(each)

@@ -1,0 +1,219 @@
+"""Brings each request to the node that leads ``_schemas``. There it is answered, and its changes are stored."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+from typing import TYPE_CHECKING, Any
+
+from walrusmq.broker.coordination.records import StateRecord
+from walrusmq.broker.coordination.shards import Shards
+from walrusmq.broker.coordination.state_log import StateLog, StateTopic, UnknownOutcome
+from walrusmq.broker.metadata.commands import REGISTRY_LEVEL
+from walrusmq.broker.metadata.topics import SCHEMAS_TOPIC
+from walrusmq.broker.object_store.lineage import decode_origins
+from walrusmq.broker.registry.call import Call, Text
+from walrusmq.broker.registry.errors import Code, Refused
+from walrusmq.broker.registry.parsing import Parser
+from walrusmq.broker.registry.records import RawRecords
+from walrusmq.broker.registry.routes import Route, route_of
+from walrusmq.broker.registry.shard import RegistryShard
+from walrusmq.consensus.transport.errors import NotSent, OutcomeUnknown
+from walrusmq.protocol.errors import ErrorCode, KafkaError, NotCoordinator
+from walrusmq.protocol.messages.internal.ask_registry import AskRegistryRequest, AskRegistryResponse
+from walrusmq.runtime.background import Background
+from walrusmq.runtime.backoff import Backoff
+from walrusmq.runtime.time_slicer import batches
+from walrusmq.runtime.waits import Deferred
+
+if TYPE_CHECKING:
+    from walrusmq.broker.handlers.context import Services
+    from walrusmq.broker.node_parts import NodeParts
+
+logger = logging.getLogger("walrusmq.registry")
+
+#: How long the leader works on a request, and how long a request waits for a leader that answers.
+ANSWER_TIMEOUT_S = 10.0
+REQUEST_TIMEOUT_S = 25.0
+#: The pauses between the attempts to reach the leader.
+FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.005, 0.1
+MAX_ANSWER_BYTES = 8 << 20
+MAX_BATCH_RECORDS = 200
+SEGMENT_BYTES = 16 << 20
+
+_RETRIED = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE)
+
+
+class Registry:
+    """Only the leader answers, from acknowledged records and with a valid lease. So no answer lacks a change.
+
+    One change is decided at a time, and only after the one before has settled.
+    """
+
+    def __init__(self, parts: NodeParts, services: Services) -> None:
+        self._parts = parts
+        self._services = services
+        self._image = parts.image
+        topic = StateTopic(SCHEMAS_TOPIC, RawRecords(), 1, SEGMENT_BYTES, logger, is_durable=True, has_snapshots=False)
+        self.shards = Shards(StateLog(topic, parts, services.led), self._new_shard, parts, services.deadlines)
+        self.ids_before_reset: dict[str, int] = {}
+        """The highest ids of a topic that the test kit has deleted. Its clients may still know them."""
+        self._thread = Background("walrusmq-schemas")
+        self._parser = Parser(self._thread.run)
+        self._changing = asyncio.Lock()
+        self._last_write: tuple[Deferred, asyncio.Event] | None = None
+        self._is_stopped = False
+
+    def start(self) -> None:
+        """Load the topic in the background, if this node leads it."""
+        self._image.subscribe(self._follow)
+        self.shards.start()
+
+    async def stop(self) -> None:
+        """Answer all waiting requests, and stop."""
+        self._is_stopped = True
+        self._image.unsubscribe(self._follow)
+        await self.shards.stop()
+        await self._thread.stop()
+
+    async def read(self, target: str, principal: str, host: str) -> tuple[int, Any]:
+        """The status and the decoded answer of a GET, for other parts of this node."""
+        response = await self.ask(AskRegistryRequest(method="GET", target=target, principal=principal, host=host))
+        return response.status, json.loads(bytes(response.body))
+
+    async def ask(self, request: AskRegistryRequest) -> AskRegistryResponse:
+        """Have the leader answer. This waits through a failover. Each failure becomes a response."""
+        backoff, problem = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S), "the leader is too slow"
+        try:
+            route_of(request.method, request.target)
+            async with asyncio.timeout(REQUEST_TIMEOUT_S):
+                while not self._is_stopped:
+                    try:
+                        return await self._ask_leader(request)
+                    except (KafkaError, NotSent) as error:
+                        if isinstance(error, KafkaError) and error.code not in _RETRIED:
+                            raise Refused(Code.FORWARDING_FAILED, f"The registry's leader refused: {error}") from None
+                        problem = str(error)
+                    except OutcomeUnknown as error:
+                        _refuse_to_repeat(request, error)
+                        problem = str(error)
+                    await backoff.sleep()
+            raise Refused(Code.FORWARDING_FAILED, "This node is stopping.")
+        except TimeoutError:
+            why = f"No answer within {REQUEST_TIMEOUT_S:g} s ({problem}). A change may still take effect."
+            return refusal(Code.TIMED_OUT, why)
+        except Refused as refused:
+            return refusal(refused.code, str(refused))
+
+    async def answer(self, request: AskRegistryRequest) -> AskRegistryResponse:
+        """Answer as the leader. Raises a KafkaError if the request is to be repeated, here or elsewhere."""
+        try:
+            route = route_of(request.method, request.target)
+            await self.shards.wait_for_load(SCHEMAS_TOPIC)
+            async with asyncio.timeout(ANSWER_TIMEOUT_S):
+                if not route.may_change:
+                    return await self._answer(request, route)
+                async with self._changing:
+                    await self._settled()
+                    return await self._answer(request, route)
+        except TimeoutError:
+            why = f"The request took more than {ANSWER_TIMEOUT_S:g} s. A change may still take effect."
+            return refusal(Code.TIMED_OUT, why)
+        except Refused as refused:
+            return refusal(refused.code, str(refused))
+
+    async def _ask_leader(self, request: AskRegistryRequest) -> AskRegistryResponse:
+        await self.shards.log.make()
+        self._check_topic()
+        leader = await self.shards.log.leader_for(SCHEMAS_TOPIC)
+        if leader != self._parts.me.node_id and self._image.feature_level < REGISTRY_LEVEL:
+            why = f"Node {leader} leads {SCHEMAS_TOPIC}. It can be asked once all nodes run this release."
+            raise Refused(Code.FORWARDING_FAILED, why)
+        timeout_ms = (ANSWER_TIMEOUT_S + 2) * 1000
+        response: AskRegistryResponse = await self._services.cluster.call(leader, request, timeout_ms, self.answer)
+        return response
+
+    def _check_topic(self) -> None:
+        """Somebody else may have created it."""
+        topic = self.shards.log.topic
+        if topic is None:
+            return
+        if len(topic.partitions) != 1:
+            raise Refused(Code.STORE_FAILED, f"{SCHEMAS_TOPIC} has {len(topic.partitions)} partitions, but needs one.")
+        if topic.configs.get("cleanup.policy", self._parts.settings.text("log.cleanup.policy")) != "compact":
+            why = f"Retention would delete schemas: give the topic {SCHEMAS_TOPIC} the config cleanup.policy=compact."
+            raise Refused(Code.STORE_FAILED, why)
+
+    async def _answer(self, request: AskRegistryRequest, route: Route) -> AskRegistryResponse:
+        shard, access = self.shards.at(0), self._services.access_of(request.principal, request.host)
+        call = Call(
+            shard, self._parser, self._parts.slicer, access, self._parts.me.cluster_id, route.query,
+            bytes(request.body), route.context,
+        )  # fmt: skip
+        body = await self._encoded(await route.answer(call, *route.arguments))
+        assert route.may_change or not call.changes, "changes are made under the lock"
+        for batch in batches(call.changes, MAX_BATCH_RECORDS):
+            await self._store(request, shard, list(batch))
+        return AskRegistryResponse(status=200, body=body)
+
+    async def _store(self, request: AskRegistryRequest, shard: RegistryShard, batch: list[StateRecord]) -> None:
+        if self.shards.at(0) is not shard:
+            raise NotCoordinator(f"{SCHEMAS_TOPIC} has been loaded again")
+        outcome, is_settled = self.shards.waiting(shard, UnknownOutcome("the leader has changed")), asyncio.Event()
+        outcome.when_done(lambda _: is_settled.set())
+        self._last_write = outcome, is_settled
+        shard.store(batch, outcome)
+        self.shards.act(shard)
+        await self._settled()
+        error: KafkaError | None = outcome.response
+        if error is None:
+            return
+        if error.code in (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE):
+            raise Refused(Code.TOO_LARGE, f"The schema is too large for max.message.bytes of {SCHEMAS_TOPIC}.")
+        if error.code not in _RETRIED:
+            raise Refused(Code.STORE_FAILED, f"The change can't be stored: {error}")
+        if isinstance(error, UnknownOutcome):
+            _refuse_to_repeat(request, error)
+        raise error
+
+    async def _settled(self) -> None:
+        """Wait for the last write. Its request may have timed out, while its id may still be stored."""
+        if self._last_write is not None:
+            await self._last_write[1].wait()
+
+    async def _encoded(self, answer: Any) -> bytes:
+        if not isinstance(answer, list):
+            return answer.encode() if isinstance(answer, Text) else _json(answer)
+        parts, size = [], 0
+        async for each in self._parts.slicer.each(answer):
+            parts.append(_json(each))
+            size += len(parts[-1]) + 1
+            if size > MAX_ANSWER_BYTES:
+                why = f"The answer is longer than {MAX_ANSWER_BYTES} bytes. Ask for parts, with offset and limit."
+                raise Refused(Code.UNPROCESSABLE, why)
+        return b"[%s]" % b",".join(parts)
+
+    def _new_shard(self, index: int) -> RegistryShard:
+        origins = decode_origins(self._image.store_line.origins)
+        shard = RegistryShard(index, [each.snapshot for each in origins])
+        shard.highest_ids |= self.ids_before_reset
+        return shard
+
+    def _follow(self, index: int, command: Any, result: Any) -> None:
+        self.shards.follow(command)
+
+
+def refusal(code: int, message: str) -> AskRegistryResponse:
+    """An error in the shape that clients expect."""
+    return AskRegistryResponse(status=int(str(int(code))[:3]), body=_json({"error_code": code, "message": message}))
+
+
+def _refuse_to_repeat(request: AskRegistryRequest, error: Exception) -> None:
+    """Other requests can be repeated, but deleting the latest version twice would delete two."""
+    if request.method == "DELETE":
+        raise Refused(Code.STORE_FAILED, f"It is unknown whether this was deleted ({error}). Look before you retry.")
+
+
+def _json(value: Any) -> bytes:
+    return json.dumps(value, separators=(",", ":")).encode()

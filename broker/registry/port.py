@@ -1,0 +1,120 @@
+"""The registry's HTTP port. It lets in whom the overview page lets in, and gives every error as JSON."""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+from typing import TYPE_CHECKING
+
+from walrusmq.broker.monitoring.host_guard import is_from_browser, is_own_name
+from walrusmq.broker.monitoring.page_guard import PageGuard
+from walrusmq.broker.registry.coordinator import Registry, refusal
+from walrusmq.broker.server.http import BadHttpRequest, HttpRequest, HttpResponse, HttpServer
+from walrusmq.protocol.messages.internal.ask_registry import AskRegistryRequest
+from walrusmq.runtime.address import Address
+from walrusmq.runtime.sockets import naming_setting
+
+if TYPE_CHECKING:
+    from walrusmq.broker.handlers.context import Services
+    from walrusmq.broker.node_parts import NodeParts
+
+logger = logging.getLogger("walrusmq.registry")
+
+MEDIA_TYPE = "application/vnd.schemaregistry.v1+json"
+#: A schema of the largest size, with room for JSON's escapes.
+MAX_BODY_BYTES = 2 << 20
+#: Each producer and consumer has a connection, and all of them may start at once.
+MAX_CONNECTIONS = 512
+#: The limit on the bodies that are being read or answered. A chunked one counts as the largest.
+MAX_BUFFERED_BYTES = 128 << 20
+#: Under a low limit on open files, the port may take one for this many of the segments' files.
+FILES_PER_CONNECTION = 8
+
+
+class RegistryPort:
+    """Listens on ``schema.registry.listen``."""
+
+    def __init__(self, parts: NodeParts, services: Services, registry: Registry, address: Address) -> None:
+        settings, logins, credentials = parts.settings, services.logins, parts.encryption.http
+        self._parts = parts
+        self._registry = registry
+        self._address = address
+        self._scheme = "http" if credentials is None else "https"
+        is_protected = settings.protection.is_on
+        self._guard = PageGuard(settings, parts.lifecycle, logins, parts.encryption.user_of) if is_protected else None
+        self._buffered_bytes = 0
+        self.responses: Counter[int] = Counter()
+        """By status, since startup."""
+        connections = max(min(MAX_CONNECTIONS, settings.max_open_files // FILES_PER_CONNECTION), 1)
+        self._http = HttpServer(
+            (address.host, address.port),
+            {},
+            credentials=credentials,
+            max_token_bytes=logins.rules.max_frame_bytes if logins is not None and logins.takes_tokens else 0,
+            max_logging_in=connections,
+            max_connections=connections,
+            api=self._respond,
+        )
+
+    async def start(self) -> None:
+        """Raises OSError. Call `stop` even then."""
+        with naming_setting("schema.registry.listen", self._address):
+            await self._http.start()
+
+    async def stop(self) -> None:
+        await self._http.stop()
+
+    @property
+    def address(self) -> Address:
+        """With the port that was bound."""
+        return Address(*self._http.address)
+
+    @property
+    def url(self) -> str:
+        return f"{self._scheme}://{self.address}"
+
+    async def _respond(self, request: HttpRequest) -> HttpResponse:
+        try:
+            self._check_browser(request)
+            response = await (self._guard.answer(self._forward, request) if self._guard else self._forward(request))
+        except BadHttpRequest as bad:
+            response = HttpResponse(bad.status, str(bad).encode())
+        except Exception:
+            logger.exception("%s %s failed", request.method, request.path)
+            response = HttpResponse(500, b"The request failed. The node's log says why.")
+        if response.content_type != MEDIA_TYPE:
+            response.body = refusal(response.status, response.body.decode().strip()).body
+        accepted = request.headers.get("accept", "")
+        wants_plain = "application/json" in accepted and MEDIA_TYPE not in accepted
+        response.content_type = "application/json" if wants_plain else MEDIA_TYPE
+        self.responses[response.status] += 1
+        return response
+
+    def _check_browser(self, request: HttpRequest) -> None:
+        """Another web site may point its name at this node, or have a browser post to it without asking first."""
+        if is_from_browser(request.headers) and not is_own_name(request.host, self._parts.image):
+            raise BadHttpRequest(403, f"{request.host} isn't known as a name of this cluster: use an IP address.")
+        media_type = request.headers.get("content-type", "").partition(";")[0].strip().lower()
+        if request.method == "POST" and "origin" in request.headers and not media_type.endswith("json"):
+            raise BadHttpRequest(415, f"Send the header Content-Type: {MEDIA_TYPE}")
+
+    async def _forward(self, request: HttpRequest) -> HttpResponse:
+        length = MAX_BODY_BYTES if "transfer-encoding" in request.headers else request.headers.get("content-length", 0)
+        size = min(int(length), MAX_BODY_BYTES)
+        if self._buffered_bytes + size > MAX_BUFFERED_BYTES:
+            return HttpResponse(503, b"Too many schemas are on their way.", headers={"Retry-After": "1"})
+        assert request.read_body is not None, "nothing else reads it"
+        self._buffered_bytes += size
+        try:
+            response = await self._registry.ask(
+                AskRegistryRequest(
+                    method=request.method,
+                    target=f"{request.path}?{request.query}",
+                    body=await request.read_body(MAX_BODY_BYTES),
+                    principal=request.principal,
+                    host=request.peer,
+                )
+            )
+        finally:
+            self._buffered_bytes -= size
+        return HttpResponse(response.status, bytes(response.body), MEDIA_TYPE)

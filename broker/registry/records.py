@@ -1,0 +1,69 @@
+"""The records of ``_schemas``, in the format of Confluent's registry: a key and a value, both JSON objects."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from walrusmq.broker.coordination.records import RecordTable, StateRecord, UnknownRecord
+from walrusmq.broker.registry.content import Content, Json
+from walrusmq.broker.registry.names import joined
+from walrusmq.protocol.records.batch import Record
+
+SCHEMA, CONFIG, MODE = "SCHEMA", "CONFIG", "MODE"
+DELETE_SUBJECT, CLEAR_SUBJECT, NOOP = "DELETE_SUBJECT", "CLEAR_SUBJECT", "NOOP"
+COUNTER = "__walrusmq_highest_id"
+"""The subject of a NOOP record, which other registries skip. It outlasts the schemas that compaction removes."""
+
+
+class RawRecords(RecordTable):
+    """Hands a shard the bytes of each record: only a tombstone with a key's own bytes removes it."""
+
+    def decode(self, record: Record) -> StateRecord:
+        if record.key is None:
+            raise UnknownRecord("a record without a key")
+        return StateRecord(record.key, record.value)
+
+
+def key_of(kind: str, subject: str, version: int | None = None) -> bytes:
+    """A key, with its fields in Confluent's order."""
+    if version is None:
+        return _encoded({"keytype": kind, "subject": subject or None, "magic": 0})
+    return _encoded({"keytype": kind, "subject": subject, "version": version, "magic": 1})
+
+
+def schema_record(
+    subject: str, version: int, schema_id: int, guid: str, content: Content, *, is_deleted: bool = False
+) -> StateRecord:
+    """One version of a subject. The GUID is stored only if it doesn't follow from the content."""
+    value = {"subject": subject, "version": version, "id": schema_id, **content.fields(), "deleted": is_deleted}
+    if content.schema_type == "AVRO":
+        del value["schemaType"]
+    if guid != content.guid():
+        value["guid"] = guid
+    return StateRecord(key_of(SCHEMA, subject, version), _encoded(value))
+
+
+def subject_record(kind: str, subject: str, fields: Json) -> StateRecord:
+    """A CONFIG, a MODE or a DELETE_SUBJECT."""
+    return StateRecord(key_of(kind, subject), _encoded({**({"subject": subject} if subject else {}), **fields}))
+
+
+def counter_record(context: str, fields: Json) -> StateRecord:
+    """What is known of the ids that a context has used."""
+    return StateRecord(key_of(NOOP, joined(context, COUNTER)), _encoded(fields))
+
+
+def decoded(data: bytes) -> Json:
+    """A key or a value. Raises UnknownRecord."""
+    try:
+        fields = json.loads(data)
+    except (ValueError, RecursionError):
+        fields = None
+    if not isinstance(fields, dict):
+        raise UnknownRecord("it isn't a JSON object")
+    return fields
+
+
+def _encoded(fields: Any) -> bytes:
+    return json.dumps(fields, ensure_ascii=False, separators=(",", ":")).encode()

@@ -1,0 +1,272 @@
+"""All that the registry stores, with an index for each look-up. It has no I/O, and parses no schema."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import Any, TypeVar
+
+from walrusmq.broker.coordination.effects import NO_PRODUCER_ID, Effect, Reply, Write
+from walrusmq.broker.coordination.records import StateRecord, UnknownRecord
+from walrusmq.broker.registry import records
+from walrusmq.broker.registry.content import MAX_NUMBER, Content, Json, is_number
+from walrusmq.broker.registry.errors import Code, Refused
+from walrusmq.broker.registry.names import DEFAULT_CONTEXT, GLOBAL, joined, split, within
+from walrusmq.broker.registry.records import CLEAR_SUBJECT, CONFIG, COUNTER, DELETE_SUBJECT, MODE, NOOP, SCHEMA
+from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.time_slicer import Steps
+
+RESTORE_GAP = 1_000_000
+"""How many ids a restore skips. The old cluster may have given them out after its last snapshot."""
+ENTRY_BYTES = 1024
+"""About what a version, a configuration or a mode takes in memory, besides its texts."""
+
+K = TypeVar("K")
+
+
+@dataclass(slots=True, eq=False)
+class Version:
+    """One version of a subject."""
+
+    subject: str
+    number: int
+    id: int
+    guid: str
+    content: Content
+    is_deleted: bool
+    digests: dict[bool, bytes] = field(default_factory=dict)
+    """A cache: the digests of its canonical text, plain and normalized. An imported text may be in any form."""
+
+    @property
+    def context(self) -> str:
+        return split(self.subject)[0]
+
+    @property
+    def targets(self) -> list[tuple[str, int]]:
+        """The subjects and versions that it refers to."""
+        return [(within(self.context, each.subject), each.version) for each in self.content.references]
+
+
+Versions = dict[Version, None]
+"""An ordered set."""
+
+
+class RegistryShard:
+    """The acknowledged records of ``_schemas``. State changes only in `replay`, so a load gives the same state.
+
+    An id belongs to one content, and `next_id` is above each id that the context has ever had.
+    """
+
+    def __init__(self, index: int = 0, restores: Sequence[str] = ()) -> None:
+        """``restores`` names the restores that have led to this cluster, the oldest first."""
+        self.index = index
+        self.effects: deque[Effect] = deque()
+        self.subjects: dict[str, dict[int, Version]] = {}
+        """Each subject's versions in their order, soft-deleted ones too."""
+        self.by_id: dict[tuple[str, int], Versions] = {}
+        self.by_content: dict[tuple[str, Content], Versions] = {}
+        """This index and the one before have the context in their keys."""
+        self.by_guid: dict[str, Versions] = {}
+        self.referrers: dict[tuple[str, int], Versions] = {}
+        self.configs: dict[str, Json] = {}
+        self.modes: dict[str, Json] = {}
+        self.highest_ids = {DEFAULT_CONTEXT: 0}
+        self.size_bytes = self.version_count = 0
+        self._keys: dict[tuple[str, str, int | None], set[bytes]] = {}
+        """The spellings of each live key. Other registries order its fields differently, or add some."""
+        self._restores = restores
+        self._last_restore = ""
+        self._floor = 0
+        """No context gives out this id or a lower one."""
+        self._is_floor_stored = True
+
+    def version(self, subject: str, number: int) -> Version | None:
+        """Even a soft-deleted one."""
+        return self.subjects.get(subject, {}).get(number)
+
+    def versions(self, subject: str, *, deleted: bool = False) -> list[Version]:
+        """The oldest first. With ``deleted``, soft-deleted ones too."""
+        return [each for each in self.subjects.get(subject, {}).values() if deleted or not each.is_deleted]
+
+    def latest(self, subject: str, *, deleted: bool = False) -> Version | None:
+        """The last of `versions`."""
+        newest_first = reversed(self.subjects.get(subject, {}).values())
+        return next((each for each in newest_first if deleted or not each.is_deleted), None)
+
+    def config(self, subject: str) -> Json:
+        """What holds for a subject: its own configuration, over that of its context, over the global one."""
+        config: Json = {"compatibilityLevel": "BACKWARD"}
+        for scope in _scopes(subject):
+            config.pop("alias", None)
+            config |= self.configs.get(scope, {})
+        return config
+
+    def mode(self, subject: str) -> str:
+        """The mode that holds for a subject."""
+        modes = [self.modes[scope]["mode"] for scope in _scopes(subject) if scope in self.modes]
+        return "READONLY_OVERRIDE" if "READONLY_OVERRIDE" in modes else str(["READWRITE", *modes][-1])
+
+    def next_id(self, context: str) -> int:
+        """Raises Refused if there is none left."""
+        highest = max(self.highest_ids.get(context, 0), self._floor)
+        if highest >= MAX_NUMBER:
+            raise Refused(Code.NOT_PERMITTED, f"The context '{context}' has used up its ids.")
+        return highest + 1
+
+    def removal(self, kind: str, subject: str, number: int | None = None) -> list[StateRecord]:
+        """The tombstones that remove a record. There are none if it doesn't exist."""
+        return [StateRecord(key, None) for key in sorted(self._keys.get((kind, subject, number), ()))]
+
+    def removal_of(self, versions: Sequence[Version]) -> list[StateRecord]:
+        """The records that remove versions for good. The highest id is stored first."""
+        counters = [self._counter(context) for context in sorted({each.context for each in versions})]
+        return counters + [record for each in versions for record in self.removal(SCHEMA, each.subject, each.number)]
+
+    def store(self, batch: Sequence[StateRecord], to: object) -> None:
+        """Write a batch and apply it. The reply is None, or the reason why it wasn't written."""
+        if not self._is_floor_stored:
+            batch = [self._counter(DEFAULT_CONTEXT), *batch]
+
+        def written(outcome: int | KafkaError, _: int) -> None:
+            if isinstance(outcome, int):
+                self._is_floor_stored = True
+                for offset, record in enumerate(batch, outcome):
+                    self.replay(record, offset, NO_PRODUCER_ID)
+            self.effects.append(Reply(to, None if isinstance(outcome, int) else outcome))
+
+        self.effects.append(Write(batch, written))
+
+    def replay(self, record: StateRecord, offset: int, producer_id: int) -> None:
+        """Apply a record. Raises UnknownRecord, and changes nothing then but the highest id."""
+        key = records.decoded(record.key)
+        kind, subject, number = key.get("keytype"), key.get("subject") or GLOBAL, key.get("version")
+        if not isinstance(subject, str) or (kind == SCHEMA and not is_number(number)):
+            raise UnknownRecord("its key has no valid subject or version")
+        is_counter = kind == NOOP and split(subject)[1] == COUNTER
+        if kind not in (SCHEMA, CONFIG, MODE, DELETE_SUBJECT, CLEAR_SUBJECT) and not is_counter:
+            return
+        value = records.decoded(record.value) if record.value else None  # Karapace's tombstones are empty
+        try:
+            if kind == SCHEMA:
+                self._replay_schema(subject, key["version"], value, is_in_turn=key.get("seq", offset) == offset)
+            elif kind in (CONFIG, MODE):
+                self._replay_setting(kind, subject, value)
+            elif value is not None:
+                self._replay_event(kind, subject, value)
+        except (Refused, KeyError, TypeError, ValueError) as error:
+            raise UnknownRecord(f"its value is invalid: {error}") from None
+        name = kind, subject, number if kind == SCHEMA else None
+        if value is not None:
+            self._keys.setdefault(name, set()).add(record.key)
+        elif name in self._keys:
+            self._keys[name].discard(record.key)
+            if not self._keys[name]:
+                del self._keys[name]
+
+    def loaded(self, now_ms: int) -> Steps[None]:
+        """Skip ids for each restore that the log doesn't know of."""
+        restores = list(self._restores)
+        unknown = restores[::-1].index(self._last_restore) if self._last_restore in restores else len(restores)
+        if unknown:
+            self._floor = max(self._floor, *self.highest_ids.values()) + unknown * RESTORE_GAP
+            self._last_restore, self._is_floor_stored = restores[-1], False
+        yield
+
+    def tick(self, key: str, now_ms: int) -> None:
+        """It sets no alarms."""
+
+    def unload(self) -> Steps[None]:
+        """A request may still be reading it, so its memory goes with the last reference."""
+        yield
+
+    def _counter(self, context: str) -> StateRecord:
+        restored = {"floor": self._floor, "restore": self._last_restore} if self._floor else {}
+        return records.counter_record(context, {"id": self.highest_ids[context], **restored})
+
+    def _note_id(self, context: str, schema_id: Any) -> None:
+        if not is_number(schema_id, 0):
+            raise ValueError(f"{schema_id!r} is no id")
+        self.highest_ids[context] = max(self.highest_ids.get(context, 0), schema_id)
+
+    def _replay_schema(self, subject: str, number: int, value: Json | None, *, is_in_turn: bool) -> None:
+        """Redpanda's nodes race to write. A record whose ``seq`` isn't its offset has lost, or has been copied."""
+        old, context = self.version(subject, number), split(subject)[0]
+        if value is None:
+            self._remove([old] if old else [])
+            return
+        self._note_id(context, value["id"])
+        content = Content.of(value)
+        guid = str(value.get("guid") or content.guid())
+        new = Version(subject, number, value["id"], guid, content, value.get("deleted") is True)
+        holder = next(iter(self.by_id.get((context, new.id), ())), new)
+        if not is_in_turn and ((old or new).id != new.id or holder.content != content):
+            raise ValueError("another record has taken its id or its version")
+        if old is not None and (old.id, old.guid, old.content) == (new.id, guid, content):
+            old.is_deleted = new.is_deleted
+            return
+        self._remove([old] if old else [])
+        versions = self.subjects.setdefault(subject, {})
+        is_in_order = number > next(reversed(versions), 0)
+        versions[number] = new
+        if not is_in_order:
+            self.subjects[subject] = dict(sorted(versions.items()))
+        for index, key in self._places(new):
+            index.setdefault(key, {})[new] = None
+        self.size_bytes += ENTRY_BYTES + content.size
+        self.version_count += 1
+
+    def _replay_setting(self, kind: str, subject: str, value: Json | None) -> None:
+        table = self.configs if kind == CONFIG else self.modes
+        if kind == MODE and value is not None and not isinstance(value.get("mode"), str):
+            raise ValueError("it names no mode")
+        if (old := table.pop(subject, None)) is not None:
+            self.size_bytes -= ENTRY_BYTES + len(str(old))
+        if value is not None:
+            others = ("subject", "offset", "ts")
+            table[subject] = {name: each for name, each in value.items() if each is not None and name not in others}
+            self.size_bytes += ENTRY_BYTES + len(str(table[subject]))
+
+    def _replay_event(self, kind: str, subject: str, value: Json) -> None:
+        if kind == DELETE_SUBJECT:
+            for each in self.versions(subject):
+                each.is_deleted = each.number <= value.get("version", MAX_NUMBER)
+        elif kind == CLEAR_SUBJECT:
+            self._remove([each for each in self.in_scope(subject) if each.is_deleted])
+        else:
+            self._note_id(split(subject)[0], value["id"])
+            if value.get("floor", 0) > self._floor:
+                self._floor, self._last_restore = int(value["floor"]), value["restore"]
+
+    def in_scope(self, scope: str) -> list[Version]:
+        """All versions of a subject, or of a context."""
+        context, name = split(scope)
+        subjects = [scope] if name else [each for each in self.subjects if split(each)[0] == context]
+        return [version for each in subjects for version in self.subjects.get(each, {}).values()]
+
+    def _remove(self, versions: Iterable[Version]) -> None:
+        for version in versions:
+            _discard(self.subjects, version.subject, version.number)
+            for index, key in self._places(version):
+                _discard(index, key, version)
+            self.size_bytes -= ENTRY_BYTES + version.content.size
+            self.version_count -= 1
+
+    def _places(self, version: Version) -> list[tuple[dict[Any, Versions], Any]]:
+        return [
+            (self.by_id, (version.context, version.id)),
+            (self.by_content, (version.context, version.content)),
+            (self.by_guid, version.guid),
+            *((self.referrers, target) for target in dict.fromkeys(version.targets)),
+        ]
+
+
+def _scopes(subject: str) -> list[str]:
+    """The names whose settings count for a subject, the widest first."""
+    return list(dict.fromkeys((":.__GLOBAL:", GLOBAL, joined(split(subject)[0], ""), subject)))
+
+
+def _discard(index: dict[Any, dict[K, Any]], key: Any, member: K) -> None:
+    del index[key][member]
+    if not index[key]:
+        del index[key]
