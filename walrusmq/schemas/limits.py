@@ -11,6 +11,9 @@ MAX_DEPTH = 100
 """How deeply a schema or a value may nest."""
 MAX_STEPS = 1_000_000
 """How many parts of schemas or values one call may visit."""
+BASE_STEPS = 50_000
+STEPS_PER_BYTE = 4
+"""Where the input's size is known, it sets the budget, so a few hostile bytes can't buy all ``MAX_STEPS``."""
 MAX_PROBLEMS = 50
 """How many problems one comparison reports."""
 
@@ -26,6 +29,10 @@ class Budget:
 
     def __init__(self, steps: int = MAX_STEPS) -> None:
         self._left = self._steps = steps
+
+    @classmethod
+    def for_input(cls, size_bytes: int) -> "Budget":
+        return cls(min(BASE_STEPS + STEPS_PER_BYTE * size_bytes, MAX_STEPS))
 
     def spend(self, steps: int = 1, *, depth: int = 0) -> None:
         """Raises ``LimitExceeded`` once the steps are used up, or if ``depth`` is too great."""

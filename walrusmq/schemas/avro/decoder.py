@@ -46,7 +46,7 @@ class Decoder:
     def __init__(self, data: bytes, *, as_json: bool) -> None:
         self._binary = _Binary(data)
         self._as_json = as_json
-        self._budget = Budget()
+        self._budget = Budget.for_input(len(data))
 
     def read_all(self, root: Type) -> Any:
         """Raises ``Misfit`` or ``LimitExceeded``."""

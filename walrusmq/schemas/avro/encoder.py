@@ -37,11 +37,11 @@ class _WrongType(Misfit):
 class Encoder:
     """Writes values to a buffer of its own, within one budget."""
 
-    def __init__(self, form: Form) -> None:
+    def __init__(self, form: Form, budget: Budget) -> None:
         self.buffer = BytesIO()
         self._binary = BinaryEncoder(self.buffer)
         self._form = form
-        self._budget = Budget()
+        self._budget = budget
 
     def write(self, type_: Type, value: Any, depth: int = 0) -> None:
         """Raises ``Misfit`` or ``LimitExceeded``."""

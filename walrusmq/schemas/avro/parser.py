@@ -11,7 +11,7 @@ from walrusmq.schemas import json_text
 from walrusmq.schemas.avro.encoder import Encoder, Form
 from walrusmq.schemas.avro.model import NO_DEFAULT, PRIMITIVES, Field, Misfit, Type
 from walrusmq.schemas.json_text import shown
-from walrusmq.schemas.limits import LimitExceeded
+from walrusmq.schemas.limits import Budget, LimitExceeded
 from walrusmq.schemas.schema import InvalidSchema
 
 MAX_NAME_CHARACTERS = 1000
@@ -42,11 +42,11 @@ class Parser:
         json_text.check_size(text)
         root = self._type(json_text.read_schema(_STRING_OR_COMMENT.sub(_blank_comment, text)), "", "The schema")
         if self._is_strict:
-            self._check_defaults()
+            self._check_defaults(Budget.for_input(len(text)))
         return root
 
-    def _check_defaults(self) -> None:
-        encoder = Encoder(Form.DEFAULT)
+    def _check_defaults(self, budget: Budget) -> None:
+        encoder = Encoder(Form.DEFAULT, budget)
         for where, field in self._with_defaults:
             try:
                 encoder.write(field.type, field.default)

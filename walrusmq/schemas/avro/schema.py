@@ -11,7 +11,7 @@ from walrusmq.schemas.avro.encoder import Encoder, Form
 from walrusmq.schemas.avro.model import Misfit, Type
 from walrusmq.schemas.avro.parser import Parser
 from walrusmq.schemas.avro.printer import Printer
-from walrusmq.schemas.limits import LimitExceeded, first_problems
+from walrusmq.schemas.limits import Budget, LimitExceeded, first_problems
 from walrusmq.schemas.schema import DoesNotFit, Problem, Schema
 
 
@@ -42,7 +42,7 @@ class AvroSchema(Schema):
         return first_problems(Comparison().problems(self._root, writer._root, self._path), self._path)
 
     def encode(self, value: Any, *, as_json: bool = False) -> bytes:
-        encoder = Encoder(Form.JSON if as_json else Form.PYTHON)
+        encoder = Encoder(Form.JSON if as_json else Form.PYTHON, Budget())
         try:
             encoder.write(self._root, value)
         except Misfit as misfit:

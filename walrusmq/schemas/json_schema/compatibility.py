@@ -49,6 +49,7 @@ class Comparison:
         """Pairs that are proved, or assumed while they are being compared, which ends cycles. Oldest first."""
         self._incompatible: dict[Any, list[Problem]] = {}
         self._equal: set[tuple[int, int]] = set()
+        self._known_traits: dict[int, set[Any]] = {}
 
     def all_problems(self, reader: Node, writer: Node, root: str) -> _Problems:
         try:
@@ -148,7 +149,9 @@ class Comparison:
     def _some_branch(self, reader: Node, writers: _Parts, kind: str) -> _Problems:
         parts = [*(writer for writer in writers if writer is not _ONLY[kind]), _ONLY[kind]]
         attempts = []
-        for branch in _branches(reader):
+        traits = {trait for writer in writers for trait in self._traits(writer)}
+        self._budget.spend(len(_branches(reader)) * (1 + len(traits) // 32))
+        for branch in sorted(_branches(reader), key=lambda branch: -len(traits & self._traits(branch))):
             readers = self._flat([branch])
             if kind not in _kinds(readers):
                 continue
@@ -159,6 +162,17 @@ class Comparison:
             reason = f"No branch of the reader's {next(iter(reader))} takes every {kind} that the writer allows."
             yield Problem("SUM_TYPE_NARROWED", "", reason, "Keep the branch, and add a new one beside it.")
         yield from min(attempts, key=len, default=())
+
+    def _traits(self, node: Node) -> set[Any]:
+        """Its properties' names and listed values. Trying the most similar branch first saves trying the others."""
+        if id(node) not in self._known_traits:
+            traits = self._known_traits[id(node)] = set()
+            for properties in _values(self._flat([node]), "properties"):
+                for name, schema in properties.items():
+                    listed = [value for values in _values(self._flat([schema]), "enum") for value in values]
+                    self._budget.spend(len(listed) // 8)
+                    traits |= {name, *((name, value) for value in listed)}
+        return self._known_traits[id(node)]
 
     def _plain(self, reader: Node, writers: _Parts, kinds: list[str]) -> _Problems:
         shared = _kinds([reader, *writers])

@@ -18,7 +18,7 @@ from walrusmq.schemas.json_schema import patterns
 from walrusmq.schemas.json_schema.node import ANYTHING, NOTHING, Node, identity
 from walrusmq.schemas.json_schema.validation import Validation
 from walrusmq.schemas.json_text import shown
-from walrusmq.schemas.limits import Budget
+from walrusmq.schemas.limits import Budget, LimitExceeded
 from walrusmq.schemas.schema import InvalidSchema
 
 MAX_ADDRESS_CHARACTERS = 2000
@@ -64,10 +64,13 @@ class _Place:
 
 
 def link(document: Document, size_bytes: int, *, is_strict: bool) -> Node:
-    """Raises ``InvalidSchema`` or ``LimitExceeded``. Unless strict, a ``$ref`` that leads nowhere allows anything."""
+    """Raises ``InvalidSchema``. Unless strict, a ``$ref`` that leads nowhere allows anything."""
     validation = Validation(size_bytes)
-    _check(validation, document.content, _draft_of(document.content, DEFAULT_DRAFT), "schema")
-    return _Linker(validation, is_strict=is_strict).link(document)
+    try:
+        _check(validation, document.content, _draft_of(document.content, DEFAULT_DRAFT), "schema")
+        return _Linker(validation, is_strict=is_strict).link(document)
+    except LimitExceeded as error:
+        raise InvalidSchema(f"The schema is too complex: {error}.") from None
 
 
 @cache
@@ -90,7 +93,7 @@ def _joined(base: str, address: str) -> str:
     if len(base) + len(address) > MAX_ADDRESS_CHARACTERS:
         raise InvalidSchema(f"The address {shown(address)} is longer than {MAX_ADDRESS_CHARACTERS} characters.")
     try:
-        return urljoin(base, address)
+        return urljoin(base, address).removeprefix("./")
     except ValueError:
         raise InvalidSchema(f"{shown(address)} is no valid address.") from None
 
@@ -243,7 +246,7 @@ class _Linker:
     def _check_pattern(self, pattern: str) -> None:
         try:
             if self._validation is not None:
-                self._budget.spend(20 + 2 * patterns.size_of(pattern))
+                self._budget.spend(20 + 5 * patterns.size_of(pattern))
                 patterns.compiled(pattern)
         except ValueError as error:
             raise InvalidSchema(f"The pattern {shown(pattern)} can't be used: {error}.") from None

@@ -13,7 +13,7 @@ from walrusmq.schemas.limits import LimitExceeded
 if TYPE_CHECKING:
     import regex
 
-MAX_PATTERN_SIZE = 20_000
+MAX_PATTERN_SIZE = 10_000
 """A pattern's length with its repeats written out, as the compiler does: ``(ab){3}`` counts several times."""
 MAX_MATCHING_S = 1.0
 """The processor time that all patterns of one call may take."""
@@ -44,7 +44,7 @@ def size_of(pattern: str) -> int:
     return total
 
 
-@lru_cache(maxsize=256)
+@lru_cache(maxsize=128)
 def compiled(pattern: str) -> regex.Pattern[str]:
     """Raises ``ValueError``."""
     try:

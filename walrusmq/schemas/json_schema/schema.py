@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Mapping
+from hashlib import sha256
 from typing import Any, Self
 
 from walrusmq.schemas import json_text
 from walrusmq.schemas.json_schema.compatibility import Comparison
 from walrusmq.schemas.json_schema.linker import Document, link
+from walrusmq.schemas.json_schema.node import Node
 from walrusmq.schemas.json_schema.validation import Validation
 from walrusmq.schemas.limits import MAX_DEPTH, LimitExceeded, first_problems
 from walrusmq.schemas.schema import DoesNotFit, InvalidSchema, Problem, Schema
@@ -19,15 +21,27 @@ class JsonSchema(Schema):
     """A JSON Schema. Its values are JSON already, so ``as_json`` changes nothing."""
 
     def __init__(self, text: str, references: Mapping[str, Self], *, is_strict: bool) -> None:
-        content = json_text.read_schema(text)
+        self._content = content = json_text.read_schema(text)
         self._document: Document = Document(content, {name: other._document for name, other in references.items()})
         self._size_bytes: int = len(text) + sum(other._size_bytes for other in references.values())
+        self._flaw = ""
+        """Why ``parse`` would refuse this stored schema. Its records can be read, but no new ones written."""
         try:
-            self._root = link(self._document, self._size_bytes, is_strict=is_strict)
-        except LimitExceeded as error:
-            raise InvalidSchema(f"The schema is too complex: {error}.") from None
+            self._root = link(self._document, self._size_bytes, is_strict=True)
+        except InvalidSchema as error:
+            if is_strict:
+                raise
+            self._flaw = str(error)
+            self._root = self._link_leniently()
         title = content.get("title", "") if isinstance(content, dict) else ""
         self._path: str = title if json_text.step_to(title).startswith(".") else "value"
+
+    def _link_leniently(self) -> Node:
+        try:
+            return link(self._document, self._size_bytes, is_strict=False)
+        except InvalidSchema:  # Stand in for it with a $ref that allows anything, and is compatible only with itself.
+            self._document = Document({"$ref": f"urn:sha256:{sha256(self.canonical().encode()).hexdigest()}"})
+            return link(self._document, self._size_bytes, is_strict=False)
 
     @classmethod
     def parse(cls, text: str, references: Mapping[str, Self]) -> Self:
@@ -38,14 +52,15 @@ class JsonSchema(Schema):
         return cls(text, references, is_strict=False)
 
     def canonical(self, *, normalize: bool = False) -> str:
-        content = self._document.content
-        return json_text.printed(json_text.with_sorted_keys(content) if normalize else content)
+        return json_text.printed(json_text.with_sorted_keys(self._content) if normalize else self._content)
 
     def problems(self, writer: Self) -> list[Problem]:
         comparison = Comparison(self._size_bytes + writer._size_bytes)
         return first_problems(comparison.all_problems(self._root, writer._root, self._path), self._path)
 
     def encode(self, value: Any, *, as_json: bool = False) -> bytes:
+        if self._flaw:
+            raise DoesNotFit(f"{self._path} can't be validated. {self._flaw}")
         try:
             _check_is_json(value, self._path, 0)
             data = json.dumps(value, separators=(",", ":"), ensure_ascii=False).encode()

@@ -11,10 +11,7 @@ from jsonschema import Draft202012Validator, ValidationError, validators
 from walrusmq.schemas.json_schema.node import NOTHING, Node, identity
 from walrusmq.schemas.json_schema.patterns import Matcher
 from walrusmq.schemas.json_text import shown, step_to
-from walrusmq.schemas.limits import MAX_STEPS, Budget, LimitExceeded
-
-BASE_STEPS = 100_000
-"""The validator's steps are slow, so a call gets this many, and two more for each byte that it looks at."""
+from walrusmq.schemas.limits import Budget, LimitExceeded
 
 _Errors = Iterator[ValidationError]
 _Keyword = Callable[[Any, Any, Any, Node], _Errors]
@@ -24,7 +21,7 @@ class Validation:
     """Validates values within one budget. Its methods raise ``LimitExceeded``."""
 
     def __init__(self, size_bytes: int) -> None:
-        self.budget = Budget(min(BASE_STEPS + 2 * size_bytes, MAX_STEPS))
+        self.budget = Budget.for_input(size_bytes)
         self.matcher = Matcher()
 
     def complaint(self, node: Node, value: Any) -> str | None:

@@ -1,0 +1,336 @@
+"""Avro schemas: texts, verdicts and records, checked against avro, fastavro and confluent-kafka."""
+
+import copy
+import io
+import json
+import random
+from contextlib import suppress
+from datetime import UTC, date, datetime, time
+from decimal import Decimal
+from uuid import UUID
+
+import avro.compatibility
+import avro.schema
+import fastavro
+import pytest
+from confluent_kafka.schema_registry import SchemaRegistryClient
+from confluent_kafka.schema_registry.avro import AvroSerializer
+from confluent_kafka.serialization import SerializationContext
+
+from walrusmq.schemas.avro import AvroSchema
+from walrusmq.schemas.limits import MAX_PROBLEMS, MAX_SCHEMA_BYTES
+from walrusmq.schemas.schema import DoesNotFit, InvalidSchema
+
+
+def parse(schema, **references):
+    return AvroSchema.parse(json.dumps(schema), references)
+
+
+def record(*fields, name="Tide", **more):
+    return {"type": "record", "name": name, "fields": list(fields), **more}
+
+
+def field(name, kind, **more):
+    return {"name": name, "type": kind, **more}
+
+
+def enum(*symbols, **more):
+    return {"type": "enum", "name": "Moon", "symbols": list(symbols), **more}
+
+
+def array(items):
+    return {"type": "array", "items": items}
+
+
+def logical(name, kind, /, **more):
+    return {"type": kind, "logicalType": name, **more}
+
+
+PRICE = logical("decimal", "bytes", precision=6, scale=2)
+CHAIN = record(field("next", ["null", "Tide"]))
+
+
+def test_the_canonical_text_is_javas():
+    text = """\ufeff{"z": 1, "aliases": ["sea.B", "lake.A"], "a": 1e10, "name": "sea.Tide", "type": "record", // ebb\r
+      "doc": "a // b \\u001f é", "fields": [ /* flood */\r
+        {"x": {"b": 1.50, "a": 0}, "order": "ascending", "default": null,
+         "type": ["null", {"type": "sea.Tide"}], "name": "a"},
+        {"name": "b", "aliases": ["d", "c"], "order": "ignore",
+         "type": {"size": 1, "name": "F", "namespace": "", "type": "fixed"}},
+        {"name": "e", "type": {"default": "X", "symbols": ["X"], "name": "sea.E", "type": "enum"}},
+        {"name": "f", "type": {"values": {"type": "int"}, "type": "map"}}]}"""
+    wanted = (
+        '{"type":"record","name":"Tide","namespace":"sea","doc":"a // b \\u001F é","fields":['
+        '{"name":"a","type":["null","Tide"],"default":null,"x":%s},'
+        '{"name":"b","type":{"type":"fixed","name":"F","namespace":"","size":1},"order":"ignore","aliases":%s},'
+        '{"name":"e","type":{"type":"enum","name":"E","symbols":["X"],"default":"X"}},'
+        '{"name":"f","type":{"type":"map","values":"int"}}],%s}'
+    )
+    schema = AvroSchema.parse(text, {})
+    assert schema.canonical() == wanted % ('{"b":1.5,"a":0}', '["d","c"]', '"z":1,"a":1.0E10,"aliases":["B","lake.A"]')
+    ordered = wanted % ('{"a":0,"b":1.5}', '["c","d"]', '"a":1.0E10,"z":1,"aliases":["lake.A","B"]')
+    assert schema.canonical(normalize=True) == ordered
+
+
+@pytest.mark.parametrize(
+    ("schema", "complaint"),
+    [
+        ('{"type": "int",\n "type": "long"}', "the key 'type' twice"),
+        ('{"type":\r\n int}', "line 2, column 2"),
+        ('"int" /* open', "not valid JSON"),
+        ('{"type": "int", "x": NaN}', "NaN"),
+        ('{"type": "int", "doc": "\\ud800"}', "surrogate"),
+        pytest.param("[" * 100_000, "levels deep", id="deep"),
+        pytest.param(" " * MAX_SCHEMA_BYTES + '"int"', "larger than", id="large"),
+        (record(field("a", "Nowhere")), "Tide.a has the unknown type 'Nowhere'"),
+        (record(field("a", "int"), field("a", "long")), "field 'a' twice"),
+        (record(field("high-water", "int")), "'high-water'"),
+        (record(field("a", ["null", "int"], default="null")), "Tide.a has a bad default"),
+        (record(field("a", array("int"), default=[1, 2**31])), r"default\[1\]: 2147483648 is out of range"),
+        (record(field("a", "Tide", default={})), "levels deep"),
+        (record(field("a", record())), "defines 'Tide' again"),
+        (record({"name": "a"}), 'Tide.a lacks "type"'),
+        (["int", {"type": "int"}], "'int' twice"),
+        (["int", ["null"]], "inside a union"),
+        (enum("A", "A"), "'A' twice"),
+        (enum("A", default="B"), "not a symbol"),
+    ],
+)
+def test_an_invalid_schema_says_what_is_wrong(schema, complaint):
+    with pytest.raises(InvalidSchema, match=complaint):
+        AvroSchema.parse(schema if isinstance(schema, str) else json.dumps(schema), {})
+
+
+def test_a_stored_schema_may_have_what_older_registries_overlooked():
+    text = json.dumps(record(field("a", "int", default="low"), namespace="my-db"))
+    assert AvroSchema.parse_stored(text, {}).decode(b"\2") == {"a": 1}
+
+
+def test_references_are_named_not_inlined_and_count_for_compatibility():
+    def user(kind):
+        port = parse(
+            record(field("m", "sea.Moon"), field("a", kind), name="sea.Port"), m=parse(enum("A", namespace="sea"))
+        )
+        return parse(record(field("port", "sea.Port"), field("moon", "sea.Moon")), port=port)
+
+    assert json.loads(user("int").canonical()) == record(field("port", "sea.Port"), field("moon", "sea.Moon"))
+    assert user("int").encode({"port": {"m": "A", "a": 1}, "moon": "A"}) == b"\0\2\0"
+    assert [problem.field for problem in user("int").problems(user("long"))] == ["Tide.port.a"]
+
+
+@pytest.mark.parametrize(
+    ("reader", "writer", "rule", "way_out"),
+    [
+        (record(field("b", "int"), name="In"), record(name="In"), "READER_FIELD_MISSING_DEFAULT_VALUE", "default"),
+        ("int", ["null", "int"], "TYPE_MISMATCH", "union"),
+        (["null", "int"], "string", "MISSING_UNION_BRANCH", "string"),
+        (enum("A"), enum("A", "B"), "MISSING_ENUM_SYMBOLS", "default"),
+        (record(name="New"), record(name="Old"), "NAME_MISMATCH", '"aliases": ["Old"]'),
+        (*({"type": "fixed", "name": "F", "size": size} for size in (1, 2)), "FIXED_SIZE_MISMATCH", "Keep"),
+    ],
+)
+def test_a_problem_names_the_field_the_rule_and_the_way_out(reader, writer, rule, way_out):
+    (problem,) = parse(record(field("a", array(reader)))).problems(parse(record(field("a", array(writer)))))
+    assert (problem.rule, problem.field.removesuffix(".b")) == (rule, "Tide.a[]")
+    assert way_out in problem.way_out
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "readable"),
+    [
+        (PRICE, Decimal("-1.28"), "-1.28"),
+        (logical("decimal", "fixed", name="F", size=4, precision=6, scale=1), Decimal("-12.5"), "-12.5"),
+        (logical("date", "int"), date(1969, 7, 20), "1969-07-20"),
+        (logical("time-millis", "int"), time(9, 30, 0, 5000), "09:30:00.005"),
+        (logical("time-micros", "long"), time(9, 30, 0, 5), "09:30:00.000005"),
+        (logical("timestamp-millis", "long"), datetime(2030, 1, 31, 9, tzinfo=UTC), "2030-01-31T09:00:00Z"),
+        (logical("local-timestamp-micros", "long"), datetime.fromisoformat("1960-01-31T09"), "1960-01-31T09:00:00"),
+        (logical("timestamp-millis", "long"), 2**62, 2**62),
+        (logical("uuid", "string"), UUID(int=1), "00000000-0000-0000-0000-000000000001"),
+        (logical("unknown", "int"), 1, 1),
+        ("bytes", b"a\xff", "a\xff"),
+        ("double", float("-inf"), "-Infinity"),
+        ("float", 0.10000000149011612, 0.1),
+    ],
+)
+def test_a_value_has_confluents_bytes_and_a_readable_form(kind, value, readable):
+    schema = record(field("a", ["null", kind]))
+    serializer = AvroSerializer(SchemaRegistryClient.new_client({"url": "mock://"}), json.dumps(schema))
+    data = serializer({"a": value}, SerializationContext("tides", "value"))[5:]
+    ours = parse(schema)
+    assert ours.encode({"a": value}) == ours.encode({"a": readable}, as_json=True) == data
+    assert (ours.decode(data), ours.decode(data, as_json=True)) == ({"a": value}, {"a": readable})
+
+
+def test_a_wrapper_chooses_a_unions_branch():
+    schema = parse(["int", "long", record(field("a", "int"), name="sea.Port")])
+    assert schema.encode({"long": 1}, as_json=True) == schema.encode(("long", 1)) == b"\2\2"
+    for value in ({"a": 1}, {"sea.Port": {"a": 1}}, {"Port": {"a": 1}}):
+        assert schema.encode(value, as_json=True) == b"\4\2"
+
+
+def test_absent_fields_get_their_default_or_null():
+    schema = parse(record(field("a", PRICE, default="\u0001"), field("b", ["int", "null"])))
+    assert schema.decode(schema.encode({}, as_json=True)) == {"a": Decimal("0.01"), "b": None}
+
+
+@pytest.mark.parametrize(
+    ("line", "complaint"),
+    [
+        ({}, "price: it is missing"),
+        ({"price": 1, "prize": 1}, "prize: Line has no such field"),
+        ({"price": "1.234"}, "price: '1.234' has more than 2 digits after the point"),
+        ({"price": "1e999999999"}, "price: '1e999999999' doesn't fit|price: '1E.999999999' doesn't fit"),
+        ({"price": "1e-999999999"}, "price: .* more than 2 digits"),
+        ({"price": "cheap"}, "price: 'cheap' is no decimal"),
+        ({"price": 1, "at": "2030-01-31T09:00"}, "at: .* needs a time zone"),
+        ({"price": 1, "at": True}, r"at: expected one of \[null, long\], got true"),
+    ],
+)
+def test_a_value_that_does_not_fit_names_its_field(line, complaint):
+    kind = record(field("price", PRICE), field("at", ["null", logical("timestamp-millis", "long")]), name="Line")
+    with pytest.raises(DoesNotFit, match=rf"^Tide\.lines\[1\]\.(?:{complaint})"):
+        parse(record(field("lines", array(["null", kind])))).encode({"lines": [None, line]}, as_json=True)
+
+
+@pytest.mark.parametrize(
+    ("schema", "data", "complaint"),
+    [
+        (array("null"), b"\xfe" + b"\xff" * 7 + b"\1\0", "steps"),
+        (record(field("a", "string")), b"\xfe" + b"\xff" * 7 + b"\1", "Tide.a: the data ends too early"),
+        ("long", b"\xff" * 100, "longer than 10 bytes"),
+        (CHAIN, b"\2" * 200, "levels deep"),
+        (["null", "int"], b"\1", "number -1 doesn't exist"),
+        ("int", b"\0\0", "left over"),
+        pytest.param(PRICE, b"\xa0\x1f" + b"\1" * 2000, "too long", id="decimal"),
+    ],
+)
+def test_hostile_data_is_refused(schema, data, complaint):
+    with pytest.raises(DoesNotFit, match=complaint):
+        parse(schema).decode(data)
+
+
+def test_types_that_double_at_each_level_are_compared_once_and_never_written_out():
+    def doubling(leaf):
+        kind = record(field("a", leaf), name="L0")
+        for level in range(1, 30):
+            kind = record(field("a", kind), field("b", f"L{level - 1}"), name=f"L{level}")
+        return parse(kind)
+
+    assert len(doubling("int").problems(doubling("null"))) == 1
+    with pytest.raises(DoesNotFit, match="steps"):
+        doubling("null").decode(b"")
+    many = record(*(field(f"f{n}", "int") for n in range(2 * MAX_PROBLEMS)))
+    assert len(parse(many).problems(parse(record()))) == MAX_PROBLEMS
+
+
+SAMPLES = {"null": None, "boolean": True, "int": -70, "long": 2**40, "float": 0.5, "double": 0.1}
+SAMPLES |= {"string": "é", "bytes": b"ab"}
+
+
+def some_type(choose, name, depth=0):
+    """``choose`` picks from a list, and gets the place too, so that two schemas can differ in only a few choices."""
+    kinds = [*SAMPLES, "enum", "fixed", *(["record", "union", "union", "array", "map"] * 3 if depth < 3 else [])]
+    kind = choose(name, [kind for kind in kinds if kind != "union" or not name.endswith("u")])
+    naming = {"type": kind, "name": name + choose(f"{name} name", ["", "", "x"]), "aliases": [name]}
+    if kind == "enum":
+        symbols = choose(f"{name} symbols", [["A"], ["B", "A"], ["A", "B", "C"]])
+        return naming | {"symbols": symbols} | choose(f"{name} default", [{}, {"default": "A"}])
+    if kind == "fixed":
+        return naming | {"size": choose(f"{name} size", [1, 2])}
+    if kind == "union":
+        branches = [some_type(choose, f"{name}{n}u", depth + 1) for n in range(choose(f"{name} n", [1, 2, 3]))]
+        return list({b if isinstance(b, str) else b.get("name", b["type"]): b for b in branches}.values())
+    if kind == "record":
+        fields = [field(n, some_type(choose, name + n, depth + 1)) for n in choose(f"{name} f", ["a", "ab", "ba", ""])]
+        more = choose(f"{name} more", [[], [field("c", "int", default=1)], [field("d", ["null", naming["name"]])]])
+        return naming | {"fields": fields + more}
+    if kind in ("array", "map"):
+        return {"type": kind, "items" if kind == "array" else "values": some_type(choose, name + "i", depth + 1)}
+    return kind
+
+
+def some_pair(seed):
+    def chooser(changes):
+        return lambda place, options: (
+            changes if changes and changes.random() < 0.15 else random.Random(f"{seed} {place}")
+        ).choice(options)
+
+    return some_type(chooser(None), "T"), some_type(chooser(random.Random(seed)), "T")
+
+
+def some_value(rng, kind):
+    if isinstance(kind, list):
+        return some_value(rng, rng.choice(kind))
+    if isinstance(kind, str):
+        return SAMPLES.get(kind)  # A record's own name stands beside null.
+    match kind["type"]:
+        case "record":
+            return {each["name"]: some_value(rng, each["type"]) for each in kind["fields"]}
+        case "array":
+            return [some_value(rng, kind["items"]) for _ in range(rng.randrange(3))]
+        case "map":
+            return {key: some_value(rng, kind["values"]) for key in "kl"[: rng.randrange(3)]}
+    return rng.choice(kind["symbols"]) if kind["type"] == "enum" else b"z" * kind["size"]
+
+
+def test_whenever_we_say_compatible_the_library_agrees_and_reads_the_data():
+    verdicts = []
+    for seed in range(600):
+        writer, reader = some_pair(seed)
+        if reader == writer:
+            continue
+        verdicts.append(not parse(reader).problems(parse(writer)))
+        theirs = [avro.schema.parse(json.dumps(schema)) for schema in (reader, writer)]
+        verdict = avro.compatibility.ReaderWriterCompatibilityChecker().get_compatibility(*theirs)
+        assert verdicts[-1] == (verdict.compatibility.value == "compatible"), seed
+        rng = random.Random(seed)
+        for _ in range(5 if verdicts[-1] else 0):
+            fastavro.schemaless_reader(io.BytesIO(parse(writer).encode(some_value(rng, writer))), writer, reader)
+    assert min(verdicts.count(True), verdicts.count(False)) > 40
+
+
+def test_generated_records_have_fastavros_bytes_and_values():
+    for seed in range(400):
+        kind, _ = some_pair(seed)
+        schema, value, theirs = parse(kind), some_value(random.Random(seed), kind), io.BytesIO()
+        fastavro.schemaless_writer(theirs, kind, value)
+        data = theirs.getvalue()
+        assert schema.encode(value) == data, seed
+        assert schema.decode(data) == fastavro.schemaless_reader(io.BytesIO(data), kind), seed
+        readable = json.loads(json.dumps(schema.decode(data, as_json=True), allow_nan=False))
+        assert schema.decode(schema.encode(readable, as_json=True), as_json=True) == readable, seed
+
+
+ODD = [None, True, -1, 2**70, 1.5, "", "T", "int", "a.b", "record", [], [[]], ["int"], {}, {"type": "int"}]
+KEYS = ["type", "name", "namespace", "default", "aliases", "doc", "order", "size", "logicalType", "precision", "scale"]
+
+
+def damaged(rng, value):
+    if isinstance(value, dict) and rng.random() < 0.9:
+        key = rng.choice([*value, *value, *value, *KEYS])
+        return value | {key: damaged(rng, value.get(key))}
+    if isinstance(value, list) and value and rng.random() < 0.9:
+        index = rng.randrange(len(value))
+        return [*value[:index], damaged(rng, value[index]), *value[index + 1 :]]
+    return copy.deepcopy(rng.choice([*ODD, PRICE, logical("date", "int"), logical("uuid", "string")]))
+
+
+def test_damaged_schemas_values_and_data_give_a_result_or_our_error():
+    accepted = 0
+    for seed in range(1500):
+        rng, (kind, _) = random.Random(seed), some_pair(seed % 100)
+        with suppress(InvalidSchema):
+            schema = rng.choice([AvroSchema.parse, AvroSchema.parse_stored])(json.dumps(damaged(rng, kind)), {})
+            accepted += 1
+            schema.problems(parse(kind))
+            with suppress(DoesNotFit):
+                schema.encode(damaged(rng, some_value(rng, kind)), as_json=rng.random() < 0.5)
+            with suppress(DoesNotFit):
+                json.dumps(schema.decode(bytes(rng.choices(b"\0\0\1\2\2\4\xff", k=rng.randrange(6))), as_json=True))
+            text = schema.canonical()
+            try:
+                assert AvroSchema.parse_stored(text, {}).canonical() == text, seed
+            except InvalidSchema as error:
+                pytest.fail(f"seed {seed}: {error}")
+    assert accepted > 300
