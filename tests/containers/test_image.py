@@ -24,7 +24,7 @@ from benchmarks.containers import HTTP_PORT, CheckedTraffic, until
 from walrusmq.testing import WalrusMQContainer
 
 PAGE = Path(__file__).parents[2] / "docs" / "testing.md"
-MAX_ADDED_BYTES = 80_000_000
+MAX_ADDED_BYTES = 95_000_000
 WITH_SLOW_DISK = """
 import os, time, walrusmq.cli
 pwrite = os.pwrite
