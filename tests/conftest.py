@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import compileall
-import fcntl
 import gc
 import math
 import os
@@ -22,6 +21,8 @@ from support import seeds, through_gateway
 from support.waiting import PATIENCE_S
 
 import walrusmq
+
+IS_POSIX = os.name == "posix"
 
 # testcontainers reads these at its import. The tests remove their containers themselves. Docker runs on this machine.
 os.environ.setdefault("TESTCONTAINERS_RYUK_DISABLED", "true")
@@ -42,7 +43,7 @@ def pytest_configure(config: pytest.Config) -> None:
     """Compile the sources once. Without that, hundreds of brokers would do it where Python may not write bytecode."""
     # Children inherit ignored signals: SIGINT in a background job, and SIGHUP under nohup. A handler isn't inherited.
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
+    if IS_POSIX and signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
         signal.signal(signal.SIGHUP, lambda *_: None)
     marks = config.getoption("markexpr")
     seeds.has_soak_seeds = "not soak" not in marks.split(" and ") or " or " in marks
@@ -56,11 +57,20 @@ def pytest_configure(config: pytest.Config) -> None:
 @pytest.hookimpl(wrapper=True)
 def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, object, object]:
     """Let one worker at a time collect a file. The first rewrites its asserts, and the others load the bytecode."""
-    if not isinstance(collector, pytest.Module):
+    if not (IS_POSIX and isinstance(collector, pytest.Module)):
         return (yield)
+    import fcntl
+
     with collector.path.open("rb") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         return (yield)
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    for mark in item.iter_markers("posix"):
+        (reason,) = mark.args
+        if not IS_POSIX:
+            pytest.skip(reason)
 
 
 @pytest.fixture(scope="module", autouse=True)

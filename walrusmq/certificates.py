@@ -173,7 +173,7 @@ class _Issuer:
             with open(descriptor, "wb") as file:
                 file.write(content)
                 file.flush()
-                os.fchmod(descriptor, mode)
+                os.chmod(aside, mode)
                 os.fsync(descriptor)
             os.replace(aside, path)
         except BaseException:

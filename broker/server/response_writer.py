@@ -15,6 +15,7 @@ from typing import Any, Protocol
 
 from walrusmq.metrics.counters import Metrics
 from walrusmq.protocol.frames import FileRegion
+from walrusmq.runtime.sockets import HAS_SENDFILE
 from walrusmq.runtime.system import native
 
 #: How much one turn of the event loop sends. So a long answer delays others by a millisecond or so.
@@ -29,7 +30,6 @@ JOINED_BYTES = 1 << 20
 PIECE_BYTES = 1 << 12
 #: How much is given to the transport when the socket is full. The transport says when there is room again.
 TOKEN_BYTES = 1 << 12
-HAS_SENDFILE = hasattr(os, "sendfile") and os.uname().sysname == "Linux"
 
 
 class Client(Protocol):

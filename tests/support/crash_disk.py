@@ -26,6 +26,7 @@ from pathlib import Path
 from support.sectors import Sectors
 
 from walrusmq.runtime.files import Buffer, OsFiles
+from walrusmq.runtime.system import native
 from walrusmq.segments.log.expected_files import EXPECTED_FILE
 
 
@@ -134,7 +135,7 @@ class CrashDisk(OsFiles):
 
     def pread(self, fd: int, size: int, position: int, /) -> bytes:  # type: ignore[override]
         self._enter("pread", self._paths.get(fd, ""), changes=False)
-        return os.pread(fd, size, position)
+        return native.pread(fd, size, position)
 
     def pwrite(self, fd: int, data: Buffer, position: int, /) -> int:  # type: ignore[override]
         if not _is_incidental(self._paths.get(fd, "")):
@@ -176,7 +177,7 @@ class CrashDisk(OsFiles):
             before = os.fstat(fd).st_size
             if self.room is not None:
                 self.room += before - size
-            os.ftruncate(fd, size)
+            native.ftruncate(fd, size)
             self._inodes[fd].touch(min(before, size), max(before, size))
 
     def size(self, fd: int, /) -> int:
@@ -270,7 +271,7 @@ class CrashDisk(OsFiles):
 
     def _write(self, fd: int, inode: Sectors, data: Buffer, position: int) -> int:
         size = os.fstat(fd).st_size
-        written = os.pwrite(fd, data, position)
+        written = native.pwrite(fd, data, position)
         inode.touch(min(size, position), position + written)
         return written
 
@@ -294,7 +295,7 @@ class CrashDisk(OsFiles):
 
     @staticmethod
     def _read_all(fd: int) -> bytes:
-        return os.pread(fd, os.fstat(fd).st_size, 0)
+        return native.pread(fd, os.fstat(fd).st_size, 0)
 
     def _really_close(self, fd: int) -> None:
         del self._inodes[fd], self._paths[fd]

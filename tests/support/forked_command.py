@@ -22,7 +22,8 @@ from support.waiting import PATIENCE_S
 from walrusmq.broker import node
 from walrusmq.cli import main, serve
 
-_CONTEXT = multiprocessing.get_context("forkserver")
+#: Windows can't fork. There the process starts afresh, and ignores the list below.
+_CONTEXT = multiprocessing.get_context("forkserver" if hasattr(os, "fork") else "spawn")
 _CONTEXT.set_forkserver_preload(
     [
         "walrusmq.cli.serve",
@@ -63,7 +64,7 @@ class ForkedCommand:
                 os.kill(self.pid, number)
 
     def kill(self) -> None:
-        self.send_signal(signal.SIGKILL)
+        self.send_signal(getattr(signal, "SIGKILL", signal.SIGTERM))  # on Windows that one kills
 
 
 @atexit.register

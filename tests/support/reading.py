@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import os
 from typing import Any
 
 from support.embedded import Wire, fetch
 
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.batch import Record, decode_batches
+from walrusmq.runtime.system import native
 
 Found = list[tuple[int, bytes | None]]
 """Offset and value of each record, in the order in which they came."""
@@ -25,7 +25,7 @@ def found_in(data: Any) -> Found:
     """The records of one partition's part of a Fetch answer."""
     records = data.records or b""
     if isinstance(records, FileRegion):
-        records = os.pread(records.handle.fd, records.size, records.position)
+        records = native.pread(records.handle.fd, records.size, records.position)
     return [(record.offset, record.value) for batch in decode_batches(records) for record in batch.records]
 
 

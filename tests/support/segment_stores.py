@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -11,6 +10,7 @@ from pathlib import Path
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import Producer, Record, RecordBatch, decode_batches, encode_batch
 from walrusmq.runtime.files import Files, OsFiles
+from walrusmq.runtime.system import native
 from walrusmq.segments.leader.partition import Appended, Partition
 from walrusmq.segments.leader.sealing import seal
 from walrusmq.segments.log_config import LogConfig
@@ -131,7 +131,7 @@ def read_bytes(partition: Partition, offset: int, max_bytes: int = 1 << 20, *, m
     if region is None or isinstance(region, bytes):
         return region or b""
     try:
-        return os.pread(region.handle.fd, region.size, region.position)
+        return native.pread(region.handle.fd, region.size, region.position)
     finally:
         region.handle.unpin()
 

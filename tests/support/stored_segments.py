@@ -10,6 +10,7 @@ from walrusmq.broker.metadata.image import PartitionImage
 from walrusmq.broker.node import Node
 from walrusmq.broker.settings import Settings
 from walrusmq.protocol.records.scan import scan_verified
+from walrusmq.runtime.system import native
 
 
 def partition_image(data: Path, topic: str) -> PartitionImage:
@@ -42,7 +43,7 @@ def written(log: Path) -> tuple[int, int, int]:
     size = log.stat().st_size
     descriptor = os.open(log, os.O_RDONLY)
     try:
-        batches = list(scan_verified(lambda count, position: os.pread(descriptor, count, position), 0, size))
+        batches = list(scan_verified(lambda count, position: native.pread(descriptor, count, position), 0, size))
     finally:
         os.close(descriptor)
     first, last = batches[0][1], batches[-1][1]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterable, Iterator
 from typing import Any
 
@@ -14,6 +13,7 @@ from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.batch import Producer, Record, decode_batches, encode_batch
 from walrusmq.protocol.records.header import TRANSACTIONAL
 from walrusmq.protocol.records.markers import Marker, encode_marker, next_number
+from walrusmq.runtime.system import native
 from walrusmq.segments.leader.partition import Appended, Partition
 from walrusmq.segments.leader.tickets import MARKER, TICKET_MS, Origin, Ticket
 
@@ -79,7 +79,7 @@ def committed(partition: Partition, offset: int = 0, max_bytes: int = 1 << 20) -
     while (read := partition.read_committed(offset, max_bytes, minimum_one=True)).records is not None:
         records = read.records
         if isinstance(region := records, FileRegion):
-            records = os.pread(region.handle.fd, region.size, region.position)
+            records = native.pread(region.handle.fd, region.size, region.position)
             region.handle.unpin()
         values += [record.value for record in filtered(records, read.aborts) if record.offset >= offset]
         assert _after(records) > offset

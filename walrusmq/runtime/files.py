@@ -148,8 +148,8 @@ class OsFiles:
     pread = staticmethod(native.pread)
     pwrite = staticmethod(native.pwrite)
     fdatasync = staticmethod(_sync_data)
-    ftruncate = staticmethod(os.ftruncate)
-    replace = staticmethod(os.replace)
+    ftruncate = staticmethod(native.ftruncate)
+    replace = staticmethod(native.replace)
     unlink = staticmethod(os.unlink)
     listdir = staticmethod(os.listdir)
     exists = staticmethod(os.path.exists)
@@ -217,7 +217,7 @@ class OsFiles:
 
     def folder_id(self, path: str, /) -> int:
         # a copy often gets the inode number of the deleted original
-        return _created_ns(path) << 64 | os.stat(path).st_ino
+        return _created_ns(path) << 64 | os.stat(path).st_ino % 2**64
 
     def boot_id(self) -> str:
         try:

@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from walrusmq.runtime.address import HostPort, is_loopback
+from walrusmq.runtime.system import native
 
 ACCEPT_TURNS = 5
 """The turns of the event loop after which an accepted socket is a connection. It takes two or three."""
@@ -27,6 +28,9 @@ LISTENING = "0A"
 """The state of a listening socket in /proc/net/tcp."""
 #: We trust only recent Linux to wake a reader whose low-water mark is above what the peer may send.
 HAS_LOW_WATER = sys.platform == "linux" and [int(part) for part in re.findall("[0-9]+", os.uname().release)] >= [5, 15]
+HAS_SENDFILE = sys.platform == "linux" and hasattr(os, "sendfile")
+#: Whether a server may listen on a port that another socket holds by being bound to it.
+CAN_RESERVE_PORTS = sys.platform == "linux"
 
 
 def is_on_this_machine(host: str) -> bool:
@@ -72,7 +76,7 @@ def naming_setting(name: str, address: HostPort) -> Iterator[None]:
     except OSError as error:
         host, port = address
         # asyncio's own text repeats the address; a gaierror has numbers of its own
-        reason = error.strerror if isinstance(error, socket.gaierror) else os.strerror(error.errno or 0)
+        reason = error.strerror if isinstance(error, socket.gaierror) else native.strerror(error.errno or 0)
         is_taken = error.errno == errno.EADDRINUSE
         advice = f"{by_holder(port)}; port 0 takes a free one" if is_taken else ""
         reported = f"can't listen on {host}:{port} (setting {name}): {reason}{advice}"
@@ -140,8 +144,8 @@ def bound_socket(host: str, port: int, *, buffer_bytes: int = 0) -> socket.socke
     # The protocol must be given: asyncio sets TCP_NODELAY only on sockets that name it, and accepted ones inherit it.
     server_socket = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
     try:
-        # On Windows, SO_REUSEADDR would let two servers have one port.
-        server_socket.setsockopt(socket.SOL_SOCKET, getattr(socket, "SO_EXCLUSIVEADDRUSE", socket.SO_REUSEADDR), 1)
+        if sys.platform != "win32":  # there it would let two servers have one port, and a restart doesn't need it
+            server_socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if buffer_bytes and _kernel_allows(buffer_bytes):
             server_socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, buffer_bytes)
             server_socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, buffer_bytes)

@@ -1,4 +1,4 @@
-"""What differs between POSIX and Windows. ``native`` has ``pread``, ``pwrite`` and a socket's ``write``."""
+"""What differs between POSIX and Windows. ``native`` is ``os``, or on Windows the module that stands in for it."""
 
 from __future__ import annotations
 

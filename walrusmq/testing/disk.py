@@ -39,11 +39,11 @@ class TemporaryDisk(OsFiles):
 
     def ftruncate(self, fd: int, size: int, /) -> None:
         self._check()
-        os.ftruncate(fd, size)
+        native.ftruncate(fd, size)
 
     def replace(self, source: str, target: str, /) -> None:  # type: ignore[override]
         self._check()
-        os.replace(source, target)
+        native.replace(source, target)
 
     def unlink(self, path: str, /) -> None:  # type: ignore[override]
         self._check()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import socket
-import sys
 from collections.abc import Callable, Coroutine, Mapping
 from concurrent.futures import Future
 from typing import Any, TypeVar
@@ -13,6 +12,7 @@ from walrusmq.broker.data_folder import DataFolder
 from walrusmq.broker.node import Node
 from walrusmq.broker.settings import Settings
 from walrusmq.runtime.address import Address
+from walrusmq.runtime.sockets import CAN_RESERVE_PORTS
 from walrusmq.testing.broker_thread import RESPONSE_TIMEOUT_S, BrokerThread, Forked
 from walrusmq.testing.clock import Clock
 from walrusmq.testing.disk import TemporaryDisk, TemporaryFolder
@@ -253,7 +253,7 @@ class Host:
         A socket that is bound but doesn't listen holds a port. Only Linux lets the node listen there at the same time.
         """
         for name in ("listen", "internal.listen"):
-            if sys.platform == "linux" and self.settings[name] == ANY_PORT:
+            if CAN_RESERVE_PORTS and self.settings[name] == ANY_PORT:
                 self.addresses[name] = str(self._free_address())
 
     def _free_address(self) -> Address:
@@ -262,7 +262,7 @@ class Host:
         holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         holder.bind(("127.0.0.1", 0))
         address = Address(*holder.getsockname())
-        if sys.platform != "linux":
+        if not CAN_RESERVE_PORTS:
             holder.close()
         return address
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import re
 import shutil
@@ -129,6 +128,8 @@ class Workshop:
         self._folder.mkdir(parents=True, exist_ok=True)
         outcome = self._folder / f"{toolchain}.outcome"
         with (self._folder / f"{toolchain}.lock").open("w") as lock:
+            import fcntl  # not above: conftest.py imports this file on Windows too
+
             fcntl.flock(lock, fcntl.LOCK_EX)
             if not outcome.exists():
                 outcome.write_text(self._build(toolchain))

@@ -29,6 +29,7 @@ from support.segment_stores import (
 from walrusmq.protocol.errors import OffsetOutOfRange
 from walrusmq.protocol.records.batch import decode_batches
 from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.system import native
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log_config import Durability, LogConfig
 
@@ -193,7 +194,7 @@ async def test_a_region_can_be_sent_after_its_topic_was_deleted(tmp_path: Path) 
     store.remove(partition.topic_id, 0)
     await removals_done(store)
     assert not list((tmp_path / "topics").iterdir())
-    assert b"still there" in os.pread(region.handle.fd, region.size, region.position)
+    assert b"still there" in native.pread(region.handle.fd, region.size, region.position)
     region.handle.unpin()
     assert region.handle.fd == -1
     await store.stop()

@@ -131,10 +131,10 @@ def with_present_cas(options: TlsOptions, loaded: Loaded) -> Loaded:
     if options.ca is None or (content := _read(CA, options.ca)) == loaded.contents[CA]:
         return loaded
     trusted = _certificates(CA, options.ca, content)
-    # OpenSSL only reads keys from files
-    with tempfile.NamedTemporaryFile(dir=IN_MEMORY if os.path.isdir(IN_MEMORY) else None) as file:
-        file.write(b"\n".join(loaded.contents[name] for name in (KEY, CERTIFICATE) if name in loaded.contents))
-        file.flush()
+    # OpenSSL only reads keys from files, and on Windows only from closed ones
+    with tempfile.TemporaryDirectory(dir=IN_MEMORY if os.path.isdir(IN_MEMORY) else None) as folder:
+        with tempfile.NamedTemporaryFile(dir=folder, delete=False) as file:
+            file.write(b"\n".join(loaded.contents[name] for name in (KEY, CERTIFICATE) if name in loaded.contents))
         accepting, dialing = _contexts(
             replace(options, certificate=file.name, key=None), trusted, loaded.own_certificate
         )
