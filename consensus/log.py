@@ -305,6 +305,9 @@ class DurableLog:
         voided = [index for index in first_indexes(self._files.listdir(self._folder)) if index > first_index]
         generation = self._generation + bool(voided)
         content = encode_file(LogFileHeader(first_index, self.last_term, generation), entries)
+        if self._first_indexes[-1:] == [first_index]:  # Windows refuses to replace an open file
+            self._needs_new_file = True
+            self.close()
         fd = create_durably(self._files, self._path(first_index), content)
         self.close()
         self._fd = fd

@@ -9,7 +9,8 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import partial
 from typing import NamedTuple
 
@@ -166,6 +167,8 @@ class SealedLog:
             return indexes
         if index_files.are_behind(self.size_bytes):
             logger.warning("%s: rebuilding its index from the log", self.file.path)
+        if self._may_salvage:
+            self.file.close()  # it may be replaced, which Windows refuses while it is open
         rebuild = partial(self._rebuild, index_files, indexes)
         if self.size_bytes - (0 if self._must_verify else covered) > INLINE_REBUILD_BYTES:
             self._is_rebuilding = True
@@ -196,11 +199,8 @@ class SealedLog:
     def _rebuild_aborts(self, path: str) -> Aborts:
         """On any thread. Raises DamagedLog, OSError."""
         segment, size_bytes = self.segment, self.size_bytes
-        fd = self._files.open(self.file.path)
-        try:
-            aborts = find_aborts(partial(self._files.pread, fd), size_bytes, segment.crossing_aborts)
-        finally:
-            self._files.close(fd)
+        with self._reading() as read:
+            aborts = find_aborts(read, size_bytes, segment.crossing_aborts)
         if size_bytes < segment.size_bytes and len(aborts) < segment.abort_count:
             logger.error("%s may have lost abort markers: consumers may get aborted records from it", self.file.path)
         try:
@@ -233,17 +233,13 @@ class SealedLog:
         """On any thread: read the log, and put the indexes on the disk again. Raises OSError."""
         if not self.size_bytes:
             return _Rebuilt(indexes, self.segment.first_offset, 0)
-        fd = self._files.open(self.file.path)
-        try:
-            read = partial(self._files.pread, fd)
-            if self._must_verify:
-                index_files = IndexFiles(self._files, self._folder, self.segment.id, self.segment.generation)
-                rebuilt = self._verify(read, self.size_bytes)
-            else:
+        if self._must_verify:
+            index_files = IndexFiles(self._files, self._folder, self.segment.id, self.segment.generation)
+            rebuilt = self._verify(self.size_bytes)
+        else:
+            with self._reading() as read:
                 complete_indexes(indexes, read, self.size_bytes, self.file.path)
-                rebuilt = _Rebuilt(indexes, self.end_offset, self.size_bytes)
-        finally:
-            self._files.close(fd)
+            rebuilt = _Rebuilt(indexes, self.end_offset, self.size_bytes)
         try:
             if rebuilt.damage is None and index_files.are_behind(rebuilt.size_bytes):
                 index_files.write(index_files.take(rebuilt.indexes, rebuilt.size_bytes, rebuilt.end_offset))
@@ -251,19 +247,30 @@ class SealedLog:
             logger.warning("%s: its index couldn't be written: %s", self.file.path, error)
         return rebuilt
 
-    def _verify(self, read: Read, size_bytes: int) -> _Rebuilt:
+    @contextmanager
+    def _reading(self) -> Iterator[Read]:
+        """On any thread: the log, through a descriptor of its own."""
+        fd = self._files.open(self.file.path)
+        try:
+            yield partial(self._files.pread, fd)
+        finally:
+            self._files.close(fd)
+
+    def _verify(self, size_bytes: int) -> _Rebuilt:
         segment = self.segment
         indexes = SegmentIndexes(segment.first_offset)
         end_offset, end_position = segment.first_offset, 0
         try:
-            for position, header in scan_in_order(read, 0, size_bytes, end_offset):
-                indexes.note(header.base_offset, position, header.max_timestamp)
-                end_offset, end_position = header.last_offset + 1, position + header.size_bytes
+            with self._reading() as read:
+                for position, header in scan_in_order(read, 0, size_bytes, end_offset):
+                    indexes.note(header.base_offset, position, header.max_timestamp)
+                    end_offset, end_position = header.last_offset + 1, position + header.size_bytes
         except DamagedLog as found:
             if not self._may_salvage:
                 return _Rebuilt(indexes, end_offset, end_position, str(found))
             place = LogPlace(segment.first_offset, segment.leader_epoch)
-            damage = find_damage(read, end_position, size_bytes, end_offset, place)
+            with self._reading() as read:
+                damage = find_damage(read, end_position, size_bytes, end_offset, place)
             if damage:
                 return self._verify_without(damage, found)
             logger.error("%s is damaged, and consumers skip the rest of it: %s", self.file.path, found)
@@ -279,11 +286,7 @@ class SealedLog:
             "%s is damaged (%s): %d bytes can't be read and are kept in %s; consumers skip them",
             path, found, lost_bytes, kept_path,
         )  # fmt: skip
-        fd = self._files.open(path)
-        try:
-            return self._verify(partial(self._files.pread, fd), self._files.size(fd))
-        finally:
-            self._files.close(fd)
+        return self._verify(self._files.size_of(path) or 0)
 
     def _take(self, rebuilt: _Rebuilt) -> SegmentIndexes | None:
         if rebuilt.damage is not None:

@@ -11,6 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.lossy_disk import LossyDisk, PowerLoss
+from support.strict_files import StrictFiles
 
 from walrusmq.consensus.entry import Entry, encode_entries
 from walrusmq.consensus.errors import EntriesRefused, EntriesUncertain, MetadataDamaged, NewerFormat
@@ -526,3 +527,12 @@ def damage(content: bytearray, data: st.DataObject) -> None:
         return
     scrambled = data.draw(st.binary(min_size=1, max_size=40), label="scrambled")
     content[start : start + len(scrambled)] = scrambled[: len(content) - start]
+
+
+def test_the_open_file_can_be_replaced_under_windows_rules() -> None:
+    disk = LossyDisk(1)
+    disk.mkdir(FOLDER)
+    log = new_log(StrictFiles(disk))
+    append(log, b"old")
+    log.replace([Entry(1, 2, b"new")], 0)
+    assert reopen(disk)[1] == [Entry(1, 2, b"new")]

@@ -214,6 +214,7 @@ async def test_removing_a_partition_deletes_its_folder(tmp_path: Path) -> None:
     assert sorted(os.listdir(tmp_path / "topics")) == [f"{TOPIC_ID.hex()}-0", f"{TOPIC_ID.hex()}-2"]
 
 
+@pytest.mark.posix("on Windows a deleted file keeps its name until it is closed")
 async def test_a_topic_can_be_removed_during_a_sync(tmp_path: Path) -> None:
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)

@@ -68,7 +68,7 @@ class CrashDisk(OsFiles):
 
     def fail(self, call: str, error: int = errno.EIO, *, path: str = "", times: int = 1) -> None:
         """Fail the next calls with that name whose path contains `path`."""
-        self._faults += [(call, path, error)] * times
+        self._faults += [(call, path.replace(os.sep, "/"), error)] * times
 
     def heal(self) -> None:
         """Clear all injected faults."""
@@ -255,7 +255,11 @@ class CrashDisk(OsFiles):
                     raise PowerIsOff
             for fault in self._faults:
                 failing_call, in_path, error = fault
-                if failing_call == call and in_path in path and (in_path or not _is_incidental(path)):
+                if (
+                    failing_call == call
+                    and in_path in path.replace(os.sep, "/")
+                    and (in_path or not _is_incidental(path))
+                ):
                     self._faults.remove(fault)
                     raise OSError(error, os.strerror(error), path)
 

@@ -28,6 +28,8 @@ class Belongings:
 
 def _descriptors() -> list[str]:
     """Every open descriptor and its target, sockets included."""
+    if os.name == "nt":  # it doesn't list them, but refuses to remove a folder with an open file
+        return []
     assert DESCRIPTORS is not None
     found = []
     for name in os.listdir(DESCRIPTORS):

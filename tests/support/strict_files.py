@@ -27,8 +27,6 @@ class StrictFiles:
         self._files = files
         self._open: dict[int, str] = {}
         self._deleted: set[int] = set()
-        self.refused: list[str] = []
-        """Each refusal, since the caller may take it for a passing fault of the disk."""
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._files, name)
@@ -77,9 +75,8 @@ class StrictFiles:
     def _names_in(self, folder: str) -> list[str]:
         try:
             return self._files.listdir(folder)
-        except FileNotFoundError:  # the call itself will say so
+        except (FileNotFoundError, NotADirectoryError):  # the call itself will say so
             return []
 
     def _refuse(self, why: str, path: str) -> None:
-        self.refused.append(f"{path}: {why}")
         raise PermissionError(errno.EACCES, f"Windows refuses this: {why}", path)

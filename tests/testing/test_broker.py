@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import importlib
 import os
 import socket
 import sys
@@ -15,7 +16,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import uvloop
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from freezegun import freeze_time
@@ -101,8 +101,10 @@ def test_a_client_may_block_the_thread_of_a_running_loop() -> None:
     asyncio.run(cell())
 
 
-@pytest.mark.parametrize("loop_factory", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
-def test_it_serves_clients_in_the_running_loop(loop_factory: object) -> None:
+@pytest.mark.parametrize("library", ["asyncio", pytest.param("uvloop", marks=pytest.mark.posix("it has no uvloop"))])
+def test_it_serves_clients_in_the_running_loop(library: str) -> None:
+    loop_factory = importlib.import_module(library).new_event_loop
+
     async def program() -> None:
         async with Broker() as broker:
             await produce_and_consume(broker)

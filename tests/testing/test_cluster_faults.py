@@ -221,6 +221,7 @@ def test_all_nodes_share_the_mark_the_clock_and_the_upkeep(walrus_cluster: Clust
     assert cluster.records("orders") == []
 
 
+@pytest.mark.posix("it counts descriptors")
 def test_misuse_is_explained_and_nothing_is_left_behind() -> None:
     cluster = Cluster()
     for call in (cluster.kill, cluster.restart, cluster.heal, cluster.wait_for_copies, lambda: cluster.leader("a")):

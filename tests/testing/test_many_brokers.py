@@ -13,7 +13,6 @@ from pathlib import Path
 from statistics import median
 
 import pytest
-import uvloop
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from confluent_kafka import Consumer, Producer
 from kafka import KafkaConsumer, KafkaProducer
@@ -21,6 +20,8 @@ from support.leftovers import Belongings
 from support.waiting import PATIENCE_S
 
 from walrusmq.testing import Broker
+
+pytestmark = pytest.mark.posix("it uses uvloop, and counts descriptors")
 
 TESTS = 500
 SENT = [b"1", b"2", b"3"]
@@ -80,6 +81,8 @@ def with_aiokafka(bootstrap: str, topic: str) -> None:
 
 
 def with_aiokafka_on_uvloop(bootstrap: str, topic: str) -> None:
+    import uvloop
+
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(exchange(bootstrap, topic))
 

@@ -120,6 +120,7 @@ with freezegun.freeze_time("2020-01-01", auto_tick_seconds=3600) as racing:
 
 
 @pytest.mark.slow
+@pytest.mark.posix("it forks")
 def test_a_forked_process_gets_advice_and_leaves_the_broker_alone() -> None:
     program = """
 import os, sys, warnings
@@ -145,6 +146,7 @@ with Broker() as broker, Cluster(nodes=1) as cluster:
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+@pytest.mark.posix("it forks")
 def test_a_forked_process_holds_neither_the_port_nor_the_folder() -> None:
     forks = multiprocessing.get_context("fork")
     meeting = forks.Barrier(2, timeout=PROCESS_PATIENCE_S)
@@ -161,6 +163,7 @@ def test_a_forked_process_holds_neither_the_port_nor_the_folder() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.posix("gevent isn't installed under Wine")
 def test_the_kit_works_under_gevent_even_with_a_client_that_blocks_all_greenlets() -> None:
     program = """
 from gevent import monkey

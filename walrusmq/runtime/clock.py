@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 import time
 from collections.abc import Callable
 from functools import partial
@@ -9,10 +10,15 @@ from typing import Protocol
 
 CLOCK: int | None = getattr(time, "CLOCK_BOOTTIME", None)
 
-perf_counter: Callable[[], float] = (
-    partial(time.clock_gettime, time.CLOCK_MONOTONIC) if hasattr(time, "clock_gettime") else time.perf_counter
-)
+perf_counter: Callable[[], float]
 """Like ``time.perf_counter``, which freezegun replaces in every module, also for a node in a test's process."""
+if sys.platform == "win32":
+    from walrusmq.runtime import windows
+
+    perf_counter = _lease_clock = windows.perf_counter
+else:
+    perf_counter = partial(time.clock_gettime, time.CLOCK_MONOTONIC)
+    _lease_clock = perf_counter if CLOCK is None else partial(time.clock_gettime, CLOCK)
 
 
 class Clock(Protocol):
@@ -34,4 +40,4 @@ class SystemClock:
         return time.time_ns() // 1_000_000
 
     #: Prefer a clock that keeps running while the machine is suspended, because a lease must expire meanwhile.
-    monotonic = staticmethod(partial(time.clock_gettime, CLOCK) if CLOCK is not None else perf_counter)
+    monotonic = staticmethod(_lease_clock)

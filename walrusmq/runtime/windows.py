@@ -85,6 +85,14 @@ if sys.platform == "win32":  # elsewhere this module is empty
         os.lseek(fd, LOCKED_POSITION, os.SEEK_SET)
         msvcrt.locking(fd, msvcrt.LK_NBLCK if is_locked else msvcrt.LK_UNLCK, 1)
 
+    _ticks_per_s = ctypes.c_int64()
+    _kernel.QueryPerformanceFrequency(ctypes.byref(_ticks_per_s))
+
+    def perf_counter() -> float:
+        ticks = ctypes.c_int64()
+        _kernel.QueryPerformanceCounter(ctypes.byref(ticks))
+        return ticks.value / _ticks_per_s.value
+
     def real_now_ms() -> int:
         ticks = ctypes.c_uint64()  # of 100 ns, since 1601
         _kernel.GetSystemTimePreciseAsFileTime(ctypes.byref(ticks))

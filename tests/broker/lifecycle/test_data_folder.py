@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import pwd
 import re
 import subprocess
 import sys
@@ -214,7 +213,8 @@ def test_a_path_that_is_a_file_gives_a_clear_error(tmp_path: Path) -> None:
         opened(tmp_path / "file")
 
 
-@pytest.mark.skipif(os.geteuid() == 0, reason="root may write anywhere")
+@pytest.mark.posix("a folder has no mode there")
+@pytest.mark.skipif(os.name == "posix" and os.geteuid() == 0, reason="root may write anywhere")
 def test_a_read_only_folder_gives_a_clear_error(tmp_path: Path) -> None:
     tmp_path.chmod(0o500)
     with pytest.raises(DataFolderError, match="Permission denied"):
@@ -222,6 +222,8 @@ def test_a_read_only_folder_gives_a_clear_error(tmp_path: Path) -> None:
 
 
 def test_the_error_for_an_unusable_folder_names_the_user(tmp_path: Path) -> None:
+    import pwd
+
     with pytest.raises(DataFolderError, match=f"user {pwd.getpwuid(os.geteuid()).pw_name} must be able to write"):
         DataFolder(str(tmp_path), RecordingFiles(fails="pwrite")).open(None, None)
 

@@ -82,6 +82,7 @@ async def test_a_batch_is_appended_immediately_if_nothing_blocks_it(tmp_path: Pa
     await store.stop()
 
 
+@pytest.mark.posix("it expects POSIX's form of a path or of an error")
 async def test_a_batch_is_refused_if_its_file_cannot_be_created(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -185,6 +185,7 @@ async def test_a_watcher_is_notified_when_the_high_watermark_moves(tmp_path: Pat
     await store.stop()
 
 
+@pytest.mark.posix("on Windows a deleted file keeps its name until it is closed")
 async def test_a_region_can_be_sent_after_its_topic_was_deleted(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store, config=NEVER)

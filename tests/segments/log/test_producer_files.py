@@ -61,6 +61,7 @@ async def test_a_lost_file_is_rebuilt_from_earlier_segments(tmp_path: Path, lost
 
 
 @pytest.mark.parametrize("damage", ["removed", "zeros"])
+@pytest.mark.posix("on Windows a deleted file keeps its name until it is closed")
 async def test_an_unreadable_segment_is_skipped_with_a_logged_error(
     tmp_path: Path, damage: str, caplog: pytest.LogCaptureFixture
 ) -> None:

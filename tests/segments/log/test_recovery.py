@@ -345,6 +345,7 @@ async def test_files_of_segments_outside_the_chain_are_removed_or_set_aside(
 
 
 @pytest.mark.parametrize("what", ["the partition's folder", "the log"])
+@pytest.mark.posix("it expects POSIX's form of a path or of an error")
 async def test_a_log_missing_after_a_clean_stop_keeps_its_end_offset_and_can_be_restored(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, what: str
 ) -> None:

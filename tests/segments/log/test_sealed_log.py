@@ -20,9 +20,11 @@ from support.segment_stores import (
     roll,
     values,
 )
+from support.strict_files import StrictFiles
 
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.records.header import parse_header
+from walrusmq.runtime.files import OsFiles
 from walrusmq.segments.log import index_files, sealed_log
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.sealed_log import ENTRY_OVERHEAD_BYTES, IndexBeingRebuilt, IndexCache
@@ -85,7 +87,7 @@ async def test_reads_skip_a_batch_whose_length_was_damaged(tmp_path: Path, caplo
     second = int.from_bytes(data[8:12]) + 12
     data[second + 9] ^= 0x10
     paths[1].write_bytes(data)
-    store = a_store(tmp_path)
+    store = a_store(tmp_path, StrictFiles(OsFiles()))
     partition = a_partition(store, image)
     with pytest.raises(KafkaStorageError):
         partition.read(5, 1000, True)
@@ -160,7 +162,7 @@ async def test_with_fsync_never_sealed_logs_are_verified_after_an_unclean_stop(t
     content[-2000:] = bytes(2000)
     content[1000] ^= 1
     paths[1].write_bytes(content)
-    store = a_store(tmp_path)
+    store = a_store(tmp_path, StrictFiles(OsFiles()))
     partition = a_partition(store, image, NEVER)
     assert values(read_all(partition)) == VALUES[0] + VALUES[1][1:3] + VALUES[2]
     assert len(store.names_set_aside()) == 1

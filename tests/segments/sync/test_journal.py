@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import os
 import shutil
 from pathlib import Path
 
@@ -238,7 +239,7 @@ async def test_a_folder_is_synced_before_it_is_set_aside(node, monkeypatch):
     monkeypatch.setattr(node.disk, "fdatasync", lambda fd: synced.append(node.disk._paths[fd]))
     path = str(path_of(node, 0))
     node.store.set_aside(TOPIC_ID, 0)
-    assert synced == [path]
+    assert list(map(os.path.normpath, synced)) == [path]
 
 
 @pytest.mark.parametrize("first", ["journal", "logs"])
@@ -283,6 +284,7 @@ async def test_a_journal_that_an_earlier_release_has_ignored_is_void_unless_it_w
     assert node.journal_sizes() == []
 
 
+@pytest.mark.posix("it expects POSIX's form of a path or of an error")
 async def test_a_log_that_cannot_be_replayed_closes_only_its_partition_until_the_next_start(node, caplog):
     await node.write(0, 1)
     path = path_of(node, 0)

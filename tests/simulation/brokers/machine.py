@@ -11,6 +11,7 @@ from simulation.brokers.sick_files import SickFiles, Sickness
 from simulation.brokers.sync_queue import SyncQueue
 from simulation.clock import MAX_BEGIN_S, MAX_DRIFT_PPM, PPM
 from simulation.events import US_PER_MS, US_PER_S
+from support.strict_files import StrictFiles
 
 from walrusmq.broker.data_folder import DataFolderError
 from walrusmq.broker.node import Node
@@ -41,7 +42,7 @@ class Machine:
         self.has_power = True
         self.boots = 1
         self.process = Process(self)
-        self.files = SickFiles(self, DiskFiles(self, self.process))
+        self.files = self._new_files()
         self.sickness: Sickness | None = None
         self.node: Node | None = None
         """The node that runs, or is starting."""
@@ -59,6 +60,10 @@ class Machine:
 
     def __repr__(self) -> str:
         return self.name
+
+    def _new_files(self) -> SickFiles:
+        files = DiskFiles(self, self.process)
+        return SickFiles(self, StrictFiles(files) if self.world.has_windows_rules else files)
 
     def monotonic(self) -> float:
         """On a busy machine time passes between two readings, so that long work has to yield."""
@@ -88,7 +93,7 @@ class Machine:
             self._booted_s = self._chance.randrange(MAX_BEGIN_S)
         self.note("starts")
         self.process = process = self.world.new_process(self)
-        self.files = SickFiles(self, DiskFiles(self, process))
+        self.files = self._new_files()
         given = {
             "data.dir": DATA,
             "listen": f"{self.host}:{CLIENT_PORT}",

@@ -86,6 +86,8 @@ class BrokerWorld:
     ) -> None:
         """``plan`` and ``minutes`` of turmoil override the seed's values. ``show`` gets the trace line by line."""
         self.seed = seed
+        self.has_windows_rules = plan is None and seed % 4 == 3
+        """Whether the disks refuse what Windows refuses. Scenarios have a plan, so planted mistakes are unaffected."""
         self.plan = plan or draw_plan(self.random("plan"))
         if minutes is not None:
             self.plan = replace(self.plan, turmoil_us=minutes * 60 * US_PER_S)
