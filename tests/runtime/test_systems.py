@@ -46,14 +46,14 @@ def test_only_the_runtime_asks_which_system_it_is_on() -> None:
     assert not [path for path in knowing if not path.is_relative_to("walrusmq/runtime")]
 
 
-def test_names_on_the_disk_are_safe_whatever_a_topic_is_called(tmp_path: Path) -> None:
-    for is_new in (True, False):
-        with Broker(data_dir=tmp_path) as broker:
-            for topic in AWKWARD_TOPICS:
-                if is_new:
-                    broker.send(topic, topic.encode())
-                assert [record.value for record in broker.records(topic)] == [topic.encode()]
-    paths = list(tmp_path.rglob("*"))
+def test_names_on_the_disk_are_safe_whatever_a_topic_is_called() -> None:
+    with Broker() as broker:
+        for topic in AWKWARD_TOPICS:
+            broker.send(topic, topic.encode())
+        broker.restart()
+        for topic in AWKWARD_TOPICS:
+            assert [record.value for record in broker.records(topic)] == [topic.encode()]
+        paths = list(Path(broker._host.folder.name).rglob("*"))
     assert len([path for path in paths if path.match("topics/*/*.log")]) >= len(AWKWARD_TOPICS)
     assert not [path for path in paths if UNSAFE_NAME.fullmatch(path.name) or path.name in AWKWARD_TOPICS]
     assert len({str(path).lower() for path in paths}) == len(paths)

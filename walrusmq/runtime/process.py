@@ -9,8 +9,9 @@ import contextlib
 import gc
 import sys
 import time
+from typing import TYPE_CHECKING
 
-if sys.platform != "win32":
+if TYPE_CHECKING or sys.platform != "win32":
     import resource
 
 #: Windows' ``select`` takes 512 sockets. Half of this limit is for segments, and the rest stays below that.
