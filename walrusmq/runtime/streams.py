@@ -86,7 +86,7 @@ async def write_piece(descriptor: int, data: bytes, at: int) -> int:
     O_NONBLOCK would also hit the processes that share the descriptor. Each piece ends with a line if it can, so that a
     signal doesn't cut one.
     """
-    limit = at + (WINDOWS_PIECE_BYTES if sys.platform == "win32" else select.PIPE_BUF)
+    limit = at + getattr(select, "PIPE_BUF", WINDOWS_PIECE_BYTES)
     piece = data[at : data.rfind(b"\n", at, limit) + 1 or limit]
     if sys.platform == "win32":
         return await _in_thread(lambda: _write_on_windows(descriptor, piece))
