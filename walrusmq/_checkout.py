@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, MutableSequence
 from importlib.machinery import ModuleSpec, PathFinder
 
 FOLDERS = ("broker", "consensus", "metrics", "protocol", "segments")
@@ -28,6 +28,6 @@ class TopLevelFolders:
         return ((prefix + name, True) for name in FOLDERS)
 
 
-def add_folders(path: list[str]) -> None:
+def add_folders(path: MutableSequence[str]) -> None:
     sys.path_hooks.insert(0, TopLevelFolders)
     path.append(ENTRY)

@@ -64,6 +64,7 @@ class SchemaRegistry:
             self._opened.push_async_callback(port.stop)
             await port.start()
             self.port, self._services.ask_registry = port, self._registry().read
+            self._services.registry_url = port.url
         return self.port
 
     def _registry(self) -> Registry:

@@ -149,6 +149,8 @@ class Services:
     """Who gets in at each port."""
     ask_registry: Callable[[str, str, str], Awaitable[tuple[int, Any]]] | None = None
     """Gets a path of the schema registry for a principal and its host: the status, and the JSON. None if it is off."""
+    registry_url: str | None = None
+    """Where the schema registry listens. None if it is off."""
     takes_no_waits: bool = False
     """The node is stopping, so fetches are answered without waiting."""
     metadata_entries: ImageCache[MetadataResponseTopic] = field(init=False)

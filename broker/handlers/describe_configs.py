@@ -15,6 +15,7 @@ from walrusmq.broker.settings.config_rows import (
     describe_all_nodes,
     describe_node,
     is_this_node,
+    registry_row,
     select,
     with_defaults,
 )
@@ -91,6 +92,8 @@ def _node_rows(name: str, context: Context) -> list[ConfigRow]:
     if is_this_node(name, node.me.node_id):
         reached_at = context.connection.local_host, context.connection.local_port
         rows = describe_node(node.me.node_id, node.me.cluster_id, node.settings, reached_at)
+        if node.registry_url is not None:
+            rows.append(registry_row(node.registry_url))
         return with_defaults(rows, cluster_defaults(node.image, node.settings))
     return describe_all_nodes(node.settings)
 

@@ -14,8 +14,9 @@ from uuid import UUID
 from walrusmq.client.records import Record
 from walrusmq.client.registry import RegistryError, SchemaRegistry, SchemaText
 from walrusmq.client.registry_http import NOT_FOUND, RegistryUnavailable
-from walrusmq.client.registry_values import parsed
+from walrusmq.client.registry_imports import parsed
 from walrusmq.runtime.background import Pace
+from walrusmq.schemas.formats import MissingExtra
 from walrusmq.schemas.framing import Framed, unframe
 from walrusmq.schemas.schema import DoesNotFit, InvalidSchema, Schema
 
@@ -58,7 +59,7 @@ class Memory:
         self._failure, self._failing_until_s = "", 0.0
 
     async def find(self, registry: SchemaRegistry, rights: object, named: int | UUID) -> tuple[str, Schema]:
-        """A schema's type, and the schema. Raises RegistryError and InvalidSchema."""
+        """A schema's type, and the schema. Raises RegistryError, InvalidSchema and MissingExtra."""
         if time.monotonic() < self._failing_until_s:
             raise RegistryUnavailable(self._failure)
         try:
@@ -113,7 +114,7 @@ class Decoder:
             self._misses[is_key] += 1
             if isinstance(error, RegistryUnavailable) or error.status != NOT_FOUND:
                 self._note(str(error))
-        except InvalidSchema as error:
+        except (InvalidSchema, MissingExtra) as error:
             self._note(f"schema {named} can't be used: {error}")
         except TimeoutError:
             self._note(f"it took too long to get schema {named}")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import uuid
 from collections.abc import Sequence
 
@@ -42,7 +43,11 @@ async def register(call: Call, given: str) -> Json:
     wanted_id, wanted_number = _number(fields, "id"), _number(fields, "version")
     if shard.mode(subject) == "IMPORT" and wanted_id > 0:
         return await _import(call, subject, fields, wanted_id, wanted_number)
-    asked = await _canonical(call, subject, _asked(call, subject, fields))
+    sent = _asked(call, subject, fields)
+    if sent.schema_type == "PROTOBUF" and re.fullmatch(r"[A-Za-z0-9+/]+=*", sent.text):
+        # confluent-kafka caches the answer, and a deserializer with the same client can only read a descriptor.
+        call.query.setdefault("format", ["serialized"])
+    asked = await _canonical(call, subject, sent)
     last = shard.latest(subject, deleted=True)
     number = 1 if last is None else last.number + 1
     content = _completed(call, subject, asked, number, is_numbered=wanted_number == LATEST)

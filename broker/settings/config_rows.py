@@ -119,6 +119,12 @@ def describe_node(node_id: int, cluster_id: str, settings: Settings, reached_at:
     return sorted(rows)
 
 
+def registry_row(url: str) -> ConfigRow:
+    """Tells commands where the node's schema registry is, with the port that was bound."""
+    meaning = "Where this node's schema registry listens."
+    return ConfigRow("schema.registry.listener", url, ConfigSource.DEFAULT, (), ConfigType.STRING, meaning, True)
+
+
 def describe_all_nodes(settings: Settings) -> list[ConfigRow]:
     """What was set for all nodes at run time, by name."""
     rows = []

@@ -1,76 +1,223 @@
-"""``walrusmq schemas``, and the files that it reads."""
+"""``walrusmq schemas``, the files that it reads, and records with schemas in ``produce`` and ``consume``."""
+
+import asyncio
+import json
+import shlex
+import ssl
+from base64 import b64encode
+from pathlib import Path
 
 import pytest
 from support.planned_registry import planned_registry
+from support.schema_samples import ORDER, TEXTS, Confluent
 
-from walrusmq.cli import main
+from walrusmq.certificates import make_certificates
+from walrusmq.cli import main, registries
+from walrusmq.client import SchemaRegistry
+from walrusmq.schemas import formats
+from walrusmq.testing import Broker
 
+MONEY = '{"type": "record", "name": "Money", "namespace": "s",\n"fields": [{"name": "cents", "type": "int"}]}'
+#: The main file, the imported one, its subject, and a change of it that breaks readers.
 FILES = {
-    "common/money.proto": ("a/o.proto", '// import "x";\r\nimport /* y */ "common/money.proto";', "common/money.proto"),
-    "m.json": ("o.json", '{"items":\r\n{"$ref": "m.json#/x"}, "not": {"$ref": "#/y"}}', "m.json"),
-    "s.Money": ("a/o.avsc", '{"type":"record","name":"s.O",\r\n"fields":[{"type":["null","Money","O"]}]}', "b/m.avsc"),
+    "PROTOBUF": (
+        ("a/o.proto", 'syntax = "proto3"; // import "x";\nimport /* y */ "b/m.proto";\nmessage O { M price = 1; }'),
+        ("b/m.proto", 'syntax = "proto3";\nmessage M { int32 cents = 1; }'),
+        "b/m.proto",
+        ("int32", "string"),
+    ),
+    "JSON": (
+        ("o.json", '{"type": "object",\n"properties": {"price": {"$ref": "m.json"}}}'),
+        ("m.json", '{"type": "object",\n"properties": {"cents": {"type": "integer"}}}'),
+        "m.json",
+        ("integer", "string"),
+    ),
+    "AVRO": (
+        ("a/o.avsc", '{"type": "record", "name": "s.O",\n"fields": [{"name": "price", "type": "Money"}]}'),
+        ("b/m.avsc", MONEY),
+        "s.Money",
+        ('"int"', '"string"'),
+    ),
 }
-FOUND = {"subject": "s", "version": 4, "id": 1, "schema": "a\x1b\nb"}
 
 
 @pytest.fixture
-def server(tmp_path, monkeypatch):
-    with planned_registry() as server:
-        monkeypatch.chdir(tmp_path)
-        monkeypatch.setenv("SCHEMA_REGISTRY_URL", server.url)
-        yield server
+def run(walrus, tmp_path, monkeypatch, capsys):
+    """Runs a command, and returns its exit code, output and errors."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("WALRUS_BOOTSTRAP", walrus.bootstrap_servers)
+    monkeypatch.delenv("SCHEMA_REGISTRY_URL", raising=False)
 
-
-@pytest.mark.parametrize("name", FILES)
-def test_imports_of_a_file_saved_on_windows_become_references(server, tmp_path, capsys, name):
-    file, text, imported = FILES[name]
-    for path, content in ((file, text), (imported, '{"type": "enum", "name": "Money", "namespace": "s"}')):
-        (tmp_path / path).parent.mkdir(exist_ok=True)
-        (tmp_path / path).write_bytes(content.encode("utf-8-sig"))
-    server.answers = [(200, {"id": 1}), (200, FOUND), (200, {"id": 2})]
-    assert main(["schemas", "register", file]) == 0
-    _, path, body, _ = server.asked[-1]
-    assert (path, body["schema"]) == ("/subjects/o-value/versions", text.replace("\r", ""))
-    assert body["references"] == [{"name": name, "subject": name, "version": 4}]
-    assert "with id 2" in capsys.readouterr().out
-
-
-def test_a_check_passes_only_if_a_known_subject_accepts_the_file(server, tmp_path, capsys):
-    (tmp_path / "o.avsc").write_text('"int"')
-    known, refused = (200, ["o-value"]), (200, {"is_compatible": False, "messages": ["no default"]})
-    server.answers = [known, (200, {"is_compatible": True}), known, refused, (200, [])]
-    assert [main(["schemas", "check", "o.avsc"]) for _ in range(3)] == [0, 1, 1]
-    out, err = capsys.readouterr()
-    assert "not compatible with o-value\n  no default" in out
-    assert "there is no subject o-value" in err
-
-
-def test_listing_showing_and_deleting(server, capsys):
-    server.answers = [(200, ["t", "s"]), (200, FOUND), (200, [1, 2])]
-    assert [main(["schemas", *each.split()]) for each in ("list", "show s", "delete s -y")] == [0, 0, 0]
-    assert capsys.readouterr().out == "s\nt\na\\x1b\nb\ndeleted 2 versions of s\n"
-
-
-def test_json_lines_become_protobuf_records_and_back(server, broker, tmp_path, monkeypatch, capsys):
-    def run(line):
-        return main([*line.split(), "-b", broker.bootstrap_servers]), *capsys.readouterr()
-
-    def produce(text):
-        (tmp_path / "lines").write_text(text)
-        with open(tmp_path / "lines") as lines:
+    def run(line, typed=""):
+        Path("typed").write_text(typed, encoding="utf-8")
+        if line.startswith("schemas") and "--schema-registry" not in line:
+            line += f" --schema-registry {walrus.schema_registry_url}"
+        with open("typed", encoding="utf-8") as lines:
             monkeypatch.setattr("sys.stdin", lines)
-            return run("produce framed --schema s")
+            return main(shlex.split(line)), *capsys.readouterr()
 
-    found = 200, {**FOUND, "schemaType": "PROTOBUF", "schema": 'syntax = "proto3"; message O { int32 amount = 1; }'}
-    server.answers = [found] * 3 + [(404, {"error_code": 40403}), (500, b"")]
-    code, _, err = produce('{"amount": 1}\n\n{"amount": "x"}\n')
-    assert (code, "line 3" in err, "amount" in err, "Nothing was sent" in err) == (1, True, True, True)
-    assert produce('{"amount": 7}\n')[0] == 0
-    assert [each.value for each in broker.records("framed")] == [b"\0\0\0\0\1\0\x08\7"]
-    broker.send("framed", b"\0\0\0\0\2raw")
-    code, out, err = run(f"consume framed --schema-registry {server.url}")
-    assert (code, out, "offset 1" in err) == (0, '{"amount": 7}\n\0\0\0\0\2raw\n', True)
-    assert run(f"consume framed -g unlucky --schema-registry {server.url}")[:2] == (1, "")
-    assert run("consume framed -g unlucky")[1].count("\n") == 2
-    server.answers = [found]
-    assert '"value_decoded": {"amount": 7}}' in run(f"consume framed -n 1 --json --schema-registry {server.url}")[1]
+    return run
+
+
+def save(name, text):
+    """As Notepad does."""
+    Path(name).parent.mkdir(exist_ok=True)
+    Path(name).write_bytes(text.replace("\n", "\r\n").encode("utf-8-sig"))
+
+
+@pytest.mark.parametrize("kind", FILES)
+def test_files_saved_on_windows_are_checked_and_registered_with_their_imports(run, kind):
+    (file, text), (imported, imported_text), subject, breaking = FILES[kind]
+    save(file, text)
+    save(imported, imported_text)
+    assert "there is no subject o-value" in run(f"schemas check {file}")[2]
+    assert run(f"schemas check {file} -s o-value")[:2] == (
+        0,
+        f"{Path(file)} is compatible with o-value, which is new\n",
+    )
+    assert run("schemas list")[1] == ""
+    assert run(f"schemas register {file}")[0] == 0
+    shown = json.loads(run("schemas show o-value --json")[1])
+    assert (shown["type"], shown["references"]) == (kind, [{"name": subject, "subject": subject, "version": 1}])
+    assert run(f"schemas check {file}")[0] == 0
+    assert run("""produce o --schema o-value '{"price": {"cents": 5}}'""")[0] == 0
+    assert run("consume o")[1] == '{"price": {"cents": 5}}\n'
+    save(imported, imported_text.replace(*breaking))
+    code, out, _ = run(f"schemas check {file}")
+    assert (code, f"  {subject}: " in out, "cents" in out) == (1, True, True)
+    assert run(f"schemas register {file}")[0] == 1
+
+
+@pytest.mark.parametrize(("level", "code"), [("BACKWARD", 0), ("FORWARD", 1), ("FULL_TRANSITIVE", 1), ("NONE", 0)])
+def test_a_check_with_a_changed_import_follows_the_subjects_level(run, walrus, level, code):
+    (file, text), (imported, _), *_ = FILES["AVRO"]
+    save(file, text)
+    save(imported, MONEY)
+    run(f"schemas register {file}")
+    asyncio.run(SchemaRegistry(walrus.schema_registry_url).request("PUT", "/config/o-value", {"compatibility": level}))
+    save(imported, MONEY.replace('"int"', '"long"'))
+    assert run(f"schemas check {file}")[0] == code
+    assert run(f"schemas register {file}")[0] == code
+
+
+def test_an_invalid_file_passes_no_check_even_for_a_new_subject(run):
+    save("o.avsc", '{"type": "record", "name": "O"}')
+    code, _, err = run("schemas check o.avsc -s new")
+    assert (code, "fields" in err) == (1, True)
+
+
+def test_listing_showing_and_deleting(run):
+    save("o.avsc", '"int"')
+    for subject in "ts":
+        run(f"schemas register o.avsc -s {subject}")
+    outputs = [run(f"schemas {each}")[1] for each in ("list", "show s", "delete s -y", "list")]
+    assert outputs == ["s\nt\n", '"int"\n', "deleted 1 version of s\n", "t\n"]
+
+
+@pytest.mark.parametrize("kind", TEXTS)
+def test_records_go_from_confluents_serializers_to_consume_and_back_from_produce(run, walrus, kind):
+    with Confluent(walrus.schema_registry_url, kind, "orders") as confluent:
+        walrus.send("orders", theirs := confluent.write(ORDER))
+        code, line, err = run("consume orders")
+        assert (code, json.loads(line), err) == (0, ORDER, "")
+        code, _, err = run("produce back --schema orders-value", f"{line}\n{line.replace('300', '[]')}")
+        assert (code, "line 3" in err, "count" in err, "Nothing was sent" in err) == (1, True, True, True)
+        assert run("produce back --schema orders-value", line)[0] == 0
+        (ours,) = walrus.records("back")
+        assert (ours.value, confluent.read(ours.value)) == (theirs, ORDER)
+    plain = json.loads(run("consume orders --json")[1])
+    assert "value_decoded" not in plain
+    assert json.loads(run("consume orders --json --decode")[1]) == {**plain, "value_decoded": ORDER}
+    assert json.loads(run("consume orders --share-group g --from-beginning")[1]) == ORDER
+
+
+def test_a_record_that_merely_begins_with_byte_0_is_printed_as_it_is(run, walrus):
+    save("o.avsc", '"int"')
+    run("schemas register o.avsc")
+    for value in (b"\0\0\0\0\1\2", b"\0\0\0\0\1long", b"\0\0\0\0\2raw", b"\0"):
+        walrus.send("o", value, partition=0)
+    code, out, err = run("consume o")
+    assert (code, out, "offset 1" in err, "offset 2" in err) == (
+        0,
+        "1\n\0\0\0\0\1long\n\0\0\0\0\2raw\n\0\n",
+        True,
+        True,
+    )
+    assert run("consume o --raw -n 1")[1:] == ("\0\0\0\0\1\2\n", "")
+
+
+def test_without_a_registry_nothing_changes_and_no_variable_is_read(run, walrus, monkeypatch):
+    with Broker() as plain, planned_registry() as other:
+        plain.send("o", b"\0\0\0\0\1\2")
+        assert "name no schema registry" in run(f"consume o --decode -b {plain.bootstrap_servers}")[2]
+        monkeypatch.setenv("SCHEMA_REGISTRY_URL", other.url)
+        assert run(f"consume o -b {plain.bootstrap_servers}") == (0, "\0\0\0\0\1\2\n", "")
+        assert other.asked == []
+
+
+@pytest.mark.parametrize("answer", [(500, b""), (200, {"scope": {"clusters": {"kafka-cluster": "another"}}})])
+def test_a_registry_that_nobody_asked_for_breaks_nothing(run, walrus, monkeypatch, answer):
+    walrus.send("o", b"\0\0\0\0\1\2")
+    with planned_registry() as other:
+
+        async def announced(_):
+            return "ours", [other.url]
+
+        monkeypatch.setattr(registries, "_announced", announced)
+        other.answers = [answer]
+        code, out, err = run("consume o")
+    assert (code, out, "Not decoded" in err, len(other.asked)) == (0, "\0\0\0\0\1\2\n", True, 1)
+
+
+def test_a_named_registry_that_fails_leaves_a_groups_records_unread(run, walrus):
+    walrus.send("o", b"\0\0\0\0\1\2")
+    with planned_registry() as other:
+        other.answers = [(500, b""), (200, {"schema": '"int"'})]
+        assert [run(f"consume o -g g --schema-registry {other.url}")[:2] for _ in range(2)] == [(1, ""), (0, "1\n")]
+
+
+def test_without_the_extra_commands_say_what_to_install(run, walrus, monkeypatch):
+    save("o.proto", TEXTS["PROTOBUF"])
+    walrus.send("o", b"\0\0\0\0\1\0")
+    with planned_registry() as other:
+        other.answers = [(200, {"schema": '"int"', "subject": "s", "version": 1, "id": 1})] * 2
+        monkeypatch.setattr(formats, "_is_installed", lambda _: False)
+        for line in ("schemas check o.proto", "consume o", "produce o 1 --schema s"):
+            code, _, err = run(f"{line} --schema-registry {other.url}")
+            assert (code, "walrusmq[schema-registry]" in err) == (1, True)
+
+
+def test_a_named_registry_gets_its_own_tls_and_login(run, tmp_path):
+    made = make_certificates(tmp_path / "tls", hosts=["127.0.0.1"], clients=["ada"])
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=made.ca)
+    context.load_cert_chain(made.node.certificate, made.node.key)
+    context.verify_mode = ssl.CERT_REQUIRED
+    save("secret", "open-sesame\n")
+    ada = made.clients["ada"]
+    files = {"ca": made.ca, "certificate": ada.certificate, "key": ada.key}
+    tls = shlex.join(f"--registry-tls-{name}={path}" for name, path in files.items())
+    with planned_registry(context) as other:
+        other.answers, command = [(200, ["s"])] * 2, f"schemas list --schema-registry {other.url}"
+        assert "isn't trusted" in run(command)[2]
+        assert run(f"{command} {tls} --registry-user ada --registry-password-file secret")[:2] == (0, "s\n")
+        assert run(f"{command} {tls} --registry-token-file secret")[:2] == (0, "s\n")
+    logins = [f"Basic {b64encode(b'ada:open-sesame').decode()}", "Bearer open-sesame"]
+    assert [each[-1] for each in other.asked] == logins
+
+
+@pytest.mark.parametrize("has_tls", [True, False])
+def test_the_brokers_own_registry_gets_their_login_but_no_scram_password_in_the_clear(run, monkeypatch, has_tls):
+    monkeypatch.setenv("WALRUS_PASSWORD", "open-sesame")
+    monkeypatch.setenv("SCHEMA_REGISTRY_PASSWORD", "open-sesame")
+    save("o.avsc", '"int"')
+    settings = {"http.security.protocol": "SSL"} if has_tls else {}
+    with Broker(users={"ada": "open-sesame"}, tls=has_tls, **settings) as secured:
+        ca = shlex.quote(str(secured.certificates.ca)) if has_tls else None
+        registry = f"--schema-registry {secured.schema_registry_url} --registry-user ada"
+        assert run(f"schemas register o.avsc {registry} {f'--registry-tls-ca {ca}' if ca else ''}")[0] == 0
+        brokers = f"-b {secured.bootstrap_servers} --user ada {f'--tls-ca {ca}' if ca else ''}"
+        if not has_tls:
+            assert "only with --registry-user" in run(f"produce o 7 --schema o-value {brokers}")[2]
+            brokers += " --registry-user ada"
+        assert run(f"produce o 7 --schema o-value {brokers}")[0] == 0
+        assert run(f"consume o {brokers}") == (0, "7\n", "")

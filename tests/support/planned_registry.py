@@ -29,10 +29,13 @@ class Planned(BaseHTTPRequestHandler):
 
 
 @contextmanager
-def planned_registry():
+def planned_registry(ssl_context=None):
     with ThreadingHTTPServer(("127.0.0.1", 0), Planned) as server:
         server.asked, server.answers, server.url = [], [], f"http://127.0.0.1:{server.server_port}"
         server.by_path = {}  # for when no answer is planned
+        if ssl_context is not None:
+            server.socket = ssl_context.wrap_socket(server.socket, server_side=True)
+            server.url = server.url.replace("http", "https")
         threading.Thread(target=server.serve_forever, args=(0.005,), daemon=True).start()
         yield server
         server.shutdown()

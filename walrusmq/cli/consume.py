@@ -17,6 +17,7 @@ from walrusmq.cli.moments import parse_moment
 from walrusmq.cli.record_lines import FIELDS, Line, formatted, json_line
 from walrusmq.cli.record_output import LEAVING_READER_S, Printer, is_terminal, usual_line
 from walrusmq.cli.record_schemas import DecodingLine
+from walrusmq.cli.registries import has_registry_options, needed_registry, registry_options
 from walrusmq.cli.share_consume import consume_shared
 from walrusmq.cli.topics import existing
 
@@ -115,7 +116,14 @@ def _line(ctx: click.Context, _: click.Parameter, template: str | None) -> Line 
     callback=_line,
     help=f"A template. Put fields in braces: {', '.join(FIELDS)}. kcat's %k and %s work too.",
 )
-@click.option("--schema-registry", cls=Option, section=OUTPUT, metavar="URL", help="Decode records with its schemas.")
+@click.option(
+    "--decode/--raw",
+    cls=Option,
+    section=OUTPUT,
+    default=None,
+    help="Whether records that name a schema are decoded. Default: if the cluster has a registry, but not with --json.",
+)
+@registry_options("the cluster's own; with --decode, first SCHEMA_REGISTRY_URL")
 @bootstrap_option
 async def consume(
     topics: tuple[str, ...],
@@ -131,7 +139,7 @@ async def consume(
     uncommitted: bool,
     line: Line | None,
     template: Line | None,
-    schema_registry: str | None,
+    decode: bool | None,
     bootstrap: str,
 ) -> int:
     """Print the records of topics.
@@ -144,8 +152,10 @@ async def consume(
     if formats := [topic for topic in topics if "%" in topic or "{" in topic]:
         raise click.UsageError(f"{formats[0]!r} isn't a topic: -f means --follow here, and a format needs --format")
     line = template or line or usual_line()
-    if schema_registry is not None:
-        line = DecodingLine(line, schema_registry)
+    if decode is not False and (decode or has_registry_options()):
+        line = DecodingLine(line, bootstrap, await needed_registry(bootstrap))
+    elif decode is None and line is not json_line:
+        line = DecodingLine(line, bootstrap, None)
     if share_group is not None:
         if uncommitted or any(each is not None for each in (group, partition, last, start, since)):
             raise click.UsageError(

@@ -20,6 +20,7 @@ from walrusmq.cli.record_dumps import MAX_RECORD_BYTES, Headers, Sent
 from walrusmq.cli.record_input import CHUNK_BYTES, PAUSE_S, Input, LineReader, Syntax
 from walrusmq.cli.record_lines import unescaped
 from walrusmq.cli.record_schemas import json_encoder
+from walrusmq.cli.registries import has_registry_options, registry_options
 
 if TYPE_CHECKING:
     from rich.progress import Progress
@@ -62,13 +63,8 @@ def _headers(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> Hea
 )
 @click.option("--compression", type=click.Choice(CODECS, case_sensitive=False), default="lz4", help="Default: lz4.")
 @click.option("--schema", metavar="SUBJECT", help="Values are JSON: encode them with this subject's latest schema.")
-@click.option(
-    "--schema-registry",
-    envvar="SCHEMA_REGISTRY_URL",
-    default="http://localhost:8081",
-    metavar="URL",
-    help="For --schema. Default: SCHEMA_REGISTRY_URL, or http://localhost:8081.",
-)
+@click.option("--message", metavar="NAME", help="For --schema: the Protobuf message. Default: the first.")
+@registry_options("SCHEMA_REGISTRY_URL, or the cluster's own")
 @bootstrap_option
 async def produce(
     topic: str,
@@ -84,7 +80,7 @@ async def produce(
     missing_value: str | None,
     compression: str,
     schema: str | None,
-    schema_registry: str,
+    message: str | None,
     bootstrap: str,
 ) -> None:
     """Send records to a topic.
@@ -103,11 +99,13 @@ async def produce(
         raise click.UsageError("--repartition and --missing-value are for a dump: add --json, and pipe the dump in")
     if schema is not None and as_json and not sources:
         raise click.UsageError("--schema reads one JSON value per line, and --json reads dumps: leave --json out")
+    if schema is None and (message is not None or has_registry_options()):
+        raise click.UsageError("--message and the registry's options need --schema SUBJECT")
     separator = unescaped(key_separator or "")
     given = [_from_argument(value, separator) for value in values]
     if file or tombstone:
         given = [Sent(None, await _whole(file) if file else None)]
-    encode = None if schema is None else await json_encoder(schema_registry, schema)
+    encode = None if schema is None else await json_encoder(bootstrap, schema, message)
     for index, sent in enumerate(given):
         try:
             given[index] = sent if encode is None or sent.value is None else sent._replace(value=encode(sent.value))

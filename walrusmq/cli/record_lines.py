@@ -72,10 +72,15 @@ def json_line(record: Record) -> bytes:
         fields["headers"] = [
             {**_as_json("name", _name_bytes(name)), **_as_json("value", value)} for name, value in record.headers
         ]
-    line = json.dumps(fields, ensure_ascii=False)
+    return json_text(fields)
+
+
+def json_text(value: object) -> bytes:
+    """JSON on one line, which is safe for a terminal."""
+    line = json.dumps(value, ensure_ascii=False)
     if not line.isascii() or "\x7f" in line:
         line = _LEFT_BY_JSON.sub(lambda found: f"\\u{ord(found[0]):04x}", line)
-    return line.encode()
+    return line.encode(errors="backslashreplace")
 
 
 def formatted(template: str, *, is_for_terminal: bool = False) -> Line:

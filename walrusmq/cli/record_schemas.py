@@ -2,108 +2,121 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
-import click
-
 from walrusmq.cli.commands import Failed, tell
-from walrusmq.cli.record_lines import Line, json_line
-from walrusmq.runtime.saved_text import unquoted
+from walrusmq.cli.record_lines import Line, json_line, json_text
+from walrusmq.cli.registries import needed_registry, own_registry, schema_errors
+from walrusmq.schemas.framing import unframe
 
 if TYPE_CHECKING:
     from walrusmq.client import Record
     from walrusmq.client.registry import SchemaRegistry
-    from walrusmq.schemas.schema import Schema
+    from walrusmq.client.registry_values import SchemaDeserializer
 
 MAX_SCHEMAS = 1_000
 """Binary data that begins with byte 0 can name any number of ids. Further ones aren't looked up."""
-
-
-def registry_at(urls: str) -> SchemaRegistry:
-    """The client for ``--schema-registry``."""
-    from walrusmq.client.registry import SchemaRegistry
-
-    try:
-        return SchemaRegistry(unquoted(urls))
-    except ValueError as error:
-        raise click.UsageError(str(error)) from None
+MAX_NOTES = 10
 
 
 class DecodingLine:
-    """A line with keys and values as JSON. What can't be decoded stays as it is, and standard error says why."""
+    """A line with keys and values as JSON. What can't be decoded stays as it is, and standard error says why.
 
-    def __init__(self, line: Line, urls: str) -> None:
-        self._line, self._registry = line, registry_at(urls)
-        self._schemas: dict[object, Schema | None] = {}
-        self._told: set[str] = set()
+    Without a ``registry``, nobody has asked for decoding. Then the first record that seems to name a schema starts a
+    search for the cluster's own, and no failure ends the command.
+    """
+
+    def __init__(self, line: Line, bootstrap: str, registry: SchemaRegistry | None) -> None:
+        self._line, self._bootstrap, self._registry = line, bootstrap, registry
+        self._is_asked_for, self._is_off = registry is not None, False
+        self._deserializer: SchemaDeserializer | None = None
+        self._loaded: set[object] = set()
+        self._told: set[object] = set()
 
     async def prepare(self, records: Sequence[Record]) -> None:
-        """Fetch the schemas that the records name. Raises Failed if the registry is unavailable or refuses us."""
-        from walrusmq.client.registry import RegistryError
-        from walrusmq.client.registry_http import NOT_FOUND
-        from walrusmq.client.registry_values import named_schema
-        from walrusmq.schemas.framing import unframe
-
+        """Fetch the schemas that the records name. Raises Failed if that was asked for, and is impossible."""
         for record in records:
-            for data, is_key in ((record.key, True), (record.value, False)):
-                framed = None if data is None else unframe(data, record.headers, is_key=is_key)
-                if framed is None or framed.schema in self._schemas:
-                    continue
-                if len(self._schemas) >= MAX_SCHEMAS:
-                    self._warn("many", record, f"the records name more than {MAX_SCHEMAS:,} schemas")
-                    continue
-                try:
-                    self._schemas[framed.schema] = await named_schema(self._registry, framed.schema)
-                except (RegistryError, ValueError) as error:
-                    if isinstance(error, RegistryError) and error.status != NOT_FOUND:
-                        raise Failed(f"{error}. Without --schema-registry, records are printed as they are") from None
-                    self._schemas[framed.schema] = None
-                    self._warn(type(error).__name__, record, f"schema {framed.schema}: {error}")
+            for _, _, named in () if self._is_off else _framed(record):
+                if named not in self._loaded and not self._is_off:
+                    await self._load(named, record)
+
+    async def _load(self, named: object, record: Record) -> None:
+        from walrusmq.client import ClientError
+        from walrusmq.schemas.formats import MissingExtra
+
+        if len(self._loaded) >= MAX_SCHEMAS:
+            self._note("many", record, f"the records name more than {MAX_SCHEMAS:,} schemas")
+            return
+        try:
+            if self._deserializer is None:
+                registry = self._registry or await own_registry(self._bootstrap)
+                if registry is None:
+                    self._is_off = True
+                    return
+                from walrusmq.client.registry_values import SchemaDeserializer
+
+                self._deserializer = SchemaDeserializer(registry)
+            await self._deserializer.load(named)
+            self._loaded.add(named)
+        except (ClientError, MissingExtra) as error:
+            if self._is_asked_for:
+                raise Failed(f"{error}. With --raw, records are printed as they are") from None
+            self._is_off = True
+            tell(f"Not decoded: {_place(record)}, and all that name a further schema: {error}", err=True)
 
     def __call__(self, record: Record) -> bytes:
-        from walrusmq.schemas.framing import unframe
-        from walrusmq.schemas.schema import DoesNotFit
-
+        if self._deserializer is None:
+            return self._line(record)
         decoded: dict[str, Any] = {}
-        for part, data in (("key", record.key), ("value", record.value)):
-            framed = None if data is None else unframe(data, record.headers, is_key=part == "key")
-            if framed is not None and (schema := self._schemas.get(framed.schema)) is not None:
+        for part, data, named in _framed(record):
+            if named in self._loaded:
                 try:
-                    decoded[part] = schema.decode(framed.payload, as_json=True)
-                except DoesNotFit as error:
-                    self._warn(f"misfit {framed.schema}", record, f"it doesn't fit schema {framed.schema}: {error}")
+                    value = self._deserializer(data, record.headers, is_key=part == "key", as_json=True)
+                except ValueError as error:
+                    self._note(named, record, f"its {part} seems to name schema {named}, but: {error}")
+                else:
+                    decoded[part] = json_text(value)
         if self._line is json_line:
-            more = "".join(f', "{part}_decoded": {json.dumps(each)}' for part, each in decoded.items())
-            return json_line(record)[:-1] + f"{more}}}".encode()
-        texts: dict[str, Any] = {
-            part: json.dumps(each, ensure_ascii=False).encode(errors="backslashreplace")
-            for part, each in decoded.items()
-        }
-        return self._line(record._replace(**texts))
+            more = (b', "%s_decoded": %s' % (part.encode(), text) for part, text in decoded.items())
+            return json_line(record)[:-1] + b"".join(more) + b"}"
+        return self._line(record._replace(**decoded))
 
-    def _warn(self, kind: str, record: Record, why: str) -> None:
-        if kind not in self._told:
+    def _note(self, kind: object, record: Record, why: str) -> None:
+        if kind not in self._told and (len(self._told) < MAX_NOTES or kind == "many"):
             self._told.add(kind)
-            where = f"{record.topic}-{record.partition} at offset {record.offset}"
-            tell(f"Not decoded: {where}, and any like it: {why}", err=True)
+            more = " (further notes are left out)" if len(self._told) == MAX_NOTES else ""
+            tell(f"Not decoded: {_place(record)}, and any like it: {why}{more}", err=True)
 
 
-async def json_encoder(urls: str, subject: str) -> Callable[[bytes], bytes]:
+def _framed(record: Record) -> Iterator[tuple[str, bytes, object]]:
+    """The key and the value, if they seem to name a schema, each with its id or GUID."""
+    for part, data in (("key", record.key), ("value", record.value)):
+        may_name = data is not None and (record.headers or data[:1] == b"\0")
+        if data is not None and may_name and (framed := unframe(data, record.headers, is_key=part == "key")):
+            yield part, data, framed.schema
+
+
+def _place(record: Record) -> str:
+    return f"{record.topic}-{record.partition} at offset {record.offset}"
+
+
+async def json_encoder(bootstrap: str, subject: str, message: str | None) -> Callable[[bytes], bytes]:
     """Turns JSON into a value of the subject's latest schema. The result raises ValueError, which names the field."""
-    from walrusmq.client.registry_values import serializer
+    from walrusmq.client.registry_values import SchemaSerializer
+    from walrusmq.schemas.json_text import read
 
-    try:
-        serialize = await serializer(registry_at(urls), subject, as_json=True)
-    except ValueError as error:
-        raise Failed(f"can't use the subject {subject}: {error}") from None
+    if subject in ("", ".", ".."):
+        raise Failed(f"{subject!r} can't be a subject")
+    serializer = SchemaSerializer(await needed_registry(bootstrap), subject=subject, message=message)
+    with schema_errors():
+        await serializer.load("")
 
     def encode(text: bytes) -> bytes:
         try:
-            value = json.loads(text)
+            value = read(text.decode())
         except (ValueError, RecursionError) as error:
             raise ValueError(f"it isn't JSON ({getattr(error, 'msg', error)})") from None
-        return serialize(value)
+        return serializer(value, as_json=True)
 
     return encode

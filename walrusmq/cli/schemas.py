@@ -11,22 +11,19 @@ import click
 from walrusmq.cli import FAILED
 from walrusmq.cli.commands import Failed, Group, confirm, count, json_option, show_result, tell
 from walrusmq.cli.paths import TypedPath
-from walrusmq.cli.schema_files import SchemaFile, read_schema
-from walrusmq.runtime.saved_text import unquoted
+from walrusmq.cli.registries import named_registry, named_url, registry_options, schema_errors
 
 if TYPE_CHECKING:
-    from walrusmq.client.registry import Registered, SchemaRegistry, SchemaText
+    from walrusmq.client.registry import SchemaRegistry
+
+USUAL_URL = "http://localhost:8081"
 
 Command = Callable[..., Any]
 
 
-def _registry(_: click.Context, __: click.Parameter, urls: str) -> SchemaRegistry:
-    from walrusmq.client.registry import SchemaRegistry
-
-    try:
-        return SchemaRegistry(unquoted(urls))
-    except ValueError as error:
-        raise click.BadParameter(str(error)) from None
+def _registry() -> SchemaRegistry:
+    url = named_url()
+    return named_registry(USUAL_URL if url is None else url)
 
 
 def _subject(_: click.Context, __: click.Parameter, subject: str | None) -> str | None:
@@ -41,15 +38,7 @@ def _subject(_: click.Context, __: click.Parameter, subject: str | None) -> str 
 
 
 def _options(function: Command) -> Command:
-    return click.option(
-        "--schema-registry",
-        "registry",
-        envvar="SCHEMA_REGISTRY_URL",
-        default="http://localhost:8081",
-        callback=_registry,
-        metavar="URL,...",
-        help="May have NAME:PASSWORD@. Default: SCHEMA_REGISTRY_URL, or http://localhost:8081.",
-    )(json_option(function))
+    return json_option(registry_options(f"SCHEMA_REGISTRY_URL, or {USUAL_URL}")(function))
 
 
 def _file_options(function: Command) -> Command:
@@ -66,9 +55,9 @@ def schemas() -> None:
 
 @schemas.command("list")
 @_options
-async def list_subjects(registry: SchemaRegistry, as_json: bool) -> None:
+async def list_subjects(as_json: bool) -> None:
     """List the subjects."""
-    subjects = sorted(await registry.subjects())
+    subjects = sorted(await _registry().subjects())
     if as_json:
         show_result(True, subjects, "")
         return
@@ -80,9 +69,9 @@ async def list_subjects(registry: SchemaRegistry, as_json: bool) -> None:
 @click.argument("subject", callback=_subject)
 @click.option("--version", type=click.IntRange(1), metavar="N", help="Default: the latest.")
 @_options
-async def show(subject: str, version: int | None, registry: SchemaRegistry, as_json: bool) -> None:
+async def show(subject: str, version: int | None, as_json: bool) -> None:
     """Print a subject's schema."""
-    found = await registry.version(subject, version or "latest")
+    found = await _registry().version(subject, version or "latest")
     text, kind, references = found.schema
     if as_json:
         details = {"type": kind, "schema": text, "references": [each._asdict() for each in references]}
@@ -95,25 +84,36 @@ async def show(subject: str, version: int | None, registry: SchemaRegistry, as_j
 
 @schemas.command("register")
 @_file_options
-async def register(file: Path, subject: str | None, kind: str | None, registry: SchemaRegistry, as_json: bool) -> None:
+async def register(file: Path, subject: str | None, kind: str | None, as_json: bool) -> None:
     """Register a file, and the files that it imports."""
-    subject = subject or f"{file.stem}-value"
-    schema_id = await registry.register(subject, await Imports(registry, may_register=True).of(read_schema(file, kind)))
+    from walrusmq.client.registry_imports import Imports
+    from walrusmq.client.schema_files import read_schema
+
+    registry, subject = _registry(), subject or f"{file.stem}-value"
+    with schema_errors():
+        read = read_schema(file, kind)
+    schema_id = await registry.register(subject, await Imports(registry, may_register=True).of(read))
     show_result(as_json, {"subject": subject, "id": schema_id}, f"{file} is in {subject} with id {schema_id}")
 
 
 @schemas.command("check")
 @_file_options
-async def check(file: Path, subject: str | None, kind: str | None, registry: SchemaRegistry, as_json: bool) -> int:
+async def check(file: Path, subject: str | None, kind: str | None, as_json: bool) -> int:
     """Exit with 0 only if a file is compatible with its subject.
 
     It changes nothing. Only a subject that --subject names may be new.
     """
-    read, name = read_schema(file, kind), subject or f"{file.stem}-value"
-    is_new = name not in await registry.subjects()
+    from walrusmq.cli.schema_check import Check
+    from walrusmq.client.schema_files import read_schema
+
+    registry, name = _registry(), subject or f"{file.stem}-value"
+    with schema_errors():
+        read = read_schema(file, kind)
+    is_new = not await registry.has(name)
     if is_new and subject is None:  # a guess must not let every change pass
         raise Failed(f"there is no subject {name}: name the right one, or a new one, with --subject")
-    problems = await registry.problems(name, await Imports(registry, may_register=False).of(read))
+    with schema_errors():
+        problems = await Check(registry).problems(name, read)
     told = f"{file} is {'not ' if problems else ''}compatible with {name}{', which is new' if is_new else ''}"
     show_result(as_json, {"subject": name, "compatible": not problems, "problems": problems}, told)
     for problem in () if as_json else problems:
@@ -127,43 +127,10 @@ async def check(file: Path, subject: str | None, kind: str | None, registry: Sch
 @click.option("--permanent", is_flag=True, help="After a plain delete: its records can't be decoded any more.")
 @click.option("-y", "--yes", is_flag=True, help="Don't ask.")
 @_options
-async def delete(
-    subject: str, version: int | None, permanent: bool, yes: bool, registry: SchemaRegistry, as_json: bool
-) -> None:
+async def delete(subject: str, version: int | None, permanent: bool, yes: bool, as_json: bool) -> None:
     """Delete a subject, or one of its versions."""
     if not yes:
         what = "all versions" if version is None else f"version {version}"
         confirm(f"Delete {what} of {subject}{' for good' if permanent else ''}?")
-    gone = await registry.delete(subject, version, permanent=permanent)
+    gone = await _registry().delete(subject, version, permanent=permanent)
     show_result(as_json, {"subject": subject, "versions": gone}, f"deleted {count(len(gone), 'version')} of {subject}")
-
-
-class Imports:
-    """Turns imports into references. Each is in the subject of its own name."""
-
-    def __init__(self, registry: SchemaRegistry, *, may_register: bool) -> None:
-        self._registry, self._may_register = registry, may_register
-        self._found: dict[tuple[str, SchemaFile], Registered] = {}
-
-    async def of(self, file: SchemaFile) -> SchemaText:
-        """The file as a registry takes it."""
-        from walrusmq.client.registry import Reference, SchemaText
-
-        references = [Reference(name, name, await self._version(name, each)) for name, each in file.imports.items()]
-        return SchemaText(file.text, file.schema_type, tuple(references))
-
-    async def _version(self, name: str, file: SchemaFile) -> int:
-        from walrusmq.client.registry import RegistryError
-
-        if (name, file) not in self._found:
-            schema = await self.of(file)
-            try:
-                if self._may_register:
-                    await self._registry.register(name, schema)
-                found = await self._registry.look_up(name, schema)
-            except RegistryError as error:
-                raise Failed(f"{file.path}: {error}") from None
-            if found is None:
-                raise Failed(f"the import {file.path} is new or changed: register it first, with --subject {name}")
-            self._found[name, file] = found
-        return self._found[name, file].version

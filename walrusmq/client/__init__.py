@@ -1,6 +1,7 @@
 """Clients for Kafka's protocol: `Producer`, `Consumer`, `ShareConsumer` and `Admin`.
 
 They work with any broker since Kafka 3.0. Share groups need Kafka 4.2.
+`SchemaSerializer` and `SchemaDeserializer` connect them to a schema registry.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from walrusmq.client.errors import Fenced as Fenced
     from walrusmq.client.errors import NotAcknowledged as NotAcknowledged
     from walrusmq.client.errors import OutcomeUnknown as OutcomeUnknown
+    from walrusmq.client.errors import SchemaUnavailable as SchemaUnavailable
     from walrusmq.client.errors import Timeout as Timeout
     from walrusmq.client.errors import TransactionAborted as TransactionAborted
     from walrusmq.client.errors import TransactionTimedOut as TransactionTimedOut
@@ -31,6 +33,10 @@ if TYPE_CHECKING:
     from walrusmq.client.metadata import TopicPartition as TopicPartition
     from walrusmq.client.producer import Producer as Producer
     from walrusmq.client.records import Record as Record
+    from walrusmq.client.registry import RegistryError as RegistryError
+    from walrusmq.client.registry import SchemaRegistry as SchemaRegistry
+    from walrusmq.client.registry_values import SchemaDeserializer as SchemaDeserializer
+    from walrusmq.client.registry_values import SchemaSerializer as SchemaSerializer
     from walrusmq.client.share_consumer import ShareConsumer as ShareConsumer
     from walrusmq.client.share_records import ShareRecord as ShareRecord
 
@@ -51,6 +57,11 @@ MODULES = {
     "Producer": "producer",
     "Record": "records",
     "RecordMetadata": "batch",
+    "RegistryError": "registry",
+    "SchemaDeserializer": "registry_values",
+    "SchemaRegistry": "registry",
+    "SchemaSerializer": "registry_values",
+    "SchemaUnavailable": "errors",
     "ShareConsumer": "share_consumer",
     "ShareRecord": "share_records",
     "Timeout": "errors",
@@ -79,6 +90,11 @@ __all__ = [
     "Producer",
     "Record",
     "RecordMetadata",
+    "RegistryError",
+    "SchemaDeserializer",
+    "SchemaRegistry",
+    "SchemaSerializer",
+    "SchemaUnavailable",
     "ShareConsumer",
     "ShareRecord",
     "Timeout",

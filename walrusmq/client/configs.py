@@ -18,7 +18,7 @@ from walrusmq.protocol.messages.incremental_alter_configs import (
     IncrementalAlterConfigsRequest,
 )
 
-TOPIC, GROUP = 2, 32
+TOPIC, BROKER, GROUP = 2, 4, 32
 """The resource types in config requests."""
 SET, DELETE = 0, 1
 """Operations of IncrementalAlterConfigs."""
@@ -26,9 +26,9 @@ OWN_SOURCES = frozenset({1, 8})
 """The sources of a config that was set for its topic, or for its group."""
 
 
-def describe_request(kind: int, name: str) -> DescribeConfigsRequest:
-    """Ask for all configs of a topic or a group."""
-    resource = DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=None)
+def describe_request(kind: int, name: str, keys: list[str] | None = None) -> DescribeConfigsRequest:
+    """Ask for these configs of a topic, a node or a group, or for all."""
+    resource = DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=keys)
     return DescribeConfigsRequest(resources=[resource], include_documentation=True)
 
 

@@ -128,7 +128,9 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         }
         self._cluster = Cluster(**self._connecting)
         self._tracer = for_client(tracer, client_id, self._cluster.bootstrap[0])
-        self._deserializers = Deserializers(key_deserializer, value_deserializer, self._tracer, group)
+        self._deserializers = Deserializers(
+            key_deserializer, value_deserializer, self._tracer, group, unreachable_timeout_ms
+        )
         self._unreachable_timeout_s = None if unreachable_timeout_ms is None else unreachable_timeout_ms / 1000
         self._listeners = Listeners(on_assigned, on_revoked, on_lost, rebalance_timeout_ms / 1000)
         protocol = choose_protocol(group_protocol, assignors, session_timeout_ms, group_instance_id)
@@ -281,14 +283,19 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         while True:
             position = await self._reading().poll()
             if position is not None and (records := position.hand_out(max_records)):
-                yield self._presented(records)
+                if presented := self._presented(records):
+                    yield presented
+                else:
+                    await self._deserializers.try_to_load(records[0])
 
     async def getone(self) -> Record[K, V]:
         """Wait for the next record, and return it."""
         while True:
             position = await self._reading().poll()
             if position is not None and (records := position.hand_out(1)):
-                return self._presented(records)[0]
+                if presented := self._presented(records):
+                    return presented[0]
+                await self._deserializers.try_to_load(records[0])
 
     async def getmany(
         self, *, timeout_ms: float = 0, max_records: int | None = None
@@ -301,7 +308,10 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         while await reader.has_records_by(deadline):
             position = await reader.poll()
             if position is not None and (records := position.hand_out(max_records)):
-                return {position.where: self._presented(records)}
+                if presented := self._presented(records):
+                    return {position.where: presented}
+                if not await self._deserializers.try_to_load(records[0]) and reader.loop.time() >= deadline:
+                    break
         return {}
 
     def _presented(self, records: list[Record]) -> list[Record[Any, Any]]:
@@ -310,7 +320,14 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         return self._deserializers.of_all(records, self._position(TopicPartition(*records[0][:2])))
 
     def _each_presented(self, records: AsyncIterator[Record]) -> AsyncIterator[Record[Any, Any]]:
-        return records if self._is_plain else (self._presented([record])[0] async for record in records)
+        return records if self._is_plain else self._each_deserialized(records)
+
+    async def _each_deserialized(self, records: AsyncIterator[Record]) -> AsyncIterator[Record[Any, Any]]:
+        async for record in records:
+            if presented := self._presented([record]):
+                yield presented[0]
+            else:  # it was put back, and comes again
+                await self._deserializers.try_to_load(record)
 
     async def process(
         self,
@@ -344,6 +361,8 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         reader = self._reading()
 
         async def handle_one(record: Record) -> None:
+            if self._deserializers.is_loading:
+                await self._deserializers.load(record, self._running)
             with self._tracer.process(record, self._group_id) if self._tracer else contextlib.nullcontext():
                 await handle(self._deserializers.of_one(record))
 

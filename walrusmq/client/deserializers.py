@@ -2,33 +2,102 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import math
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Hashable, Sequence
 from typing import Any
 
-from walrusmq.client.errors import Unreadable
+from walrusmq.client.backoff import RequestBackoff
+from walrusmq.client.errors import ClientError, SchemaUnavailable, Unreadable
 from walrusmq.client.positions import Position
 from walrusmq.client.records import Record
 from walrusmq.client.tracing import Tracer
 
 Deserializer = Callable[[bytes], Any]
+HeaderPairs = Sequence[tuple[str, bytes | None]]
+
+
+class LoadingDeserializer(ABC):
+    """A deserializer that needs something from the network for some records. The consumer awaits that first."""
+
+    @abstractmethod
+    def missing(self, data: bytes, headers: HeaderPairs = (), *, is_key: bool = False) -> Hashable | None:
+        """What has to be loaded for this key or value, if anything."""
+
+    @abstractmethod
+    async def load(self, missing: Any) -> None:
+        """Get what is missing, or learn that it doesn't exist. Raises a ClientError or an ImportError."""
+
+    @abstractmethod
+    def __call__(self, data: bytes, headers: HeaderPairs = (), *, is_key: bool = False) -> Any:
+        """Deserialize, without I/O."""
 
 
 class Deserializers:
     """The user's functions for keys and values, and the tracer that sees the results."""
 
     def __init__(
-        self, key: Deserializer | None, value: Deserializer | None, tracer: Tracer | None, group: str | None
+        self,
+        key: Deserializer | None,
+        value: Deserializer | None,
+        tracer: Tracer | None,
+        group: str | None,
+        unreachable_timeout_ms: int | None,
     ) -> None:
         self._key = key
         self._value = value
         self._tracer = tracer
         self._group = group
+        self._loading_key = key if isinstance(key, LoadingDeserializer) else None
+        self._loading_value = value if isinstance(value, LoadingDeserializer) else None
+        self.is_loading = self._loading_key is not None or self._loading_value is not None
+        self._timeout_s = math.inf if unreachable_timeout_ms is None else unreachable_timeout_ms / 1000
+        self._outage: RequestBackoff | None = None
+
+    def _missing(self, record: Record) -> tuple[LoadingDeserializer, Hashable] | None:
+        for each, data, is_key in ((self._loading_key, record.key, True), (self._loading_value, record.value, False)):
+            if each is not None and data is not None:
+                missing = each.missing(data, record.headers, is_key=is_key)
+                if missing is not None:
+                    return each, missing
+        return None
+
+    async def try_to_load(self, record: Record) -> bool:
+        """Get the schemas of a record. False, after a pause, if another try may help. Raises SchemaUnavailable."""
+        try:
+            for _ in ("key", "value"):
+                if (found := self._missing(record)) is not None:
+                    await found[0].load(found[1])
+                    self._outage = None
+        except (ClientError, ImportError) as error:
+            failure = SchemaUnavailable(f"{record.topic}-{record.partition} at offset {record.offset}: {error}")
+            failure.__cause__ = error
+            if not isinstance(error, ClientError) or not error.is_retriable:
+                raise failure from error
+            self._outage = self._outage or RequestBackoff(self._timeout_s)
+            try:
+                await self._outage.wait("waiting for a schema", failure)
+            except SchemaUnavailable:
+                self._outage = None
+                raise
+            return False
+        return True
+
+    async def load(self, record: Record, check: Callable[[], object]) -> None:
+        """Wait until `of_one` can take this record. ``check`` raises if the consumer has been closed."""
+        while not await self.try_to_load(record):
+            check()
 
     def of_all(self, records: list[Record], position: Position) -> list[Record[Any, Any]]:
-        """Deserialize records. One that fails is put back, and raises its error once it is first in line."""
+        """Deserialize records. One that fails is put back, and raises its error once it is first in line.
+
+        So is one whose schema isn't loaded. If that is the first, the result is empty: call `try_to_load`.
+        """
         presented: list[Record[Any, Any]] = []
         try:
             for record in records:
+                if self.is_loading and self._missing(record) is not None:
+                    break
                 try:
                     presented.append(self.of_one(record))
                 except Unreadable:
@@ -36,7 +105,7 @@ class Deserializers:
                         position.unreadable = record.offset
                         raise
                     break
-            if self._tracer is not None:
+            if self._tracer is not None and presented:
                 self._tracer.receive(presented, self._group)
         except BaseException:
             presented = []
@@ -50,9 +119,9 @@ class Deserializers:
         topic, partition, offset, timestamp, key, value, headers = record
         try:
             if key is not None and self._key is not None:
-                key = self._key(key)
+                key = self._loading_key(key, headers, is_key=True) if self._loading_key else self._key(key)
             if value is not None and self._value is not None:
-                value = self._value(value)
+                value = self._loading_value(value, headers) if self._loading_value else self._value(value)
         except Exception as error:
             raise Unreadable(topic, partition, offset, f"the deserializer raised {error!r}") from error
         return Record(topic, partition, offset, timestamp, key, value, headers)

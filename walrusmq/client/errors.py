@@ -118,6 +118,13 @@ class Unreadable(ClientError):
         self.offset = offset
 
 
+class SchemaUnavailable(ClientError):
+    """A consumer can't get a record's schema: the registry stays down or refuses it, or a library isn't installed.
+
+    The record isn't at fault, so it stays next in line, and never becomes a dead letter.
+    """
+
+
 class TransactionAborted(ClientError):
     """A transaction has failed, and nothing of it was committed. The producer can begin the next one."""
 

@@ -7,7 +7,7 @@ import logging
 from collections import deque
 from collections.abc import AsyncIterable, Awaitable, Callable
 
-from walrusmq.client.errors import WrongHandler
+from walrusmq.client.errors import SchemaUnavailable, WrongHandler
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.positions import Position
 from walrusmq.client.producer import Producer
@@ -110,7 +110,7 @@ class Processor:
             try:
                 await self._handle(record)
                 return
-            except WrongHandler:  # each record would become a dead letter
+            except (WrongHandler, SchemaUnavailable):  # each record would become a dead letter
                 raise
             except Exception as error:
                 where = f"{record.topic}-{record.partition} at offset {record.offset}"

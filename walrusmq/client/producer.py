@@ -10,7 +10,7 @@ from functools import partial
 from math import floor
 from time import time
 from types import TracebackType
-from typing import Generic, Self
+from typing import Any, Generic, Self
 
 from walrusmq.client.accumulator import STALL_S, Accumulator
 from walrusmq.client.batch import Delivery, RecordMetadata
@@ -20,7 +20,7 @@ from walrusmq.client.encoding import NO_HEADERS, RECORD_OVERHEAD_BYTES, pack_hea
 from walrusmq.client.errors import AsyncioOnly, BufferFull, Closed, Timeout, check_offset, check_positive
 from walrusmq.client.login import TokenProvider
 from walrusmq.client.metadata import TopicPartition
-from walrusmq.client.records import HeadersLike, SentK, SentV, as_bytes, encode_headers
+from walrusmq.client.records import HeadersLike, LoadingSerializer, SentK, SentV, as_bytes, encode_headers
 from walrusmq.client.sender import Sender
 from walrusmq.client.tracing import Acceptance, Tracer, for_client
 from walrusmq.client.transactions import Transaction, Transactions
@@ -100,6 +100,9 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         self._request_timeout_ms = request_timeout_ms
         self._key_serializer = key_serializer
         self._value_serializer = value_serializer
+        is_loading = isinstance(key_serializer, LoadingSerializer) or isinstance(value_serializer, LoadingSerializer)
+        self._loading = asyncio.Lock() if is_loading else None
+        """Keeps records in order while a serializer loads a schema."""
         self._last_topic: str | None = None
         self._is_plain = key_serializer is None and value_serializer is None and tracer is None
         self._accumulator = Accumulator(batch_bytes, delivery_timeout_ms / 1000, _now, is_idempotent=self._acks == -1)
@@ -239,6 +242,8 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
                     return accumulator.add_keyed(topic, floor(time() * 1000.0), key, value)
                 if key is None:
                     return self._accept_keyless(topic, value)
+        if self._loading is not None:
+            await self._load(self._loading, topic, key, value)
         checked = self._checked(topic, value, key, headers, partition, timestamp_ms)
         if accumulator.allowance_bytes <= 0:
             await self._wait_for_room(topic, partition, checked[1])
@@ -246,6 +251,14 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             await asyncio.sleep(0)
             return delivery
         return self._accept(topic, partition, *checked)
+
+    async def _load(self, turn: asyncio.Lock, topic: str, key: object, value: object) -> None:
+        self._started()
+        async with turn:
+            if key is not None and isinstance(self._key_serializer, LoadingSerializer):
+                await self._key_serializer.load(topic, is_key=True)
+            if value is not None and isinstance(self._value_serializer, LoadingSerializer):
+                await self._value_serializer.load(topic)
 
     def _accept_keyless(self, topic: str, value: bytes) -> Delivery:
         """Accept a value that needs no checks. Two in a row for one topic start a run."""
@@ -315,6 +328,10 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             timestamp_ms = floor(time() * 1000.0)
         elif not isinstance(timestamp_ms, int) or not 0 <= timestamp_ms <= MAX_TIMESTAMP_MS:
             raise ValueError(f"timestamp_ms must be a whole number of ms since 1970, not {timestamp_ms!r}")
+        if self._loading is not None:
+            raw_key = _serialized(self._key_serializer, key, topic, is_key=True)
+            raw = _serialized(self._value_serializer, value, topic, is_key=False)
+            return timestamp_ms, raw_key, raw, encode_headers(headers) if headers else ()
         raw_key = None if key is None else as_bytes(self._key_serializer(key) if self._key_serializer else key)
         raw = None if value is None else as_bytes(self._value_serializer(value) if self._value_serializer else value)
         return timestamp_ms, raw_key, raw, encode_headers(headers) if headers else ()
@@ -482,3 +499,13 @@ def codec_named(name: str | None) -> Codec:
         raise ValueError(f"compression_type must be one of {allowed}, not {name!r}") from None
     compress(codec, b"")
     return codec
+
+
+def _serialized(
+    serializer: Callable[[Any], bytes | str] | None, part: Any, topic: str, *, is_key: bool
+) -> bytes | None:
+    if part is None:
+        return None
+    if isinstance(serializer, LoadingSerializer):
+        return serializer(part, topic, is_key=is_key)
+    return as_bytes(serializer(part) if serializer else part)

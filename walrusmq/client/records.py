@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import datetime
+from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Generic, NamedTuple, cast
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, cast
 
 from walrusmq.protocol.records.batch import Headers
 
@@ -50,6 +51,18 @@ class Record(NamedTuple, Generic[K, V]):
     def header(self, name: str) -> bytes | None:
         """The value of the last header with this name. None if there is none, or if it has no value."""
         return next((value for key, value in reversed(self.headers) if key == name), None)
+
+
+class LoadingSerializer(ABC):
+    """A serializer that needs something from the network for each topic. The producer awaits that first."""
+
+    @abstractmethod
+    async def load(self, topic: str, *, is_key: bool = False) -> None:
+        """Get what a topic's records need. Returns at once if that is there."""
+
+    @abstractmethod
+    def __call__(self, value: Any, topic: str = "", *, is_key: bool = False) -> bytes:
+        """Serialize, without I/O."""
 
 
 def as_bytes(value: object) -> bytes | None:

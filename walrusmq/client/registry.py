@@ -85,13 +85,33 @@ class SchemaRegistry:
         """The names of the subjects."""
         return _list_of(str, await self.request("GET", "/subjects"))
 
+    async def has(self, subject: str) -> bool:
+        """Whether a subject exists, and isn't deleted."""
+        try:
+            return bool(await self.versions(subject))
+        except RegistryError as error:
+            if error.code != NO_SUBJECT:
+                raise
+            return False
+
     async def versions(self, subject: str) -> list[int]:
         """The numbers of a subject's versions."""
         return _list_of(int, await self.request("GET", f"/subjects/{quoted(subject)}/versions"))
 
-    async def version(self, subject: str, version: Version = "latest") -> Registered:
-        """One version of a subject."""
-        return _registered(await self.request("GET", f"/subjects/{quoted(subject)}/versions/{version}"))
+    async def version(self, subject: str, version: Version = "latest", *, deleted: bool = False) -> Registered:
+        """One version of a subject. With ``deleted``, it may be soft-deleted."""
+        path = f"/subjects/{quoted(subject)}/versions/{version}" + ("?deleted=true" if deleted else "")
+        return _registered(await self.request("GET", path))
+
+    async def level(self, subject: str) -> str:
+        """The compatibility level that holds for a subject, such as ``BACKWARD``."""
+        answer = await self.request("GET", f"/config/{quoted(subject)}?defaultToGlobal=true")
+        return str(_field(answer, "compatibilityLevel", str))
+
+    async def cluster_id(self) -> str:
+        """The id of the Kafka cluster that stores the schemas."""
+        scope = _field(await self.request("GET", "/v1/metadata/id"), "scope", dict)
+        return str(_field(_field(scope, "clusters", dict), "kafka-cluster", str))
 
     async def schema(self, named: int | UUID) -> SchemaText:
         """The schema with this id or GUID. It never changes, so it is cached."""

@@ -115,7 +115,9 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         self._member = ShareMember(self._cluster, group, Subscription(topics, None).names, self._configs.apply)
         self._reset = auto_offset_reset
         self._tracer = for_client(tracer, client_id, self._cluster.bootstrap[0])
-        self._deserializers = Deserializers(key_deserializer, value_deserializer, self._tracer, group)
+        self._deserializers = Deserializers(
+            key_deserializer, value_deserializer, self._tracer, group, unreachable_timeout_ms
+        )
         self._unreachable_timeout_s = None if unreachable_timeout_ms is None else unreachable_timeout_ms / 1000
         self._fetcher: ShareFetcher | None = None
         self._beating: asyncio.Task[None] | None = None
@@ -229,6 +231,8 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         fetcher = self._running()
         records: list[ShareRecord[K, V]] = []
         while not records and (taken := await fetcher.take(min(max_records, MAX_RECORDS), timeout_s, idle_s)):
+            if self._deserializers.is_loading:
+                await self._load_schemas(fetcher, taken)
             for record, hold in taken:
                 hold.is_with_caller = True
                 try:
@@ -240,6 +244,15 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
             for own in _by_partition(records).values():
                 self._tracer.receive(own, self._group)
         return records
+
+    async def _load_schemas(self, fetcher: ShareFetcher, taken: list[tuple[Record, Hold]]) -> None:
+        try:
+            for record, _ in taken:
+                await self._deserializers.load(record, self._running)
+        except BaseException:
+            for _, hold in taken:
+                fetcher.answer(hold, Answer.PUT_BACK)
+            raise
 
     def accept(self, record: ShareRecord[K, V]) -> None:
         """The record is done. Like all answers, this is sent within a moment; `commit` waits for the broker."""
@@ -339,6 +352,8 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         self._cluster.check_caller()
 
         async def handle_one(record: Record, hold: Hold) -> None:
+            if self._deserializers.is_loading:
+                await self._deserializers.load(record, self._running)
             with self._tracer.process(record, self._group) if self._tracer else contextlib.nullcontext():
                 await _awaitable(handle(held(self._deserializers.of_one(record), hold)))
 

@@ -19,7 +19,7 @@ from functools import partial
 from typing import NamedTuple
 
 from walrusmq.client.connection import SILENCE_S
-from walrusmq.client.errors import WrongHandler, check_positive
+from walrusmq.client.errors import SchemaUnavailable, WrongHandler, check_positive
 from walrusmq.client.processing import LAST_RETRY_S, described
 from walrusmq.client.reconciliation import Assigned
 from walrusmq.client.records import Record
@@ -238,7 +238,8 @@ class Worker:
         except BaseException as error:  # a task would throw SystemExit out of the event loop
             if isinstance(error, asyncio.CancelledError) and (task := asyncio.current_task()) and task.cancelling():
                 raise
-            if isinstance(error, (Exception, asyncio.CancelledError)) and not isinstance(error, WrongHandler):
+            is_general = isinstance(error, (WrongHandler, SchemaUnavailable))
+            if isinstance(error, (Exception, asyncio.CancelledError)) and not is_general:
                 self._fail(hold, error)
             else:  # each job would fail, until the group has given all of them up
                 self._fatal = self._fatal or error

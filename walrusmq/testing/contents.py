@@ -92,14 +92,31 @@ class Contents(ABC):
         is wrong with the topic.
         """
 
-    def records(self, topic: str, *, isolation_level: IsolationLevel = "read_committed") -> list[Record]:
+    @overload
+    def records(self, topic: str, *, isolation_level: IsolationLevel = ...) -> list[Record]: ...
+    @overload
+    def records(
+        self, topic: str, *, isolation_level: IsolationLevel = ..., decode: bool | str
+    ) -> list[Record[Any, Any]]: ...
+    def records(
+        self, topic: str, *, isolation_level: IsolationLevel = "read_committed", decode: bool | str = False
+    ) -> list[Record[Any, Any]]:
         """A topic's readable records, sorted by partition and offset. Empty if the topic doesn't exist.
 
         As for a consumer, a partition ends where its first open transaction begins, and aborted records are left out.
         With ``isolation_level="read_uncommitted"``, all are there.
+
+        With ``decode=True``, keys and values that name a schema of this broker's registry are decoded. For another
+        registry, pass its URL. What names no known schema, or doesn't fit it, stays bytes.
         """
         isolation_of(isolation_level)
-        return self._records(topic, isolation_level)
+        records = self._records(topic, isolation_level)
+        if not decode:
+            return records
+        url = decode if isinstance(decode, str) else getattr(self, "schema_registry_url", None)
+        if url is None:
+            raise ValueError("this broker has no schema registry of its own: pass a registry's URL as decode")
+        return self._run(lambda: _decoded(records, url))
 
     def aborted_records(self, topic: str) -> list[Record]:
         """The records that a committed reader skips, because their transactions were aborted."""
@@ -311,3 +328,21 @@ def _advice() -> str:
     except RuntimeError:
         return ""
     return "; this wait blocked the event loop: in a coroutine, await wait_for_async or wait_for_records_async"
+
+
+async def _decoded(records: list[Record], url: str) -> list[Record[Any, Any]]:
+    from walrusmq.client import SchemaDeserializer
+    from walrusmq.schemas.schema import DoesNotFit
+
+    deserializer = SchemaDeserializer(url)
+
+    async def part(data: bytes | None, record: Record, *, is_key: bool) -> Any:
+        try:
+            return None if data is None else await deserializer.decode(data, record.headers, is_key=is_key)
+        except DoesNotFit:
+            return data
+
+    return [
+        each._replace(key=await part(each.key, each, is_key=True), value=await part(each.value, each, is_key=False))
+        for each in records
+    ]

@@ -3,26 +3,25 @@
 from __future__ import annotations
 
 import json
-import re
-from collections.abc import Iterator
+from base64 import b64encode
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from itertools import islice
+from os import PathLike
 from pathlib import Path
 from typing import Any
 
-from walrusmq.cli.commands import Failed
 from walrusmq.runtime.saved_text import UnreadableText, read_text
+from walrusmq.schemas.formats import schema_class
+from walrusmq.schemas.schema import InvalidSchema
 
 MAX_FILES = 200
 TYPES = {".avsc": "AVRO", ".proto": "PROTOBUF"}
 BUILT_IN = ("google/protobuf/", "google/type/", "confluent/")
 """Imports that every registry has."""
 AVRO_NAMED = ("record", "error", "enum", "fixed")
-AVRO_BUILT_IN = (*AVRO_NAMED, "null", "boolean", "int", "long", "float", "double", "bytes", "string", "array", "map")
-
-_STRING = r""""(?:[^"\\\n]|\\.)*+"?|'(?:[^'\\\n]|\\.)*+'?"""
-_COMMENT_OR_STRING = re.compile(rf"//.*|/\*(?s:.*?)(?:\*/|\Z)|({_STRING})")
-_IMPORT_OR_STRING = re.compile(rf"\bimport\s*+(?:(?:public|weak)\s*+)?({_STRING})|{_STRING}")
+AVRO_ONLY = (*AVRO_NAMED, "int", "long", "float", "double", "bytes", "map")
+AVRO_BUILT_IN = (*AVRO_ONLY, "null", "boolean", "string", "array")
 
 
 @dataclass(eq=False, slots=True)
@@ -35,16 +34,41 @@ class SchemaFile:
     imports: dict[str, SchemaFile]
 
 
+def schema_from(source: str | PathLike[str] | Mapping[str, Any] | type) -> SchemaFile:
+    """The schema in a file, a text, a dict or a generated Protobuf class. Raises InvalidSchema."""
+    if isinstance(source, type):
+        if (descriptor := getattr(source, "DESCRIPTOR", None)) is None:
+            raise InvalidSchema(f"{source.__name__} isn't a generated Protobuf class: pass a schema's file or text")
+        return _generated(descriptor.file, {})
+    text = json.dumps(dict(source)) if isinstance(source, Mapping) else source
+    if not isinstance(text, str) or not any(mark in text for mark in '{"\n'):
+        return read_schema(Path(text), None)
+    text, name = text.removeprefix("\ufeff"), Path("the schema")
+    is_json = text.lstrip().startswith(("{", "[", '"'))
+    return SchemaFile(name, text, _type_of(_json(name, text)) if is_json else "PROTOBUF", {})
+
+
+def _generated(file: Any, seen: dict[str, SchemaFile]) -> SchemaFile:
+    if file.name not in seen:
+        imports = {it.name: _generated(it, seen) for it in file.dependencies if not it.name.startswith(BUILT_IN)}
+        seen[file.name] = SchemaFile(Path(file.name), b64encode(file.serialized_pb).decode(), "PROTOBUF", imports)
+    return seen[file.name]
+
+
+def _type_of(content: Any) -> str:
+    """What both formats allow, such as ``{"type": "string"}``, is JSON Schema."""
+    if isinstance(content, dict):
+        return "AVRO" if content.get("type") in AVRO_ONLY else "JSON"
+    return "JSON" if isinstance(content, bool) else "AVRO"
+
+
 def read_schema(path: Path, schema_type: str | None) -> SchemaFile:
-    """Without a type, the suffix decides, and for other files the content. Raises Failed."""
-    schema_type = schema_type or TYPES.get(path.suffix.lower())
-    if schema_type is None:
-        content = _json(path, _text(path))
-        schema_type = "AVRO" if isinstance(content, dict) and content.get("type") in AVRO_NAMED else "JSON"
+    """Without a type, the suffix decides, and for other files the content. Raises InvalidSchema."""
+    schema_type = schema_type or TYPES.get(path.suffix.lower()) or _type_of(_json(path, _text(path)))
     try:
         return _Reader(path.absolute().parent, schema_type).read(path, ())
     except RecursionError:
-        raise Failed(f"{path} is nested too deeply") from None
+        raise InvalidSchema(f"{path} is nested too deeply") from None
 
 
 class _Reader:
@@ -56,10 +80,10 @@ class _Reader:
 
     def read(self, path: Path, importers: tuple[Path, ...]) -> SchemaFile:
         if (real := path.resolve()) in importers:
-            raise Failed(f"{path} and {importers[-1]} import each other, which a registry can't store")
+            raise InvalidSchema(f"{path} and {importers[-1]} import each other, which a registry can't store")
         if real not in self._files:
             if len(self._files) + len(importers) >= MAX_FILES:
-                raise Failed(f"a schema may have up to {MAX_FILES} files")
+                raise InvalidSchema(f"a schema may have up to {MAX_FILES} files")
             text = _text(path).rstrip("\n")
             imports = {name: self.read(found, (*importers, real)) for name, found in self._imports(path, text)}
             self._files[real] = SchemaFile(path, text, self._type, imports)
@@ -67,8 +91,7 @@ class _Reader:
 
     def _imports(self, path: Path, text: str) -> Iterator[tuple[str, Path]]:
         if self._type == "PROTOBUF":
-            code = _COMMENT_OR_STRING.sub(lambda found: found[1] or " ", text)
-            for name in (each[1:-1] for each in _IMPORT_OR_STRING.findall(code) if each):
+            for name in _protobuf_imports(path, text):
                 if not name.startswith(BUILT_IN):
                     yield name, _first(path, name, [path.parent, self._folder, *self._folder.parents])
         elif self._type == "JSON":
@@ -90,22 +113,30 @@ class _Reader:
                 try:
                     if next(_avro_names(_json(each, _text(each)), ""), None) == (name, True):
                         found.append(each)
-                except Failed as error:
-                    unreadable = f" ({error.message})"
+                except InvalidSchema as error:
+                    unreadable = f" ({error})"
             if len(found) > 1:
-                raise Failed(f"{path} uses {name}, which both {found[0]} and {found[1]} define: keep one")
+                raise InvalidSchema(f"{path} uses {name}, which both {found[0]} and {found[1]} define: keep one")
             if found:
                 return found[0]
             if unreadable:
                 break
-        raise Failed(f"{path} uses the type {name}, but no .avsc file beside it defines that{unreadable}")
+        raise InvalidSchema(f"{path} uses the type {name}, but no .avsc file beside it defines that{unreadable}")
+
+
+def _protobuf_imports(path: Path, text: str) -> list[str]:
+    protobuf: Any = schema_class("PROTOBUF")
+    try:
+        return list(protobuf.imports(text))
+    except InvalidSchema as error:
+        raise InvalidSchema(f"{path}: {error}") from None
 
 
 def _first(importer: Path, name: str, folders: list[Path]) -> Path:
     for folder in folders:
         if (folder / name).is_file():
             return folder / name
-    raise Failed(f"{importer} refers to {name}, but there is no such file beside it")
+    raise InvalidSchema(f"{importer} refers to {name}, but there is no such file beside it")
 
 
 def _values_of(keyword: str, content: Any) -> Iterator[str]:
@@ -136,11 +167,11 @@ def _text(path: Path) -> str:
     try:
         return read_text(path)
     except (OSError, UnreadableText) as error:
-        raise Failed(f"can't read {path}: {error.strerror if isinstance(error, OSError) else error}") from None
+        raise InvalidSchema(f"can't read {path}: {error.strerror if isinstance(error, OSError) else error}") from None
 
 
 def _json(path: Path, text: str) -> Any:
     try:
         return json.loads(text)
     except (ValueError, RecursionError) as error:
-        raise Failed(f"{path} isn't valid JSON: {error}") from None
+        raise InvalidSchema(f"{path} isn't valid JSON: {error}") from None

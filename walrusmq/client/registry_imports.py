@@ -1,0 +1,72 @@
+"""Schemas with imports: turns files into a registry's references, and references into a parsed schema."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+
+from walrusmq.client.registry import Reference, Registered, RegistryError, SchemaRegistry, SchemaText
+from walrusmq.client.schema_files import SchemaFile
+from walrusmq.schemas.formats import schema_class
+from walrusmq.schemas.schema import InvalidSchema, Schema
+
+MAX_REFERENCES = 200
+"""For one schema, direct or not. This also ends a circle."""
+
+
+class NotRegistered(RegistryError):
+    """A subject lacks a schema that may not be registered now."""
+
+
+class Imports:
+    """Turns imports into references. Each is in the subject of its own name."""
+
+    def __init__(self, registry: SchemaRegistry, *, may_register: bool) -> None:
+        self._registry, self._may_register = registry, may_register
+        self._found: dict[tuple[str, SchemaFile], Registered] = {}
+
+    async def of(self, file: SchemaFile) -> SchemaText:
+        """The file as a registry takes it."""
+        references = [Reference(name, name, (await self.find(name, it)).version) for name, it in file.imports.items()]
+        return SchemaText(file.text, file.schema_type, tuple(references))
+
+    async def find(self, subject: str, file: SchemaFile) -> Registered:
+        """The subject's version with this file. Raises NotRegistered, and other RegistryErrors."""
+        if (subject, file) not in self._found:
+            schema = await self.of(file)
+            try:
+                if self._may_register:
+                    await self._registry.register(subject, schema)
+                found = await self._registry.look_up(subject, schema)
+            except RegistryError as error:
+                raise type(error)(f"{file.path}: {error}", error.status, error.code) from None
+            if found is None:
+                raise NotRegistered(f"{file.path} isn't in the subject {subject}: register it first")
+            self._found[subject, file] = found
+        return self._found[subject, file]
+
+
+async def parsed(registry: SchemaRegistry, schema: SchemaText) -> Schema:
+    """Parse a registry's schema, off the event loop. Raises RegistryError, InvalidSchema and MissingExtra."""
+    known: dict[tuple[str, int], Schema] = {}
+    asked = 0
+
+    async def parse(text: SchemaText) -> Schema:
+        nonlocal asked
+        references = {}
+        for name, subject, version in text.references:
+            if (subject, version) not in known:
+                if (asked := asked + 1) > MAX_REFERENCES:
+                    raise InvalidSchema(f"the schema has more than {MAX_REFERENCES} references")
+                found = await registry.version(subject, version, deleted=True)
+                if found.schema.schema_type != text.schema_type:
+                    raise InvalidSchema(f"its reference {name} has another format")
+                known[subject, version] = await parse(found.schema)
+            references[name] = known[subject, version]
+        return await asyncio.to_thread(_parse, text, references)
+
+    return await parse(schema)
+
+
+def _parse(text: SchemaText, references: Mapping[str, Schema]) -> Schema:
+    return schema_class(text.schema_type).parse_stored(text.text, references)
