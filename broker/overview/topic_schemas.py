@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from http import HTTPStatus
 
 from walrusmq.broker.overview.segment_map import Json
 from walrusmq.client.registry import NO_SUBJECT, NO_VERSION, Registered, RegistryError, SchemaRegistry
@@ -10,7 +11,6 @@ from walrusmq.schemas.limits import MAX_SCHEMA_BYTES
 
 MAX_VERSIONS = 1_000
 """Only the newest are listed."""
-FORBIDDEN = 403
 
 
 async def subjects_of(registry: SchemaRegistry, topic: str, wanted: Mapping[str, int | None]) -> list[Json]:
@@ -24,7 +24,7 @@ async def subjects_of(registry: SchemaRegistry, topic: str, wanted: Mapping[str,
             if versions := sorted(await registry.versions(subject := f"{topic}-{part}")):
                 found.append({"part": part} | await _subject(registry, subject, versions, version))
         except RegistryError as error:
-            if error.code not in (NO_SUBJECT, NO_VERSION) and error.status != FORBIDDEN:
+            if error.code not in (NO_SUBJECT, NO_VERSION) and error.status != HTTPStatus.FORBIDDEN:
                 raise
     return found
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.overview.record_schemas import Decoder, Memory
 from walrusmq.broker.overview.segment_map import Json
@@ -11,6 +13,7 @@ from walrusmq.broker.overview.topic_schemas import subjects_of
 from walrusmq.broker.security.authorizer import Access
 from walrusmq.broker.server.http import HttpRequest
 from walrusmq.client.registry import RegistryError, SchemaRegistry
+from walrusmq.client.registry_http import SERVER_ERROR, RegistryHttp, RegistryUnavailable
 
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
@@ -18,12 +21,41 @@ if TYPE_CHECKING:
 REQUEST_TIMEOUT_MS = 2_000
 
 
+class InNode(RegistryHttp):
+    """Takes the place of HTTP for the cluster's own registry. It only reads, and with a viewer's rights."""
+
+    def __init__(self, node: Services, loop: asyncio.AbstractEventLoop, viewer: HttpRequest) -> None:
+        self._node, self._loop, self._viewer = node, loop, viewer
+
+    def __str__(self) -> str:
+        return "this cluster"
+
+    def request(self, method: str, path: str, body: object = None) -> Any:
+        """It blocks, so never call it on the node's loop. Raises RegistryError."""
+        assert method == "GET", "the page changes nothing"
+        asked = asyncio.run_coroutine_threadsafe(self._ask(path), self._loop)
+        try:
+            status, answer = asked.result(REQUEST_TIMEOUT_MS / 1000)
+        except TimeoutError:
+            asked.cancel()
+            raise RegistryUnavailable("the schema registry didn't answer in time") from None
+        if status == HTTPStatus.OK:
+            return answer
+        kind = RegistryUnavailable if status >= SERVER_ERROR else RegistryError
+        raise kind(answer["message"], status, answer["error_code"])
+
+    async def _ask(self, path: str) -> tuple[int, Any]:
+        assert self._node.ask_registry is not None, "the page has checked that"
+        return await self._node.ask_registry(path, self._viewer.principal, self._viewer.peer)
+
+
 class ViewersRegistry:
-    """An outside registry is asked with the node's login. Make it on the node's loop."""
+    """An outside registry comes first, and is asked with the node's login. Make it on the node's loop."""
 
     def __init__(self, node: Services) -> None:
         settings, password = node.settings, node.settings.schema_registry_password
         has_login = settings.schema_registry_username is not None or password is not None
+        self._node, self._loop = node, asyncio.get_running_loop()
         self._memory = Memory()
         self._outside = None
         if settings.schema_registry_url is not None:
@@ -46,5 +78,8 @@ class ViewersRegistry:
             return {"subjects": [], "problem": f"The schemas can't be shown: {str(error).rstrip('.')}."}
 
     def _client(self, request: HttpRequest) -> SchemaRegistry:
-        assert self._outside is not None
-        return self._outside
+        if self._outside is not None:
+            return self._outside
+        client = SchemaRegistry()
+        client._http = InNode(self._node, self._loop, request)
+        return client

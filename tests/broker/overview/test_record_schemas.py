@@ -10,11 +10,14 @@ import pytest
 from support.broker_process import free_port
 from support.embedded import running_node
 from support.live_events import get
+from support.logins import ADA, Issuer, node_with_logins
 from support.planned_registry import planned_registry
 
-from walrusmq import Admin, Producer
+from walrusmq import Acl, Admin, Producer
 from walrusmq.broker.overview import record_pages, record_schemas, viewers_registry
 from walrusmq.broker.overview.record_forms import IN_LIST
+from walrusmq.broker.security.acl_changes import add_acls
+from walrusmq.client.registry import SchemaRegistry, SchemaText
 from walrusmq.schemas.framing import frame
 
 FIELDS = [{"name": "item", "type": "string"}, {"name": "count", "type": "int"}]
@@ -136,6 +139,26 @@ async def test_a_topics_schema_comes_with_the_version_before_it(tmp_path, outsid
         assert (await get(node, "/schemas?topic=t&value=x"))[0] == 400
         assert (await get(node, "/schemas?topic=other"))[0] == 404
         assert (await get(node, "/schemas?topic=t", headers="X-Forwarded-For: 192.0.2.1\r\n"))[0] == 403
+
+
+async def test_the_clusters_own_registry_is_asked_with_the_viewers_rights(tmp_path):
+    issuer, port = Issuer(tmp_path), free_port()
+    given = issuer.settings() | {"authorizer": "standard", "super_users": "User:ada"}
+    given |= {"schema_registry": True, "schema_registry_listen": f"127.0.0.1:{port}"}
+    as_ada, as_bob = (f"Authorization: Bearer {issuer.token(sub=name)}\r\n" for name in ("ada", "bob"))
+    async with node_with_logins(tmp_path / "data", **given) as node:
+        registry = SchemaRegistry(f"http://127.0.0.1:{port}", token=issuer.token(sub="ada"), request_timeout_ms=60_000)
+        own = await registry.register("t-value", SchemaText(ORDER))
+        other = await registry.register("secret-value", SchemaText(ORDER.replace("Order", "Secret")))
+        async with Producer(node.bootstrap_servers, **ADA) as producer:
+            for schema_id in (own, other):
+                await producer.send("t", frame(schema_id, TEA))
+        assert (await get(node, "/schemas?topic=t", headers=as_bob))[0] == 403
+        await add_acls(node.proposer, [Acl.allow("bob", "read", topic="t")])
+        assert decoded(await browse(node, headers=as_ada)) == [TEA_JSON, TEA_JSON]
+        assert decoded(await browse(node, headers=as_bob)) == [TEA_JSON, None]
+        (subject,) = (await ask(node, "/schemas?topic=t", as_bob))["subjects"]
+        assert (subject["subject"], subject["shown"]["id"]) == ("t-value", own)
 
 
 def test_the_page_alone_imports_nothing_of_the_registry():
