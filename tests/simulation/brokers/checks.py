@@ -409,7 +409,7 @@ class Checks:
         if path not in self._contents:
             self._contents[path] = content
             try:
-                if where in self.records.promised and not where[0].startswith("__"):
+                if where in self.records.promised and not where[0].startswith("_"):
                     self.read(where, segment.first_offset, content, "sealed", segment.end_offset)
             except KafkaError as error:
                 self.fail(HOLDERS, f"{machine} holds damaged bytes for {where} {segment}: {error}")

@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 from pkgutil import resolve_name
 from typing import NamedTuple
 
-from simulation.brokers import careless, checks, crowd, scenarios, sick_disks, transactions
+from simulation.brokers import careless, checks, crowd, registry, scenarios, sick_disks, transactions
 from simulation.brokers.scenarios import Scene, Script
 from simulation.brokers.world import WRITABLE
 from simulation.violations import Violation
@@ -415,4 +415,19 @@ DAMAGE = (
     ),
 )
 
-MISTAKES = OPEN_SEGMENTS + DAMAGE + SEALED_SEGMENTS + ONE_COPY + TRANSACTIONS + SICK_DISKS + ROTATIONS
+REGISTRY = (
+    Mistake(
+        "the highest id isn't stored by itself",
+        scenarios.the_highest_id_is_deleted_and_compacted_away,
+        registry.ONE_SCHEMA,
+        (Edit("broker.registry.shard:RegistryShard.removal_of", "counters + ", ""),),
+    ),
+    Mistake(
+        "an id is answered before it is stored",
+        scenarios.the_registrys_leader_is_cut_off_and_loses_power,
+        registry.KEPT,
+        (Edit("broker.registry.coordinator:Registry._store", "await self._settled()", "return"),),
+    ),
+)
+
+MISTAKES = OPEN_SEGMENTS + DAMAGE + SEALED_SEGMENTS + ONE_COPY + TRANSACTIONS + SICK_DISKS + ROTATIONS + REGISTRY

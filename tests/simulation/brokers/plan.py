@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from random import Random
 
 from simulation.events import US_PER_S
@@ -61,6 +61,8 @@ class Plan:
     """The partitions of a crowded seed, which has a turmoil of its own (see `crowd`)."""
     is_healthy: bool = False
     """Whether nothing fails, and some clients are `careless`."""
+    has_registry: bool = field(default=False, repr=False)
+    """Only scenarios have a schema registry (see `registry`)."""
 
     def partitions(self, topic: str) -> int:
         return 1 if self.assigned else TOPICS[topic][0]

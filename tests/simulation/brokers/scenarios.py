@@ -17,6 +17,7 @@ from simulation.brokers.crowd import crowded_turmoil
 from simulation.brokers.disk import TOPICS
 from simulation.brokers.machine import Machine
 from simulation.brokers.plan import COMPACTED, EXPIRING, ROTATING, Plan
+from simulation.brokers.registry import TOPIC as SCHEMAS
 from simulation.brokers.sick_files import HANGS, SYNCS, Sickness
 from simulation.brokers.transactions import FIRST_PROTOCOL, CommittedReader, TransactionalProducer
 from simulation.brokers.world import BrokerWorld
@@ -456,3 +457,57 @@ def a_node_fails_in_a_crowd(scene: Scene) -> None:
 @scenario(assigned=(), segment_entries=3, think_s=1.0, turmoil_us=2 * US_PER_S)
 def careless_clients_meet_rotations(scene: Scene) -> None:
     healthy_turmoil(scene)
+
+
+# The schema registry
+
+
+def _registrys_leader(scene: Scene) -> Machine:
+    return scene.machine_of(scene.checks.partition((SCHEMAS, 0)).open.leader)
+
+
+def _one_more_schema(scene: Scene) -> None:
+    count = len(scene.registry.kept)
+    scene.until(lambda: len(scene.registry.kept) > count)
+
+
+@scenario(nodes=3, assigned=(), lease_ms=1_500, think_s=0.3, patience_us=40 * US_PER_S, has_registry=True)
+def schemas_are_registered_during_failovers(scene: Scene) -> None:
+    """Each fault hits the leader while it has a write under way. Then come the usual random faults."""
+    faults, chance = scene.faults, scene.random("registry faults")
+    scene.registry.start()
+    for fault in chance.sample([faults.kill, faults.cut_power, faults.freeze, faults.isolate, faults.stop], 3):
+        _one_more_schema(scene)
+        scene.spawn(scene.registry.register(scene.registry.client(fault.__name__), _registrys_leader(scene).host))
+        scene.run_for(chance.randrange(10 * US_PER_MS))
+        fault(_registrys_leader(scene), 3 * US_PER_S)
+        scene.wait(3_000)
+        scene.until(lambda: all(machine.is_serving for machine in scene.machines))
+    faults.begin()
+    scene.wait(3_000)
+    scene.is_ending = True
+    scene.run_for(max(0, faults.ends_us - scene.events.now_us))
+
+
+@scenario(nodes=3, assigned=(), patience_us=40 * US_PER_S, has_registry=True)
+def the_highest_id_is_deleted_and_compacted_away(scene: Scene) -> None:
+    deleting = scene.spawn(scene.registry.register_and_delete(scene.registry.client("deleting")))
+    scene.until(deleting.done)
+    scene.restart(_registrys_leader(scene))
+    scene.until(lambda: any(each.generation for each in scene.checks.partition((SCHEMAS, 0)).sealed))
+    scene.restart(_registrys_leader(scene))
+
+
+@scenario(nodes=3, assigned=(), patience_us=40 * US_PER_S, has_registry=True)
+def the_registrys_leader_is_cut_off_and_loses_power(scene: Scene) -> None:
+    scene.until(scene.spawn(scene.registry.register(scene.registry.client("first"))).done)
+    leader = _registrys_leader(scene)
+    for other in scene.machines:
+        scene.cut(leader, other)
+    second = scene.spawn(scene.registry.register(scene.registry.client("second"), leader.host))
+    scene.wait(200)
+    scene.cut_power(leader)
+    scene.until(lambda: _registrys_leader(scene) is not leader)
+    scene.network.cut.clear()
+    leader.start()
+    scene.until(second.done)

@@ -16,7 +16,7 @@ from dataclasses import replace
 from typing import Any
 
 from greenlet import getcurrent
-from simulation.brokers import shares, system
+from simulation.brokers import registry, shares, system
 from simulation.brokers.administrator import Operator
 from simulation.brokers.careless import healthy_turmoil
 from simulation.brokers.checks import Checks, log_path
@@ -104,6 +104,7 @@ class BrokerWorld:
         self.damage = Damage(self)
         self.sick_disks = SickDisks(self)
         self.queue = shares.Queue(self)
+        self.registry = registry.Registry(self)
         self.operator = Operator(self)
         self.machines: list[Machine] = []
         self.clients = Machine(self, CLIENTS_HOST, "clients")
@@ -164,6 +165,8 @@ class BrokerWorld:
             given |= {"remote.storage.url": "file:///simulated", "remote.storage.delete.delay.ms": 2_000}
             given |= {"remote.snapshot.interval.ms": 3_000, "remote.snapshot.count": 1}
             given["log.local.retention.bytes"] = plan.local_retention_bytes
+        if plan.has_registry:
+            given |= {"schema.registry": True, "schema.registry.listen": f"{machine.host}:{registry.PORT}"}
         if others := [f"{each.host}:{INTERNAL_PORT}" for each in self.machines if each is not machine]:
             given["join"] = ",".join(others)
         return given
@@ -280,6 +283,8 @@ class BrokerWorld:
             }
             self.run_until(lambda: [where for where, reader in stable.items() if not reader.done()], ENDS)
         self.run_until(self.queue.backlog, shares.NONE_SKIPPED)
+        if self.plan.has_registry:
+            self.registry.check_end()
         self.run_until(self.lacking, COPIED)
         self.run_until(self._leftovers, TIDY)
         readers = {where: self.spawn(Consumer(self, f"reader {where}", where).read_all()) for where in self.partitions}
