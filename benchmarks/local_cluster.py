@@ -32,6 +32,8 @@ class LocalNode:
     def __init__(self, folder: Path, settings: dict[str, str], program: Sequence[str] = ()) -> None:
         folder.mkdir()
         self.folder = folder
+        self.schema_registry = ""
+        """The address of its schema registry, if it has one."""
         self._program = program
         self._settings = settings
         self._process: subprocess.Popen[bytes]
@@ -48,6 +50,7 @@ class LocalNode:
         self._settings |= {"listen": str(details["listen"]), "internal.listen": str(details["internal_listen"])}
         if "gateway.listen" in self._settings:
             self._settings["gateway.listen"] = str(details["gateway_listen"])
+        self.schema_registry = str(details.get("schema_registry_url") or "").removeprefix("http://")
         return took_s
 
     def stop(self) -> None:
