@@ -431,6 +431,7 @@ class Node:
             GATEWAY: self.gateway_address,
             entrances.HTTP: self.http_address,
             entrances.INTERNAL: self.internal_address,
+            entrances.REGISTRY: None if self.registry.port is None else self.registry.port.address,
         }
         return entrances.entrances(
             self.settings, {**self.addresses, **others}, needs_secret=self.cluster.secrecy.is_required

@@ -12,13 +12,15 @@ from walrusmq.runtime.address import Address, HostPort, is_loopback
 
 logger = logging.getLogger("walrusmq.logins")
 
-HTTP, INTERNAL = "http.listen", "internal.listen"
+HTTP, INTERNAL, REGISTRY = "http.listen", "internal.listen", "schema.registry.listen"
 _SETTINGS = {LISTEN: LISTEN, GATEWAY: "gateway.listen"}
 
 
 def entrances(settings: Settings, bound: Mapping[str, HostPort | None], *, needs_secret: bool) -> list[Entrance]:
-    """``bound`` has the real addresses, by the names of the listeners, `GATEWAY`, `HTTP` and `INTERNAL`."""
+    """``bound`` has the real addresses, by the names of the listeners, `GATEWAY`, `HTTP`, `INTERNAL`, `REGISTRY`."""
     found = [*_for_clients(settings), _for_http(settings), _for_nodes(settings, needs_secret=needs_secret)]
+    if (registry := bound.get(REGISTRY)) is not None:
+        found.append(_for_registry(settings, Address(*registry)))
     for each in found:
         if (address := bound.get(each.name)) is not None:
             each.address = str(Address(*address))
@@ -28,11 +30,11 @@ def entrances(settings: Settings, bound: Mapping[str, HostPort | None], *, needs
 
 def report_open_ports(found: list[Entrance]) -> None:
     """Name the ports that let anybody in, unless the node has no protection and only its own machine reaches them."""
-    for_clients = [each for each in found if each.name not in (HTTP, INTERNAL)]
+    for_clients = [each for each in found if each.name not in (HTTP, INTERNAL, REGISTRY)]
     if open_ones := [each.address for each in for_clients if each.advice and each.exposure >= Exposure.MACHINE]:
         logger.warning("anybody who reaches %s gets in without a login: see docs/logins.md", " or ".join(open_ones))
     for each in found:
-        if each.name == HTTP and each.advice and each.exposure >= Exposure.MACHINE:
+        if each.name in (HTTP, REGISTRY) and each.advice and each.exposure >= Exposure.MACHINE:
             logger.warning("%s (%s) lets in %s: %s", each.name, each.address, each.who, each.advice)
 
 
@@ -64,6 +66,17 @@ def _for_http(settings: Settings) -> Entrance:
         entrance.advice = "if those are secret, leave http.listen unset"
         return entrance
     return _closed(HTTP, address, who, "set http.security.protocol=SSL", has_tls=has_tls or needs_certificate)
+
+
+def _for_registry(settings: Settings, address: Address) -> Entrance:
+    protection = settings.protection
+    has_tls, needs_certificate = settings.http_security_protocol == "SSL", protection.certificates_for_http is not None
+    if not (protection.has_logins or needs_certificate):
+        return _open(REGISTRY, address, ", with the rights of User:ANONYMOUS" * protection.has_acls)
+    who = _who(login=protection.has_logins, certificate=needs_certificate)
+    if needs_certificate and not has_tls:
+        who = "nobody, since certificates need http.security.protocol=SSL"
+    return _closed(REGISTRY, address, who, "set http.security.protocol=SSL", has_tls=has_tls or needs_certificate)
 
 
 def _for_nodes(settings: Settings, *, needs_secret: bool) -> Entrance:

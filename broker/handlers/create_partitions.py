@@ -11,7 +11,7 @@ from walrusmq.broker.metadata.image import ClusterImage, TopicImage
 from walrusmq.broker.metadata.members import possible_copies
 from walrusmq.broker.metadata.placement import checked_nodes, new_partition, places_of_more_partitions
 from walrusmq.broker.metadata.proposer import propose_each
-from walrusmq.broker.metadata.topics import MAX_PARTITIONS_PER_REQUEST, is_internal
+from walrusmq.broker.metadata.topics import MAX_PARTITIONS_PER_REQUEST, SCHEMAS_TOPIC, is_internal
 from walrusmq.broker.server.handling import handles
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.topic_configs import syncs_each_batch
@@ -73,6 +73,8 @@ async def _plan(topics: list[CreatePartitionsTopic], context: Context) -> dict[s
     left = MAX_PARTITIONS_PER_REQUEST
     async for requested in context.slicer.each(topics):
         try:
+            if requested.name == SCHEMAS_TOPIC and context.node.led.is_reserved(SCHEMAS_TOPIC):
+                raise InvalidPartitions(f"the schema registry needs {SCHEMAS_TOPIC} to have one partition")
             planned[requested.name] = command = _grown(requested, context.node.image, context.node.settings, left)
             left -= len(command.partitions)
         except PolicyViolation:

@@ -10,6 +10,7 @@ from walrusmq.broker.handlers.guards.needs import CLUSTER, DELETE, DESCRIBE, TOP
 from walrusmq.broker.metadata.commands import DeleteTopic
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import propose_each
+from walrusmq.broker.metadata.topics import SCHEMAS_TOPIC
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import (
     ErrorCode,
@@ -40,6 +41,7 @@ async def delete_topics(request: DeleteTopicsRequest, context: Context) -> Delet
     planned = context.slicer.each(_plan(requested, context.node.image))
     by_name = {state.name for state in requested}
     results = [_checked(result, result.name in by_name, context) async for result in planned]
+    results = [_spared(result, context) for result in results]
     # as in Kafka, contradictory entries are refused before the timeout applies
     if request.timeout_ms <= 0 and any(result.error_code != ErrorCode.INVALID_REQUEST for result in results):
         late = RequestTimedOut(f"a timeout of {request.timeout_ms} ms leaves no time: nothing was deleted")
@@ -83,6 +85,13 @@ def _checked(result: DeletableTopicResult, was_named: bool, context: Context) ->
     return (
         _failed(name, ZERO_UUID, error) if was_named else _failed(name if is_visible else None, result.topic_id, error)
     )
+
+
+def _spared(result: DeletableTopicResult, context: Context) -> DeletableTopicResult:
+    """Without its topic, the schema registry would give out its ids again."""
+    if result.error_code or result.name != SCHEMAS_TOPIC or not context.node.led.is_reserved(SCHEMAS_TOPIC):
+        return result
+    return _failed(result.name, result.topic_id, InvalidRequest(f"{SCHEMAS_TOPIC} belongs to the schema registry"))
 
 
 def _contradictory(state: DeleteTopicState) -> DeletableTopicResult:

@@ -450,6 +450,8 @@ class LedPartitions:
     def log_config(self, topic: TopicImage) -> LogConfig:
         """The settings of a topic's partitions, whoever leads them."""
         configs = configs_in_effect(topic.name, topic.configs, self._settings)
+        if topic.name == SCHEMAS_TOPIC and self.is_reserved(topic.name):
+            configs = {**configs, "cleanup.policy": "compact"}  # retention would delete schemas
         own = self.is_reserved(topic.name), frozenset(configs.items())
         config = self._configs.get(own)
         if config is None:

@@ -5,14 +5,15 @@ from __future__ import annotations
 import asyncio
 import json
 import logging
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.coordination.records import StateRecord
 from walrusmq.broker.coordination.shards import Shards
 from walrusmq.broker.coordination.state_log import StateLog, StateTopic, UnknownOutcome
 from walrusmq.broker.metadata.commands import REGISTRY_LEVEL
+from walrusmq.broker.metadata.floors import EPOCH_STEP
 from walrusmq.broker.metadata.topics import SCHEMAS_TOPIC
-from walrusmq.broker.object_store.lineage import decode_origins
 from walrusmq.broker.registry.call import Call, Text
 from walrusmq.broker.registry.errors import Code, Refused
 from walrusmq.broker.registry.parsing import Parser
@@ -25,7 +26,6 @@ from walrusmq.protocol.messages.internal.ask_registry import AskRegistryRequest,
 from walrusmq.runtime.background import Background
 from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.time_slicer import batches
-from walrusmq.runtime.waits import Deferred
 
 if TYPE_CHECKING:
     from walrusmq.broker.handlers.context import Services
@@ -34,8 +34,8 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.registry")
 
 #: How long the leader works on a request, and how long a request waits for a leader that answers.
-ANSWER_TIMEOUT_S = 10.0
-REQUEST_TIMEOUT_S = 25.0
+ANSWER_TIMEOUT_S = 25.0
+REQUEST_TIMEOUT_S = 28.0
 #: The pauses between the attempts to reach the leader.
 FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.005, 0.1
 MAX_ANSWER_BYTES = 8 << 20
@@ -60,9 +60,11 @@ class Registry:
         self.ids_before_reset: dict[str, int] = {}
         """The highest ids of a topic that the test kit has deleted. Its clients may still know them."""
         self._thread = Background("walrusmq-schemas")
-        self._parser = Parser(self._thread.run)
+        self._parser = Parser(self._in_thread)
         self._changing = asyncio.Lock()
-        self._last_write: tuple[Deferred, asyncio.Event] | None = None
+        self._has_settled = asyncio.Event()
+        """Whether the last write has. Its request may have timed out, while its id may still be stored."""
+        self._has_settled.set()
         self._is_stopped = False
 
     def start(self) -> None:
@@ -115,7 +117,7 @@ class Registry:
                 if not route.may_change:
                     return await self._answer(request, route)
                 async with self._changing:
-                    await self._settled()
+                    await self._has_settled.wait()
                     return await self._answer(request, route)
         except TimeoutError:
             why = f"The request took more than {ANSWER_TIMEOUT_S:g} s. A change may still take effect."
@@ -160,12 +162,12 @@ class Registry:
     async def _store(self, request: AskRegistryRequest, shard: RegistryShard, batch: list[StateRecord]) -> None:
         if self.shards.at(0) is not shard:
             raise NotCoordinator(f"{SCHEMAS_TOPIC} has been loaded again")
-        outcome, is_settled = self.shards.waiting(shard, UnknownOutcome("the leader has changed")), asyncio.Event()
-        outcome.when_done(lambda _: is_settled.set())
-        self._last_write = outcome, is_settled
+        outcome = self.shards.waiting(shard, UnknownOutcome("the leader has changed"))
+        self._has_settled.clear()
+        outcome.when_done(lambda _: self._has_settled.set())
         shard.store(batch, outcome)
         self.shards.act(shard)
-        await self._settled()
+        await self._has_settled.wait()
         error: KafkaError | None = outcome.response
         if error is None:
             return
@@ -176,11 +178,6 @@ class Registry:
         if isinstance(error, UnknownOutcome):
             _refuse_to_repeat(request, error)
         raise error
-
-    async def _settled(self) -> None:
-        """Wait for the last write. Its request may have timed out, while its id may still be stored."""
-        if self._last_write is not None:
-            await self._last_write[1].wait()
 
     async def _encoded(self, answer: Any) -> bytes:
         if not isinstance(answer, list):
@@ -195,10 +192,19 @@ class Registry:
         return b"[%s]" % b",".join(parts)
 
     def _new_shard(self, index: int) -> RegistryShard:
-        origins = decode_origins(self._image.store_line.origins)
-        shard = RegistryShard(index, [each.snapshot for each in origins])
+        shard = RegistryShard(index, self._last_restore)
         shard.highest_ids |= self.ids_before_reset
         return shard
+
+    def _last_restore(self) -> int:
+        """A restore takes the floor of leader epochs from the clock. Deleted topics raise it too, but not that far."""
+        floor = self._image.first_epochs.floor
+        return floor if floor >= EPOCH_STEP else 0
+
+    async def _in_thread(self, work: Callable[[], Any]) -> Any:
+        if self._is_stopped:
+            raise NotCoordinator("this node is stopping")
+        return await self._thread.run(work)
 
     def _follow(self, index: int, command: Any, result: Any) -> None:
         self.shards.follow(command)

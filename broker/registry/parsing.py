@@ -28,9 +28,11 @@ class Source(NamedTuple):
 
     content: Content
     references: dict[str, Source]
+    is_new: bool = False
+    """A text that some registry has accepted before gets fewer checks."""
 
 
-def source_of(shard: RegistryShard, context: str, content: Content) -> Source:
+def source_of(shard: RegistryShard, context: str, content: Content, *, is_new: bool = False) -> Source:
     """Raises Refused for a reference to nothing, and for too many of them."""
     found: dict[Version, Source] = {}
     size = 0
@@ -52,7 +54,7 @@ def source_of(shard: RegistryShard, context: str, content: Content) -> Source:
             if target not in found:
                 found[target] = gather(target.context, target.content, depth + 1)
             references[name] = found[target]
-        return Source(content, references)
+        return Source(content, references, is_new and not depth)
 
     return gather(context, content, 0)
 
@@ -107,11 +109,12 @@ class Parser:
             content = source.content
             references = {name: self._parse(each, done) for name, each in source.references.items()}
             keys = [(name, key) for name, (key, _) in references.items()]
-            key = digest_of(f"{(content.schema_type, keys)}{content.text}")
+            key = digest_of(f"{(content.schema_type, source.is_new, keys)}{content.text}")
             entry = self._cache.pop(key, None)
             if entry is None:
                 named = {name: schema for name, (_, schema) in references.items()}
-                schema = schema_class(content.schema_type).parse(content.text, named)
+                kind = schema_class(content.schema_type)
+                schema = (kind.parse if source.is_new else kind.parse_stored)(content.text, named)
                 entry = schema, max(len(content.text), MIN_CHARGED_BYTES)
                 self._cached_bytes += entry[1]
             self._cache[key] = entry

@@ -56,6 +56,7 @@ async def register(call: Call, given: str) -> Json:
         if wanted_number in (0, known.number) or (wanted_number == LATEST and known is shard.latest(subject)):
             return await call.described(known)
         content = _completed(call, subject, asked, number, is_numbered=True)
+    await _canonical(call, subject, sent, is_new=True)  # only now, so that a producer of an old schema keeps working
     call.require_writable(subject)
     if wanted_id > 0:
         raise Refused(Code.NOT_PERMITTED, f"Subject {subject} is not in import mode, so the registry chooses the id")
@@ -96,7 +97,8 @@ async def check(call: Call, given: str, number: str | None = None) -> Json:
     old = call.shard.latest(subject) if wanted in (None, LATEST) else call.shard.version(subject, wanted or 0)
     if wanted not in (None, LATEST) and (old is None or old.is_deleted):
         raise no_version(wanted or 0)
-    content = _completed(call, subject, await _canonical(call, subject, _asked(call, subject, fields)), 0)
+    asked = await _canonical(call, subject, _asked(call, subject, fields), is_new=True)
+    content = _completed(call, subject, asked, 0)
     against = _checked_versions(call, subject, content) if wanted is None or old is None else [old]
     reasons = await _incompatibilities(call, subject, content, against)
     return {"is_compatible": not reasons, **({"messages": reasons} if call.flag("verbose") else {})}
@@ -177,9 +179,10 @@ def _normalizes(call: Call, subject: str) -> bool:
     return call.flag("normalize") or call.shard.config(subject).get("normalize") is True
 
 
-async def _canonical(call: Call, subject: str, content: Content) -> Content:
+async def _canonical(call: Call, subject: str, content: Content, *, is_new: bool = False) -> Content:
     normalize = _normalizes(call, subject)
-    text = await call.parser.canonical(source_of(call.shard, split(subject)[0], content), normalize=normalize)
+    source = source_of(call.shard, split(subject)[0], content, is_new=is_new)
+    text = await call.parser.canonical(source, normalize=normalize)
     references = tuple(sorted(set(content.references))) if normalize else content.references
     return content._replace(text=text, references=references)
 

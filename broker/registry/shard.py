@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
@@ -17,8 +17,8 @@ from walrusmq.broker.registry.records import CLEAR_SUBJECT, CONFIG, COUNTER, DEL
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.time_slicer import Steps
 
-RESTORE_GAP = 1_000_000
-"""How many ids a restore skips. The old cluster may have given them out after its last snapshot."""
+RESTORE_GAP = 100_000
+"""The fewest ids that a restore skips. They may have been given out after the backup."""
 ENTRY_BYTES = 1024
 """About what a version, a configuration or a mode takes in memory, besides its texts."""
 
@@ -58,8 +58,8 @@ class RegistryShard:
     An id belongs to one content, and `next_id` is above each id that the context has ever had.
     """
 
-    def __init__(self, index: int = 0, restores: Sequence[str] = ()) -> None:
-        """``restores`` names the restores that have led to this cluster, the oldest first."""
+    def __init__(self, index: int = 0, last_restore: Callable[[], int] = lambda: 0) -> None:
+        """``last_restore`` gives a number that each restore raises, even of the same backup. 0 if there was none."""
         self.index = index
         self.effects: deque[Effect] = deque()
         self.subjects: dict[str, dict[int, Version]] = {}
@@ -75,11 +75,10 @@ class RegistryShard:
         self.size_bytes = self.version_count = 0
         self._keys: dict[tuple[str, str, int | None], set[bytes]] = {}
         """The spellings of each live key. Other registries order its fields differently, or add some."""
-        self._restores = restores
-        self._last_restore = ""
+        self._last_restore = last_restore
+        self._known_restore = 0
         self._floor = 0
         """No context gives out this id or a lower one."""
-        self._is_floor_stored = True
 
     def version(self, subject: str, number: int) -> Version | None:
         """Even a soft-deleted one."""
@@ -109,7 +108,7 @@ class RegistryShard:
 
     def next_id(self, context: str) -> int:
         """Raises Refused if there is none left."""
-        highest = max(self.highest_ids.get(context, 0), self._floor)
+        highest = max(self.highest_ids.get(context, 0), self._present_floor())
         if highest >= MAX_NUMBER:
             raise Refused(Code.NOT_PERMITTED, f"The context '{context}' has used up its ids.")
         return highest + 1
@@ -125,12 +124,11 @@ class RegistryShard:
 
     def store(self, batch: Sequence[StateRecord], to: object) -> None:
         """Write a batch and apply it. The reply is None, or the reason why it wasn't written."""
-        if not self._is_floor_stored:
+        if self._last_restore() > self._known_restore:
             batch = [self._counter(DEFAULT_CONTEXT), *batch]
 
         def written(outcome: int | KafkaError, _: int) -> None:
             if isinstance(outcome, int):
-                self._is_floor_stored = True
                 for offset, record in enumerate(batch, outcome):
                     self.replay(record, offset, NO_PRODUCER_ID)
             self.effects.append(Reply(to, None if isinstance(outcome, int) else outcome))
@@ -165,12 +163,7 @@ class RegistryShard:
                 del self._keys[name]
 
     def loaded(self, now_ms: int) -> Steps[None]:
-        """Skip ids for each restore that the log doesn't know of."""
-        restores = list(self._restores)
-        unknown = restores[::-1].index(self._last_restore) if self._last_restore in restores else len(restores)
-        if unknown:
-            self._floor = max(self._floor, *self.highest_ids.values()) + unknown * RESTORE_GAP
-            self._last_restore, self._is_floor_stored = restores[-1], False
+        """Each record has updated the indexes, so nothing is left to do."""
         yield
 
     def tick(self, key: str, now_ms: int) -> None:
@@ -180,8 +173,15 @@ class RegistryShard:
         """A request may still be reading it, so its memory goes with the last reference."""
         yield
 
+    def _present_floor(self) -> int:
+        """After a restore, it is higher than the stored one until the next write."""
+        if self._last_restore() <= self._known_restore:
+            return self._floor
+        return max(self._last_restore(), RESTORE_GAP + max(self._floor, *self.highest_ids.values()))
+
     def _counter(self, context: str) -> StateRecord:
-        restored = {"floor": self._floor, "restore": self._last_restore} if self._floor else {}
+        floor = self._present_floor()
+        restored = {"floor": floor, "restore": max(self._last_restore(), self._known_restore)} if floor else {}
         return records.counter_record(context, {"id": self.highest_ids[context], **restored})
 
     def _note_id(self, context: str, schema_id: Any) -> None:
@@ -235,8 +235,8 @@ class RegistryShard:
             self._remove([each for each in self.in_scope(subject) if each.is_deleted])
         else:
             self._note_id(split(subject)[0], value["id"])
-            if value.get("floor", 0) > self._floor:
-                self._floor, self._last_restore = int(value["floor"]), value["restore"]
+            self._floor = max(self._floor, int(value.get("floor", 0)))
+            self._known_restore = max(self._known_restore, int(value.get("restore", 0)))
 
     def in_scope(self, scope: str) -> list[Version]:
         """All versions of a subject, or of a context."""

@@ -105,8 +105,8 @@ class DeclaredSettings:
     schema_registry: bool = ours(
         Boolean(),
         False,
-        "Serve a schema registry with Confluent's API, on port 8081. It takes over the topic _schemas, and needs the "
-        "extra schema-registry. As a flag, it needs no value.",
+        "Serve a schema registry with Confluent's API, on port 8081. It takes over the topic _schemas. As a flag, it "
+        "needs no value.",
     )
     schema_registry_listen: Address | None = ours(  # noqa: RUF009
         AddressText(bare_port_host=LOOPBACK),

@@ -19,7 +19,7 @@ import click
 
 from walrusmq.cli import demo
 from walrusmq.cli.commands import Failed, command, json_option
-from walrusmq.cli.dev_addresses import FIRST_PORT, MAX_PORT, STEP, DevAddresses, choose_ports
+from walrusmq.cli.dev_addresses import FIRST_PORT, MAX_PORT, STEP, DevAddresses, choose_ports, registry_ports
 from walrusmq.cli.dev_node import POLL_S, DevNode, NodeEnded, NodeRemoved
 from walrusmq.cli.paths import TypedPath
 from walrusmq.cli.ready_file import JsonFile
@@ -43,6 +43,7 @@ PORT_HELP = (
     "ports in use are skipped."
 )
 READY_HELP = "A file that exists while all nodes are ready, with their addresses as JSON."
+REGISTRY_HELP = "Serve a schema registry on each node: on port 8081 or the next free ones."
 DEMO_HELP = "Show segments move, failover and repair: with small segments, traffic and a group. Keeps no data."
 
 
@@ -54,9 +55,16 @@ DEMO_HELP = "Show segments move, failover and repair: with small segments, traff
 @click.option("--port", type=click.IntRange(1, MAX_PORT), metavar="N", help=PORT_HELP)
 @click.option("--data-dir", type=TypedPath(), metavar="FOLDER", help=f"Default: {DEFAULT_FOLDER}.")
 @click.option("--ready-file", type=TypedPath(), metavar="FILE", help=READY_HELP)
+@click.option("--schema-registry", "has_registry", is_flag=True, help=REGISTRY_HELP)
 @json_option
 def dev(
-    is_demo: bool, count: int, port: int | None, data_dir: str | None, ready_file: str | None, as_json: bool
+    is_demo: bool,
+    has_registry: bool,
+    count: int,
+    port: int | None,
+    data_dir: str | None,
+    ready_file: str | None,
+    as_json: bool,
 ) -> int:
     """Run a cluster of several nodes on this machine.
 
@@ -85,6 +93,7 @@ def dev(
             nodes = _nodes(folder, count, addresses, port)
             for node in nodes if is_demo else ():
                 node.defaults |= demo.NODE_SETTINGS
+            _add_registry(nodes, is_asked=has_registry)
             notices = contextlib.redirect_stdout(sys.stderr if as_json else sys.stdout)
             with notices:
                 details = _start(nodes, addresses, port)
@@ -193,6 +202,14 @@ def _nodes(folder: Path, count: int, addresses: DevAddresses, port: int | None) 
     return [DevNode(folder / f"node-{node_id}", node_id, chosen[node_id]) for node_id in sorted(chosen)]
 
 
+def _add_registry(nodes: Sequence[DevNode], *, is_asked: bool) -> None:
+    """Give each node a port for the schema registry, if the flag or the environment turns that on."""
+    is_on = is_asked or os.environ.get("WALRUS_SCHEMA_REGISTRY", "").strip().lower() == "true"
+    ports = registry_ports()
+    for node in nodes:
+        node.set_registry_port(next(ports, 0) if is_on else None)
+
+
 def _ports_in(addresses: Iterable[dict[str, str]]) -> set[int]:
     return {int(address.rpartition(":")[2]) for each in addresses for address in each.values()}
 
@@ -246,4 +263,6 @@ def _announce(info: Sequence[dict[str, Any]], how_to_stop: str) -> None:
         say(f"node {each['node_id']} ready on {each['listen']} ({details})")
     bootstrap = ",".join(each["listen"] for each in info)
     say(how_to_stop)
+    if urls := [each["schema_registry_url"] for each in info if "schema_registry_url" in each]:
+        say(f"schema.registry.url={','.join(urls)}")
     say(f"bootstrap.servers={bootstrap}")

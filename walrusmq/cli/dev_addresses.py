@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterator
 from pathlib import Path
 
+from walrusmq.broker.settings.listeners import REGISTRY_PORT
 from walrusmq.broker.settings.value_types import AddressText
 from walrusmq.cli.commands import Failed
 from walrusmq.cli.ready_file import NODE_FIELDS
@@ -73,6 +74,11 @@ def choose_ports(first_port: int | None, taken: set[int]) -> Iterator[dict[str, 
         ports = range(port, port + len(NODE_FIELDS))
         if taken.isdisjoint(ports) and (first_port is not None or all(map(_is_free, ports))):
             yield {name: f"{LOOPBACK}:{each}" for name, each in zip(NODE_FIELDS, ports, strict=True)}
+
+
+def registry_ports() -> Iterator[int]:
+    """Free ports for the schema registry, from its usual one on."""
+    return filter(_is_free, range(REGISTRY_PORT, REGISTRY_PORT + 100))
 
 
 def _is_free(port: int) -> bool:

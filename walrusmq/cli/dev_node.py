@@ -39,6 +39,7 @@ class DevNode:
         self.defaults = {"allow.fewer.replicas": "true"}
         self.log = folder / "node.log"
         self._ready_file = folder / "ready.json"
+        self._registry_file = folder / "schema-registry.port"
         self._process: subprocess.Popen[bytes] | None = None
 
     def launch(self, join: str | None) -> None:
@@ -61,7 +62,17 @@ class DevNode:
             for name, value in self.defaults.items()
             if f"WALRUS_{name.upper().replace('.', '_')}" not in os.environ
         }
+        if self._registry_file.exists():
+            addresses["schema.registry.listen"] = self._registry_file.read_text()
         return {"data.dir": str(self.folder / "data"), "node.id": str(self.node_id), **addresses, **defaults}
+
+    def set_registry_port(self, port: int | None) -> None:
+        """Turn the schema registry on or off. It is kept in the folder, so that `command` finds it. Raises OSError."""
+        if port is None:
+            self._registry_file.unlink(missing_ok=True)
+        else:
+            self.folder.mkdir(parents=True, exist_ok=True)
+            self._registry_file.write_text(str(port))
 
     @property
     def command(self) -> str:

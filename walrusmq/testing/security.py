@@ -84,7 +84,11 @@ class Security:
             settings["authorizer"] = "standard"
         if any(name.startswith("authorizer") for name in settings):
             settings["super.users"] = _joined(";", OWN_PRINCIPAL, given.get("super.users"))
-        return {**self.certificates().settings(), **settings} if self._has_tls else settings
+        return (
+            {**self.certificates().settings(), "http.security.protocol": "SSL", **settings}
+            if self._has_tls
+            else settings
+        )
 
     async def set_up(self, node: Node, *, is_founder: bool) -> None:
         """Prepare a node that has just started. The founder adds the users and rules."""

@@ -42,6 +42,8 @@ OTHER_TEXTS = {
     "remote.storage.endpoint": "http://127.0.0.1:8333",
     "remote.snapshot.count": "3",
     "schema.registry.url": "http://127.0.0.1:8081",
+    "schema.registry": "true",
+    "schema.registry.listen": "0.0.0.0:8082",
     "restore": "s3://records/cluster",
     "log.remote.storage.enable": "false",
     "lease.margin.ms": "1000",

@@ -1,0 +1,68 @@
+"""Turning the registry on, and who gets in at its port."""
+
+import json
+import ssl
+
+import pytest
+from support.embedded import running_node
+from support.schema_registry import Rest, avro
+
+from walrusmq.broker.settings import Settings
+from walrusmq.broker.settings.sources import SettingError
+from walrusmq.cli import main
+from walrusmq.client import Acl
+from walrusmq.schemas import formats
+from walrusmq.testing import Broker
+
+
+def test_it_has_the_nodes_tls_logins_and_acls():
+    users = {"root": "secret-0", "alice": "secret-1", "bob": "secret-2"}
+    acls = [Acl.producer("alice", topic="orders"), Acl.allow("bob", "read", topic="orders")]
+    with Broker(users=users, tls=True, acls=acls, super_users="User:root") as broker:
+        url, tls = broker.schema_registry_url, ssl.create_default_context(cafile=broker.certificates.ca)
+        assert url.startswith("https://")
+        root, alice, bob = (Rest(url, f"{name}:{password}", tls) for name, password in users.items())
+        assert Rest(url, tls=tls).refusal("GET", "/subjects") == 401
+        secret = root.register("payroll-value", avro(name="Pay"))
+        own = alice.register("orders-value", avro())
+        assert bob.get(f"/schemas/ids/{own}")["schemaType"] == "AVRO"
+        assert bob.get("/subjects") == [each["subject"] for each in bob.get("/schemas")] == ["orders-value"]
+        assert bob.refusal("POST", "/subjects/orders-value/versions", avro("a")) == 40301
+        reference = {"schema": '"Pay"', "references": [{"name": "Pay", "subject": "payroll-value", "version": 1}]}
+        for request in [
+            ("GET", f"/schemas/ids/{secret}"),
+            ("GET", "/subjects/payroll-value/versions"),
+            ("GET", "/subjects/unknown-value/versions"),
+            ("POST", "/subjects/orders-key/versions", reference),
+            ("DELETE", "/subjects/orders-value"),
+            ("PUT", "/config/orders-value", {"compatibility": "NONE"}),
+            ("PUT", "/mode", {"mode": "READONLY"}),
+        ]:
+            assert alice.refusal(*request) == 40301, request
+
+
+def test_other_web_sites_and_long_bodies_are_refused_in_json(walrus):
+    rest, path = Rest(walrus.schema_registry_url), "/subjects/s/versions"
+    assert rest.refusal("GET", "/subjects", headers={"Host": "site.example", "Sec-Fetch-Site": "same-origin"}) == 403
+    assert rest.refusal("POST", path, avro(), {"Origin": "http://site.example", "Content-Type": "text/plain"}) == 415
+    assert rest.refusal("POST", path, headers={"Content-Length": "9999999"}) == 413
+    assert rest.send("GET", "/subjects", headers={"Host": "registry:8081"}) == (200, [])
+
+
+def test_it_is_off_unless_asked_for():
+    assert not Settings.load().schema_registry
+    on = Settings.load({"listen": "0.0.0.0:9092"}, {"WALRUS_SCHEMA_REGISTRY": "true"})
+    assert str(on.schema_registry_listen) == "0.0.0.0:8081"
+    assert Settings.load({"schema.registry.listen": "9000"}).schema_registry
+
+
+def test_the_flag_needs_no_value(capsys):
+    assert main(["config", "--schema-registry", "--json"]) == 0
+    assert "127.0.0.1:8081" in json.dumps(json.loads(capsys.readouterr().out))
+
+
+async def test_without_the_extra_the_start_says_what_to_install(tmp_path, monkeypatch):
+    monkeypatch.setattr(formats, "_is_installed", lambda _: False)
+    with pytest.raises(SettingError, match=r"pip install 'walrusmq\[schema-registry\]'"):
+        async with running_node(tmp_path, schema_registry_listen="127.0.0.1:0"):
+            pass

@@ -1,0 +1,121 @@
+"""What the registry keeps in ``_schemas``, and that no id is given out twice."""
+
+import asyncio
+import json
+import shutil
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from support.embedded import running_node
+from support.schema_registry import Rest, avro
+
+from walrusmq.client import Admin, Producer
+from walrusmq.client.errors import BrokerError
+from walrusmq.testing import Broker, Cluster
+
+
+def test_records_have_confluents_format(walrus):
+    rest = Rest(walrus.schema_registry_url)
+    rest.register("s", {"schema": '"int"'})
+    rest.ok("PUT", "/config", {"compatibility": "FULL"})
+    assert [(each.key, json.loads(each.value)) for each in walrus.records("_schemas")] == [
+        (
+            b'{"keytype":"SCHEMA","subject":"s","version":1,"magic":1}',
+            {"subject": "s", "version": 1, "id": 1, "schema": '"int"', "deleted": False},
+        ),
+        (b'{"keytype":"CONFIG","subject":null,"magic":0}', {"compatibilityLevel": "FULL"}),
+    ]
+
+
+def test_no_id_is_reused_after_compaction_and_a_restart(walrus):
+    rest = Rest(walrus.schema_registry_url)
+    assert [rest.register(name, avro(name)) for name in ("kept", "hidden", "gone")] == [1, 2, 3]
+    rest.ok("DELETE", "/subjects/hidden")
+    rest.purge("gone")
+    walrus.compact()
+    assert not any(each.value and b'"gone"' in each.key for each in walrus.records("_schemas"))
+    walrus.restart()
+    assert rest.get("/subjects") == ["kept"]
+    assert rest.get("/subjects?deleted=true") == ["hidden", "kept"]
+    assert rest.register("new", avro()) == 4
+
+
+def test_concurrent_writers_get_distinct_ids(walrus):
+    rest = Rest(walrus.schema_registry_url)
+    with ThreadPoolExecutor(8) as pool:
+        ids = list(pool.map(lambda n: rest.register("s", avro(f"f{n // 2}")), range(32)))
+    assert ids[::2] == ids[1::2]
+    assert sorted(ids[::2]) == rest.get("/subjects/s/versions") == list(range(1, 17))
+
+
+@pytest.mark.slow
+def test_any_node_answers_also_after_the_leader_has_died():
+    with Cluster() as cluster:
+        nodes = {broker: Rest(broker.schema_registry_url) for broker in cluster.brokers}
+        for number, writer in enumerate(nodes.values(), 1):
+            assert writer.register("s", avro(f"f{number}")) == number
+            assert [each.get("/subjects/s/versions/latest")["id"] for each in nodes.values()] == [number] * 3
+        leader = cluster.leader("_schemas")
+        leader.kill()
+        del nodes[leader]
+        assert [each.register("s", avro(f"g{n}")) for n, each in enumerate(nodes.values())] == [4, 5]
+
+
+async def test_a_restore_skips_the_ids_that_the_backup_lacks(tmp_path):
+    async def register(folder, name):
+        async with running_node(tmp_path / folder, schema_registry_listen="127.0.0.1:0") as node:
+            return await asyncio.to_thread(Rest(node.registry.port.url).register, name, avro(name))
+
+    assert await register("original", "a") == 1
+    shutil.copytree(tmp_path / "original", tmp_path / "backup")
+    assert await register("original", "b") == 2
+    after = await register("backup", "c")
+    assert after > 100_000
+    assert [await register("backup", name) for name in "ad"] == [1, after + 1]
+
+
+def schema(subject, schema_id, text='"int"', **key):
+    value = {"subject": subject, "version": 1, "id": schema_id, "schema": text, "deleted": False}
+    return json.dumps({"subject": subject, "version": 1, "magic": 1, "keytype": "SCHEMA", **key}), json.dumps(value)
+
+
+async def test_the_topic_of_another_registry_is_taken_over():
+    records = [
+        schema("confluent", 1, '{"type": "string"}'),
+        schema("redpanda", 2, seq=1, node=0),
+        schema("lost-a-race", 2, '"long"', seq=1, node=1),
+        schema("karapace", 8, '"float"'),
+        (schema("karapace", 8)[0], ""),
+        schema("reordered", 9, '"bytes"'),
+        ('{"keytype":"SCHEMA","subject":"reordered","version":1,"magic":1}', None),
+        ('{"keytype":"NOOP","magic":0}', None),
+        ('{"keytype":"CONFIG","magic":0}', '{"compatibilityLevel":"FULL"}'),
+        ("not JSON", "nor this"),
+    ]
+    async with Broker() as broker, Producer(broker.bootstrap_servers) as producer:
+        broker.create_topic("_schemas", partitions=1, cleanup_policy="compact")
+        for key, value in records:
+            await producer.send_and_wait("_schemas", None if value is None else value.encode(), key=key.encode())
+        rest = Rest(broker.schema_registry_url)
+        assert rest.get("/subjects") == ["confluent", "redpanda"]
+        assert rest.get("/config") == {"compatibilityLevel": "FULL"}
+        assert rest.register("confluent", {"schema": '"string"'}) == 1
+        assert rest.register("new", avro()) == 10
+        rest.purge("redpanda")
+        assert (records[1][0].encode(), None) in [(each.key, each.value) for each in broker.records("_schemas")]
+
+        with pytest.raises(BrokerError, match="INVALID_TOPIC"):
+            await producer.send_and_wait("_schemas", b"{}", key=b"{}")
+        async with Admin(broker.bootstrap_servers) as admin:
+            with pytest.raises(BrokerError, match="belongs to the schema registry"):
+                await admin.delete_topic("_schemas")
+
+
+@pytest.mark.parametrize(
+    ("configs", "advice"), [({"partitions": 2}, "needs one"), ({"partitions": 1}, "cleanup.policy=compact")]
+)
+def test_an_unfit_topic_is_explained(walrus, configs, advice):
+    walrus.create_topic("_schemas", **configs)
+    status, answer = Rest(walrus.schema_registry_url).send("GET", "/subjects")
+    assert status == 500
+    assert advice in answer["message"]
