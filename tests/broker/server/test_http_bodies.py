@@ -1,6 +1,8 @@
 """The HTTP server reads a request's body on demand, within limits."""
 
 import asyncio
+import random
+import re
 
 import pytest
 
@@ -76,3 +78,29 @@ def test_a_client_that_asks_is_told_to_continue():
 def test_a_body_that_never_comes_times_out(monkeypatch):
     monkeypatch.setattr(http, "BODY_TIMEOUT_S", 0.01)
     assert answer_to(POST + b"Content-Length: 1\r\n\r\n", ends=False).startswith(b"HTTP/1.1 408")
+
+
+def test_a_damaged_chunked_body_is_read_as_the_grammar_says_or_refused():
+    chance = random.Random(1)
+    for _ in range(200):
+        body = bytearray(b"3;a=b\r\n012\r\n02\r\n34\r\n0\r\nTrailer: x\r\n\r\n")
+        at = chance.randrange(len(body))
+        body[at : at + chance.randrange(2)] = chance.choice([b"", b"\r", b"\n", b" ", b"0", b"f", b"-", b";", b"\0"])
+        answer, wanted = answer_to(CHUNKED + body), unchunked(bytes(body))
+        if wanted is None:
+            assert answer.startswith((b"HTTP/1.1 400", b"HTTP/1.1 413")), body
+        else:
+            assert b"\r\n\r\n<%s>" % wanted in answer, body
+
+
+def unchunked(body):
+    """None unless it follows RFC 9112, 7.1."""
+    data = b""
+    while line := re.match(rb"([0-9a-fA-F]+)([ \t]*;[\t -~]*)?\r\n", body):
+        size, body = int(line[1], 16), body[line.end() :]
+        if not size:
+            return data if re.match(rb"([\w-]+:[\t -~]*\r\n)*\r\n", body) else None
+        if body[size : size + 2] != b"\r\n":
+            return None
+        data, body = data + body[:size], body[size + 2 :]
+    return None
