@@ -264,8 +264,8 @@ class Membership:
         return False
 
     async def _ask(self, address: Address | None) -> JoinClusterResponse:
-        """Send the request to an address. Without one, handle it locally: this node may be the controller."""
-        if address is None:
+        """Send the request to an address. This node may be the controller: None or its own address need no call."""
+        if address is None or address == self._transport.identity.reached_at:
             return await self._admit(self._request())
         response: JoinClusterResponse = await self._transport.ask(address, self._request(), CALL_TIMEOUT_MS)
         return response

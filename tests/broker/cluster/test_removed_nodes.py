@@ -20,6 +20,7 @@ from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest
 from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest
+from walrusmq.runtime.address import Address
 
 
 async def test_the_controller_finishes_a_removal_that_its_predecessor_started(tmp_path: Path) -> None:
@@ -199,3 +200,13 @@ async def test_a_removal_eventually_times_out(
         outcome = await node.cluster.remove_node(9)
         assert outcome.code == always.code
         assert told in outcome.message
+
+
+async def test_a_node_that_is_sent_to_its_own_address_does_not_take_itself_for_a_twin(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Another node may name it as the controller, and its ``join`` may list all nodes."""
+    async with three_nodes(tmp_path) as (one, _, _):
+        response = await one.cluster._multi_node.membership._ask(Address(*one.internal_address))
+        assert response.cluster_id == one.cluster_id
+        assert "another node uses its id" not in caplog.text
