@@ -7,6 +7,7 @@
 - `keys` finds keys whose tombstones the source has removed before they could be copied.
 - `marks` say which source offset each copied record had. `journal` keeps them in a topic of the target.
 - `groups` translates committed offsets.
+- `schemas` copies a schema registry, with its ids.
 - `progress` tells the user.
 
 It uses no transactions. Most consumers read aborted records too, so they would see some twice after an interruption.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from typing import TYPE_CHECKING
 
 import click
@@ -19,6 +20,7 @@ EXAMPLES = """
     walrusmq copy orders --from kafka:9092             # into the cluster on this machine
     walrusmq copy --all --from kafka:9092 --follow     # keep up until Ctrl-C
     walrusmq copy orders --to kafka:9093 --to-command-config client.properties
+    walrusmq copy --from-registry http://registry:8081 --to-registry http://localhost:8081
 """
 MAX_REPLICAS = 2**15 - 1
 
@@ -40,6 +42,8 @@ MAX_REPLICAS = 2**15 - 1
     metavar="N",
     help="The replication factor of new topics. Default: the target's.",
 )
+@click.option("--from-registry", metavar="URL,...", help="Copy this schema registry too. May have NAME:PASSWORD@.")
+@click.option("--to-registry", metavar="URL,...", help="The schema registry that gets the schemas, with their ids.")
 @json_option
 async def copy(
     topics: tuple[str, ...],
@@ -48,6 +52,8 @@ async def copy(
     groups: tuple[str, ...],
     no_groups: bool,
     replicas: int | None,
+    from_registry: str | None,
+    to_registry: str | None,
     as_json: bool,
 ) -> int:
     """Copy topics and their groups from one cluster to another.
@@ -58,26 +64,41 @@ async def copy(
     """
     from walrusmq.cli.transfer.passes import Transfer
     from walrusmq.cli.transfer.progress import CopyProgress
+    from walrusmq.cli.transfer.schemas import SCHEMAS_TOPIC, SchemaCopy
     from walrusmq.cli.transfer.sides import Side
     from walrusmq.client.admin import CLUSTER_DEFAULT
 
+    progress = CopyProgress()
+    schemas = SchemaCopy.between(from_registry, to_registry, progress)
+    if schemas and not (topics or is_all or follow or groups):
+        await schemas.run()
+        show_result(as_json, {"schemas": schemas.copied, "notes": list(progress.notes)}, schemas.summary())
+        return FAILED if progress.has_failed else 0
+    if schemas and SCHEMAS_TOPIC in topics:
+        raise click.UsageError(f"copy either the topic {SCHEMAS_TOPIC} or --from-registry, not both")
     if bool(topics) == is_all:
         raise click.UsageError("name the topics to copy, or add --all" if not topics else "--all takes no topics")
     if groups and no_groups:
         raise click.UsageError("--group and --no-groups contradict each other")
     source_servers, target_servers = _servers()
-    source, target, progress = (
-        Side("source", "from", source_servers),
-        Side("target", "to", target_servers),
-        CopyProgress(),
-    )
+    source, target = Side("source", "from", source_servers), Side("target", "to", target_servers)
     names = () if no_groups else set(groups) or None
     transfer = Transfer(source, target, topics, names, replicas or CLUSTER_DEFAULT, progress)
     try:
+        if schemas:  # first, so that no record arrives whose id means another schema on the target
+            transfer.left_out.add(SCHEMAS_TOPIC)
+            await schemas.run()
         await transfer.start()
         if follow:
             await _follow(transfer, progress)
         is_equal = await transfer.finish()
+        if schemas:  # again, for those that the last records name
+            await schemas.run()
+    except Failed as failure:
+        if schemas or not re.search(rf"(?<![\w.-]){SCHEMAS_TOPIC}\b", failure.message):
+            raise
+        advice = "If the target's schema registry is on, use --from-registry and --to-registry instead"
+        raise Failed(f"{failure.message.rstrip('.')}. {advice}") from failure
     except asyncio.CancelledError:
         progress.say(f"interrupted after {count(progress.records.total(), 'record')}. Run it again to go on")
         raise
@@ -90,9 +111,12 @@ async def copy(
         "groups": sorted(transfer.groups.copied.keys() - left_out.keys()),
         "groups_left_out": left_out,
         "notes": list(progress.notes),
+        **({"schemas": schemas.copied} if schemas else {}),
     }
+    if schemas and not as_json:
+        progress.say(schemas.summary())
     show_result(as_json, result, transfer.summary())
-    return 0 if is_equal else FAILED
+    return 0 if is_equal and not progress.has_failed else FAILED
 
 
 def _servers() -> tuple[str, str]:

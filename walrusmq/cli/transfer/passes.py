@@ -48,6 +48,8 @@ class Transfer:
         progress: CopyProgress,
     ) -> None:
         self.topics: dict[str, TopicPair] = {}
+        self.left_out = {journal.TOPIC}
+        """The topics that a copy of all doesn't take."""
         self._source = source
         self._target = target
         self._names = topics
@@ -205,7 +207,7 @@ class Transfer:
         for each in topics:
             if self._names and (each.is_internal or each.name == journal.TOPIC):
                 raise Failed(f"{each.name} belongs to its cluster, and can't be copied")
-        return {each.name: each for each in topics if each.name != journal.TOPIC}
+        return {each.name: each for each in topics if each.name not in self.left_out}
 
     async def _target_topics(self) -> dict[str, TopicDescription]:
         return {each.name: each for each in await self._target.call(self._target.describe_topics())}
