@@ -65,6 +65,7 @@ TOOLS = {
     "node": ("node", "npm"),
     "old_python": (),
     "queues": ("java", "javac", "mvn", "go"),
+    "schemas": ("node", "npm"),
     "tools": ("java", "javac", "mvn"),
 }
 
