@@ -38,8 +38,9 @@ class LocalNode:
         self._settings = settings
         self._process: subprocess.Popen[bytes]
 
-    def start(self) -> float:
-        """Start the process, and return the seconds until it was ready."""
+    def start(self, settings: dict[str, str] | None = None) -> float:
+        """Start the process, with these further settings from now on. Returns the seconds until it was ready."""
+        self._settings |= settings or {}
         began = time.perf_counter()
         ready = self.folder / "ready"
         ready.unlink(missing_ok=True)

@@ -12,17 +12,26 @@ import statistics
 import subprocess
 import sys
 import time
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Iterable
+from functools import partial
 from http.client import HTTPConnection
 from typing import Any
 
-from benchmarks.local_cluster import LocalNode, local_cluster
+from confluent_kafka.cimpl import NewTopic, Producer
+
+from benchmarks.local_cluster import NODES, LocalNode, local_cluster
 from benchmarks.target import PATIENCE_S
+from walrusmq.broker.registry.content import Content
+from walrusmq.broker.registry.records import schema_record
 from walrusmq.client import Admin
 
 FEW, MANY = 100, 10_000
 LOOK_UPS = 300
-WRITERS = 8
+REGISTRATIONS = 30
+BATCH_RECORDS = 20
+TOPIC = "_schemas"
+SETTLING_S = 3.0
+"""The time for restarted nodes to get their copies back."""
 RETRY_S = 0.01
 FIRST_USES = 3
 FIRST_USE = """
@@ -46,7 +55,8 @@ class Refused(Exception):
 def schema(number: int) -> str:
     """A request's body with an Avro record of ten fields."""
     fields = [{"name": f"field{each}", "type": "string"} for each in range(10)]
-    return json.dumps({"schema": json.dumps({"type": "record", "name": f"Record{number}", "fields": fields})})
+    record = {"type": "record", "name": f"Record{number}", "fields": fields}
+    return json.dumps({"schema": json.dumps(record, separators=(",", ":"))})
 
 
 def connected(node: LocalNode) -> contextlib.closing[HTTPConnection]:
@@ -64,30 +74,41 @@ def ask(connection: HTTPConnection, path: str, body: str | None = None) -> Any:
     return answer
 
 
-def register(node: LocalNode, numbers: range) -> list[int]:
-    """Register a schema for each number, in a subject of its own. Returns the ids."""
+def register(connection: HTTPConnection, number: int) -> None:
+    """Register a schema in a subject of its own. Raises Refused."""
+    ask(connection, f"/subjects/s{number}/versions", schema(number))
+
+
+def fill(node: LocalNode, count: int) -> None:
+    """Store schemas in the registry's format while it is off. Registering them would take a minute."""
+    node.create([NewTopic(TOPIC, 1, NODES, config={"cleanup.policy": "compact"})])
+    producer = Producer({"bootstrap.servers": node.target.bootstrap, "batch.num.messages": BATCH_RECORDS})
+    for number in range(1, count + 1):
+        content = Content.of(json.loads(schema(number)))
+        record = schema_record(f"s{number}", 1, number, content.guid(), content)
+        producer.produce(TOPIC, record.value, record.key)
+    if producer.flush(PATIENCE_S):
+        raise RuntimeError("the schemas weren't stored in time")
+
+
+def median_ms(work: Callable[[int], object], numbers: Iterable[int]) -> str:
+    """The median time of the work for one number."""
+    times_s = []
+    for number in numbers:
+        began = time.perf_counter()
+        work(number)
+        times_s.append(time.perf_counter() - began)
+    return f"{statistics.median(times_s) * 1000:.2f} ms"
+
+
+def requests(node: LocalNode, count: int) -> str:
+    """The times to find one of ``count`` schemas, and to register a further one."""
+    numbers = random.Random(0).choices(range(1, count + 1), k=LOOK_UPS)
     with connected(node) as connection:
-        return [ask(connection, f"/subjects/s{each}/versions", schema(each))["id"] for each in numbers]
-
-
-def fill(node: LocalNode, numbers: range) -> list[int]:
-    """The same, on several connections."""
-    with ThreadPoolExecutor(WRITERS) as threads:
-        parts = threads.map(lambda first: register(node, numbers[first::WRITERS]), range(WRITERS))
-        return [each for part in parts for each in part]
-
-
-def look_up_ms(node: LocalNode, ids: list[int]) -> tuple[float, float]:
-    """The median times to find a random schema by its id, and by its text."""
-    chance, by_id, by_text = random.Random(0), [], []
-    with connected(node) as connection:
-        for number in chance.choices(range(len(ids)), k=LOOK_UPS):
-            body, began = schema(number), time.perf_counter()
-            ask(connection, f"/schemas/ids/{ids[number]}")
-            by_id.append((between := time.perf_counter()) - began)
-            ask(connection, f"/subjects/s{number}", body)
-            by_text.append(time.perf_counter() - between)
-    return statistics.median(by_id) * 1000, statistics.median(by_text) * 1000
+        by_id = median_ms(lambda number: ask(connection, f"/schemas/ids/{number}"), numbers)
+        by_text = median_ms(lambda number: ask(connection, f"/subjects/s{number}", schema(number)), numbers)
+        new = median_ms(partial(register, connection), range(count + 1, count + 1 + REGISTRATIONS))
+    return f"by id {by_id}, by text {by_text}, registering {new}"
 
 
 def failover_s(leader: LocalNode, other: LocalNode, number: int) -> float:
@@ -95,8 +116,8 @@ def failover_s(leader: LocalNode, other: LocalNode, number: int) -> float:
     began = time.perf_counter()
     with leader.failing(getattr(signal, "SIGKILL", signal.SIGTERM)):
         while time.perf_counter() < began + PATIENCE_S:
-            with contextlib.suppress(Refused):
-                register(other, range(number, number + 1))
+            with contextlib.suppress(Refused), connected(other) as connection:
+                register(connection, number)
                 return time.perf_counter() - began
             time.sleep(RETRY_S)
     raise RuntimeError("no node has taken over")
@@ -105,7 +126,7 @@ def failover_s(leader: LocalNode, other: LocalNode, number: int) -> float:
 async def leader_of(nodes: list[LocalNode]) -> LocalNode:
     """The node that leads ``_schemas``."""
     async with Admin(nodes[0].target.bootstrap) as admin:
-        return nodes[(await admin.describe_topics("_schemas"))[0].partitions[0].leader - 1]
+        return nodes[(await admin.describe_topics(TOPIC))[0].partitions[0].leader - 1]
 
 
 def first_use_s() -> float:
@@ -114,21 +135,25 @@ def first_use_s() -> float:
     return statistics.median(float(subprocess.check_output(command)) for _ in range(FIRST_USES))
 
 
+def measure(count: int) -> str:
+    """Ask a node that doesn't lead the topic, in a new cluster with so many schemas."""
+    with local_cluster() as nodes:
+        fill(nodes[0], count)
+        for node in nodes:
+            node.stop()
+            node.start({"schema.registry": "true", "schema.registry.listen": "127.0.0.1:0"})
+        time.sleep(SETTLING_S)
+        leader = asyncio.run(leader_of(nodes))
+        other = next(each for each in nodes if each is not leader)
+        return f"{requests(other, count)}, failover {failover_s(leader, other, 0):.2f} s"
+
+
 def main() -> None:
     """Measure, and print a line for each figure."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.schema_registry", description=__doc__)
     parser.add_argument("--schemas", type=int, default=MANY, help="how many are many (default: %(default)s)")
-    many = max(FEW, parser.parse_args().schemas)
-    with local_cluster(settings={"schema.registry": "true", "schema.registry.listen": "127.0.0.1:0"}) as nodes:
-        ids = register(nodes[0], range(1))
-        for size in (FEW, many):
-            ids += fill(asyncio.run(leader_of(nodes)), range(len(ids), size))
-            leader = asyncio.run(leader_of(nodes))
-            other = next(each for each in nodes if each is not leader)
-            for name, node in (("the leader", leader), ("another node", other)):
-                by_id, by_text = look_up_ms(node, ids)
-                print(f"{size:,} schemas, at {name}: {by_id:.2f} ms by id, {by_text:.2f} ms by text", flush=True)
-        print(f"failover with {many:,} schemas: {failover_s(leader, other, many):.2f} s", flush=True)
+    for count in (FEW, max(1, parser.parse_args().schemas)):
+        print(f"{count:,} schemas: {measure(count)}", flush=True)
     print(f"first use in a test: {first_use_s():.2f} s")
 
 
