@@ -62,7 +62,7 @@ class SchemaRegistry:
         password: str | None = None,
         token: str | Callable[[], str] | None = None,
         ssl_context: ssl.SSLContext | None = None,
-        request_timeout_ms: int = 10_000,
+        request_timeout_ms: int = 30_000,
     ) -> None:
         self._http = RegistryHttp(
             urls,

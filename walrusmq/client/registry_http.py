@@ -64,7 +64,7 @@ class RegistryHttp:
         password: str | None = None,
         token: str | Callable[[], str] | None = None,
         ssl_context: ssl.SSLContext | None = None,
-        request_timeout_ms: int = 10_000,
+        request_timeout_ms: int = 30_000,
     ) -> None:
         check_positive(request_timeout_ms=request_timeout_ms)
         if (username is None) != (password is None) or (token is not None and username is not None):
