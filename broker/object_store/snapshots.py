@@ -20,7 +20,7 @@ from walrusmq.broker.metadata.commands import RolloverReason
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.snapshot import UnreadableSnapshot
 from walrusmq.broker.metadata.store_claim import is_in_folder
-from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, SCHEMAS_TOPIC
 from walrusmq.broker.object_store.bucket import Bucket, ObjectArchived, ObjectMissing, StoreError
 from walrusmq.broker.object_store.lineage import Description, decode_origins
 from walrusmq.broker.object_store.objects import DamagedObject
@@ -208,14 +208,19 @@ class Snapshots:
         return name
 
     async def _seal_offsets(self) -> None:
-        topic = self._image.topics_by_name.get(OFFSETS_TOPIC)
-        if topic is None or not self._log_config(topic).is_stored:
+        for name in (OFFSETS_TOPIC, SCHEMAS_TOPIC):
+            await self._seal_state(name)
+
+    async def _seal_state(self, name: str) -> None:
+        """A coordinator's topic is sealed for each snapshot, and not by ``remote.storage.seal.ms``."""
+        topic = self._image.topics_by_name.get(name)
+        if topic is None or not ((config := self._log_config(topic)).is_stored and config.is_reserved):
             return
         for some in batches(range(len(topic.partitions)), SEALS_AT_ONCE):
             seals = [self._rollovers.roll_over(topic.id, index, reason=RolloverReason.AGE) for index in some]
             for index, error in zip(some, await asyncio.gather(*seals, return_exceptions=True), strict=True):
                 if isinstance(error, KafkaError):
-                    logger.warning("the snapshot lacks the latest commits in %s-%d: %s", OFFSETS_TOPIC, index, error)
+                    logger.warning("the snapshot lacks the latest commits in %s-%d: %s", name, index, error)
                 elif error is not None:
                     raise error
 

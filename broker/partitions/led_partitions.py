@@ -452,6 +452,9 @@ class LedPartitions:
         configs = configs_in_effect(topic.name, topic.configs, self._settings)
         if topic.name == SCHEMAS_TOPIC and self.is_reserved(topic.name):
             configs = {**configs, "cleanup.policy": "compact"}  # retention would delete schemas
+            if self._settings.remote_storage_url and self._settings.remote_storage_seal_ms:
+                # the node that takes the snapshots seals it only if it runs the registry too
+                configs = {"segment.ms": str(self._settings.remote_storage_seal_ms), **configs}
         own = self.is_reserved(topic.name), frozenset(configs.items())
         config = self._configs.get(own)
         if config is None:

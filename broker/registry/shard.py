@@ -138,7 +138,7 @@ class RegistryShard:
     def replay(self, record: StateRecord, offset: int, producer_id: int) -> None:
         """Apply a record. Raises UnknownRecord, and changes nothing then but the highest id."""
         key = records.decoded(record.key)
-        kind, subject, number = key.get("keytype"), key.get("subject") or GLOBAL, key.get("version")
+        kind, subject, number = str(key.get("keytype")), key.get("subject") or GLOBAL, key.get("version")
         if not isinstance(subject, str) or (kind == SCHEMA and not is_number(number)):
             raise UnknownRecord("its key has no valid subject or version")
         is_counter = kind == NOOP and split(subject)[1] == COUNTER

@@ -55,6 +55,8 @@ class Settings(Protocol):
     advertised_by_others: dict[str, Address | None]
     gateway_listen: Address | None
     gateway_security_protocol: str | None
+    schema_registry: bool
+    schema_registry_listen: Address | None
     of_listeners: dict[str, dict[str, Any]]
     sources: dict[str, Source]
     given_as: dict[str, str]

@@ -2,6 +2,8 @@
 
 import json
 import ssl
+import subprocess
+import sys
 
 import pytest
 from support.embedded import running_node
@@ -54,6 +56,15 @@ def test_it_is_off_unless_asked_for():
     on = Settings.load({"listen": "0.0.0.0:9092"}, {"WALRUS_SCHEMA_REGISTRY": "true"})
     assert str(on.schema_registry_listen) == "0.0.0.0:8081"
     assert Settings.load({"schema.registry.listen": "9000"}).schema_registry
+
+
+def test_a_node_without_it_imports_none_of_it():
+    program = (
+        "import sys; from walrusmq.testing import Broker\n"
+        "with Broker() as broker: broker.reset()\n"
+        "print([name for name in sys.modules if name.startswith('walrusmq.broker.registry')])"
+    )
+    assert subprocess.run([sys.executable, "-c", program], capture_output=True, check=True).stdout.strip() == b"[]"
 
 
 def test_the_flag_needs_no_value(capsys):

@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from support.embedded import running_node
+from support.restores import next_snapshot, old_node, restored_node
 from support.schema_registry import Rest, avro
 
 from walrusmq.client import Admin, Producer
@@ -72,6 +73,26 @@ async def test_a_restore_skips_the_ids_that_the_backup_lacks(tmp_path):
     after = await register("backup", "c")
     assert after > 100_000
     assert [await register("backup", name) for name in "ad"] == [1, after + 1]
+
+
+async def test_schemas_come_back_from_the_object_store(tmp_path):
+    async with old_node(tmp_path, schema_registry_listen="127.0.0.1:0") as node:
+        assert await asyncio.to_thread(Rest(node.registry.port.url).register, "s", avro()) == 1
+        await next_snapshot(node)
+    async with restored_node(tmp_path, schema_registry_listen="127.0.0.1:0") as node:
+        rest = Rest(node.registry.port.url)
+        assert await asyncio.to_thread(rest.register, "s", avro()) == 1
+        assert await asyncio.to_thread(rest.register, "s", avro("a")) > 100_000
+
+
+@pytest.mark.slow
+def test_a_leader_without_the_registry_answers_for_a_node_that_has_it():
+    with Cluster() as cluster:
+        cluster.create_topic("_schemas", partitions=1, cleanup_policy="compact")
+        leader = cluster.leader("_schemas")
+        rest = Rest(next(each for each in cluster.brokers if each is not leader)._host.registry_url())
+        assert rest.register("s", avro()) == 1
+        assert leader._host.node.registry.port is None
 
 
 def schema(subject, schema_id, text='"int"', **key):
