@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-import uuid
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
@@ -45,6 +44,8 @@ class Content(NamedTuple):
         schema_type, text = fields.get("schemaType") or "AVRO", fields.get("schema") or ""
         if not isinstance(schema_type, str) or not isinstance(text, str):
             raise Refused(Code.INVALID_SCHEMA, "Invalid schema: schema and schemaType must be strings.")
+        if not (fields.get("references") or "metadata" in fields or "ruleSet" in fields):
+            return cls(schema_type, text)
         metadata, rules = checked_metadata(fields.get("metadata")), checked_rules(fields.get("ruleSet"))
         return cls(schema_type, text, _references(fields.get("references") or []), packed(metadata), packed(rules))
 
@@ -74,12 +75,17 @@ class Content(NamedTuple):
         digest = hashlib.md5(self.text.encode(), usedforsecurity=False)
         for name, subject, version in self.references:
             digest.update(name.encode() + subject.encode() + version.to_bytes(4, "big", signed=True))
+        if self.metadata or self.rules:
+            digest.update(self._annotations().encode())
+        text = digest.hexdigest()  # a load does this for each schema, and `uuid` would take longer than the digest
+        return f"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}"
+
+    def _annotations(self) -> str:
         metadata, rules = unpacked(self.metadata), unpacked(self.rules)
         parts = [metadata.get(name) for name in ("tags", "properties", "sensitive")]
         for rule in (rule for name in _RULE_LISTS for rule in rules.get(name, ())):
             parts += [*map(rule.get, _RULE_FIELDS), "\1" if rule.get("disabled") else "\0"]
-        digest.update("".join(_strings(parts)).encode())
-        return str(uuid.UUID(bytes=digest.digest()))
+        return "".join(_strings(parts))
 
 
 def packed(value: Json) -> str:

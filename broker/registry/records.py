@@ -57,7 +57,7 @@ def counter_record(context: str, fields: Json) -> StateRecord:
 def decoded(data: bytes) -> Json:
     """A key or a value. Raises UnknownRecord."""
     try:
-        fields = json.loads(data)
+        fields = json.loads(data.decode())
     except (ValueError, RecursionError):
         fields = None
     if not isinstance(fields, dict):

@@ -205,7 +205,8 @@ class RegistryShard:
         if old is not None and (old.id, old.guid, old.content) == (new.id, guid, content):
             old.is_deleted = new.is_deleted
             return
-        self._remove([old] if old else [])
+        if old is not None:
+            self._remove([old])
         versions = self.subjects.setdefault(subject, {})
         is_in_order = number > next(reversed(versions), 0)
         versions[number] = new
@@ -253,12 +254,15 @@ class RegistryShard:
             self.version_count -= 1
 
     def _places(self, version: Version) -> list[tuple[dict[Any, Versions], Any]]:
-        return [
-            (self.by_id, (version.context, version.id)),
-            (self.by_content, (version.context, version.content)),
+        context = version.context
+        places: list[tuple[dict[Any, Versions], Any]] = [
+            (self.by_id, (context, version.id)),
+            (self.by_content, (context, version.content)),
             (self.by_guid, version.guid),
-            *((self.referrers, target) for target in dict.fromkeys(version.targets)),
         ]
+        if version.content.references:
+            places += [(self.referrers, target) for target in dict.fromkeys(version.targets)]
+        return places
 
 
 def _scopes(subject: str) -> list[str]:

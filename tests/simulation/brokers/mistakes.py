@@ -426,7 +426,7 @@ REGISTRY = (
         "an id is answered before it is stored",
         scenarios.the_registrys_leader_is_cut_off_and_loses_power,
         registry.KEPT,
-        (Edit("broker.registry.coordinator:Registry._store", "await self._settled()", "return"),),
+        (Edit("broker.registry.coordinator:Registry._store", "await self._has_settled.wait()", "return"),),
     ),
 )
 
