@@ -138,7 +138,7 @@ def refuse_shared_addresses(settings: Settings) -> None:
     """Raise SettingError if two ports have the same address."""
     addresses = [(each.setting, each.address) for each in settings.client_listeners]
     addresses += [(name, settings.value(name)) for name in ("http.listen", "gateway.listen")]
-    addresses += [("schema.registry.listen", settings.schema_registry_listen)] * settings.schema_registry
+    addresses += [(name, settings.value(name)) for name in ("schema.registry.listen",) if settings.schema_registry]
     owners: dict[Address, str] = {}
     for name, address in addresses:
         if address is not None and address.port and address in owners:
