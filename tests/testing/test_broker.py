@@ -127,6 +127,7 @@ def test_long_polls_time_out_while_time_is_frozen() -> None:
     assert message.error().code() == KafkaError._PARTITION_EOF
 
 
+@pytest.mark.posix("the holder of a port is found in /proc")
 def test_a_given_port_is_used_and_a_port_in_use_is_reported() -> None:
     port = free_port()
     with (

@@ -70,7 +70,7 @@ if sys.platform == "win32":  # elsewhere this module is empty
 
     def strerror(code: int, /) -> str:
         """The text for a socket's error, which ``os.strerror`` doesn't know."""
-        return ctypes.FormatError(code)
+        return "Address already in use" if code == errno.EADDRINUSE else ctypes.FormatError(code)
 
     def write(socket_fd: int, data: bytes, /) -> int:
         """Send on a non-blocking socket, which is no file here."""
@@ -82,8 +82,10 @@ if sys.platform == "win32":  # elsewhere this module is empty
             borrowed.detach()
 
     def set_lock(fd: int, *, is_locked: bool) -> None:
-        os.lseek(fd, LOCKED_POSITION, os.SEEK_SET)
-        msvcrt.locking(fd, msvcrt.LK_NBLCK if is_locked else msvcrt.LK_UNLCK, 1)
+        """Not by ``msvcrt.locking``, whose error has no number under Wine."""
+        call = _kernel.LockFile if is_locked else _kernel.UnlockFile
+        if not call(HANDLE(msvcrt.get_osfhandle(fd)), LOCKED_POSITION, 0, 1, 0):
+            raise ctypes.WinError(ctypes.get_last_error())
 
     _ticks_per_s = ctypes.c_int64()
     _kernel.QueryPerformanceFrequency(ctypes.byref(_ticks_per_s))

@@ -197,6 +197,7 @@ def test_a_second_process_is_locked_out_and_told_the_holders_pid(tmp_path: Path)
     assert opened(tmp_path).node_id == 1
 
 
+@pytest.mark.posix("it counts descriptors")
 def test_closing_releases_every_descriptor_even_after_an_error(tmp_path: Path) -> None:
     opened(tmp_path, 7, CLUSTER_ID)
     before = os.listdir("/dev/fd")
@@ -221,6 +222,7 @@ def test_a_read_only_folder_gives_a_clear_error(tmp_path: Path) -> None:
         opened(tmp_path)
 
 
+@pytest.mark.posix("it asks pwd for the name")
 def test_the_error_for_an_unusable_folder_names_the_user(tmp_path: Path) -> None:
     import pwd
 
