@@ -50,6 +50,10 @@ ARGUMENTS = {
     "dump": "data/metadata",
     "copy": "t --to {bootstrap}",
     "store check": "file:///nowhere",
+    "schemas show": "t-value",
+    "schemas register": "t-value.avsc --subject t-value",
+    "schemas check": "t-value.avsc --subject t-value",
+    "schemas delete": "t-value --yes",
     "bench": "--records 10",
     "completion": "bash",
     **dict.fromkeys(("consume", "register", "get", "state", "rollover"), "t"),
@@ -81,6 +85,8 @@ def test_no_command_page_response_or_log_shows_a_secret(tmp_path, monkeypatch, c
     given = {"listen": bootstrap, "listeners": f"SASL_PLAINTEXT://{bootstrap}", "log.level": "debug"}
     given |= {"authorizer": "standard", "super.users": "User:admin", "offsets.topic.num.partitions": 1}
     variables = ACCEPTED | {"WALRUS_FIRST_USER": "admin", "WALRUS_USER": "admin", "WALRUS_PASSWORD": MARK}
+    variables["SCHEMA_REGISTRY_URL"] = f"http://admin:{MARK}@{free_address()}"
+    (tmp_path / "t-value.avsc").write_text('"string"')
     for name, value in (variables | {"WALRUS_BOOTSTRAP": bootstrap}).items():
         monkeypatch.setenv(name, value)
     monkeypatch.chdir(tmp_path)
