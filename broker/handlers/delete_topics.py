@@ -91,6 +91,9 @@ def _spared(result: DeletableTopicResult, context: Context) -> DeletableTopicRes
     """Without its topic, the schema registry would give out its ids again."""
     if result.error_code or result.name != SCHEMAS_TOPIC or not context.node.led.is_reserved(SCHEMAS_TOPIC):
         return result
+    topic = context.node.image.topics_by_name.get(SCHEMAS_TOPIC)
+    if topic is not None and len(topic.partitions) != 1:  # the registry can't use it, and nothing else mends that
+        return result
     return _failed(result.name, result.topic_id, InvalidRequest(f"{SCHEMAS_TOPIC} belongs to the schema registry"))
 
 

@@ -325,7 +325,7 @@ async def _create(names: list[str], context: Context) -> dict[str, ErrorCode]:
     requested = [
         CreatableTopic(name=name, num_partitions=DEFAULT_COUNT, replication_factor=DEFAULT_COUNT)
         async for name in context.slicer.each(names)
-        if not is_internal(name) and name != METADATA_LOG_NAME
+        if not node.led.is_reserved(name) and name != METADATA_LOG_NAME
     ]
     commands, failed = await _plan(requested, context)
     for name in (each for each in (OFFSETS_TOPIC, TRANSACTIONS_TOPIC) if each in names):
