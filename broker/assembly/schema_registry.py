@@ -27,6 +27,8 @@ class SchemaRegistry:
     def __init__(self, parts: NodeParts, services: Services, opened: AsyncExitStack) -> None:
         self.started: Registry | None = None
         self.port: RegistryPort | None = None
+        self.ids_before_reset: dict[str, int] = {}
+        """The highest ids of a topic that the test kit has deleted. Its clients may still know them."""
         self._parts = parts
         self._services = services
         self._opened = opened
@@ -72,7 +74,7 @@ class SchemaRegistry:
             from walrusmq.broker.registry.coordinator import Registry
 
             self._services.led.reserve_schemas()
-            self.started = Registry(self._parts, self._services)
+            self.started = Registry(self._parts, self._services, self.ids_before_reset)
             self.started.start()
             self._opened.push_async_callback(self.started.stop)
         return self.started

@@ -20,6 +20,8 @@ from walrusmq.runtime.time_slicer import TimeSlicer
 
 MAX_STORED_BYTES = 256 << 20
 """The limit on the memory for all schemas. Beyond it, only deleting works."""
+MAX_BODY_VALUES = 5000
+"""The event loop decodes and merges a body's values. A schema is one string, and each reference counts as four."""
 
 T = TypeVar("T")
 
@@ -62,7 +64,8 @@ class Call:
     def fields(self) -> Json:
         """The body."""
         try:
-            fields = json.loads(self.body or b"null")
+            _check_value_count(self.body)
+            fields = json.loads(self.body.decode("utf-8-sig") or "null")
             json.dumps(fields, ensure_ascii=False).encode()  # half a surrogate pair couldn't be stored
         except (ValueError, RecursionError) as error:
             raise Refused(Code.BAD_REQUEST, f"The body isn't valid JSON: {error}") from None
@@ -123,6 +126,14 @@ class Call:
         """The fields that describe a version."""
         place: dict[str, Any] = {"subject": version.subject, "version": version.number, "id": version.id}
         return place | await self.schema_of(version) | ({"deleted": True} if version.is_deleted else {})
+
+
+def _check_value_count(body: bytes) -> None:
+    """Count the commas and brackets outside of strings, which is far quicker than decoding."""
+    most_quotes = 4 * (MAX_BODY_VALUES + 1)  # a value may be a string, and have a name
+    pieces = body.replace(b"\\\\", b"").replace(b'\\"', b"").split(b'"', most_quotes)
+    if sum(map(b"".join(pieces[::2]).count, b",[{")) > MAX_BODY_VALUES:
+        raise Refused(Code.UNPROCESSABLE, f"A body has at most {MAX_BODY_VALUES} JSON values. Send less metadata.")
 
 
 def integer(text: str) -> int | None:

@@ -9,6 +9,7 @@ from walrusmq.broker.registry.content import Json, checked_metadata, checked_rul
 from walrusmq.broker.registry.errors import Code, Refused, no_subject
 from walrusmq.broker.registry.names import GLOBAL, check_subject, split, within
 from walrusmq.broker.registry.records import CONFIG, MODE, subject_record
+from walrusmq.broker.registry.shard import Version
 from walrusmq.protocol.acls import Operation
 
 LEVELS = ("NONE", *(level + reach for level in ("BACKWARD", "FORWARD", "FULL") for reach in ("", "_TRANSITIVE")))
@@ -70,8 +71,7 @@ async def set_mode(call: Call, given: str = GLOBAL) -> Json:
             versions = shard.in_scope(scope)
             if not all(each.is_deleted for each in versions):
                 raise Refused(Code.NOT_PERMITTED, "Cannot import since found existing subjects. Set force=true.")
-            unused = [each for each in versions if (each.subject, each.number) not in shard.referrers]
-            call.changes += shard.removal_of(unused if split(scope)[1] else versions)
+            call.changes += shard.removal_of(_unused(call, versions))
     call.changes.append(subject_record(MODE, scope, {"mode": wanted}))
     return {"mode": wanted}
 
@@ -82,6 +82,21 @@ async def delete_mode(call: Call, given: str = GLOBAL) -> Json:
         raise no_subject(scope)
     call.changes += call.shard.removal(MODE, scope)
     return call.shard.modes.get(scope, {"mode": call.shard.mode(scope)})
+
+
+def _unused(call: Call, versions: list[Version]) -> list[Version]:
+    """Those of the versions that no other one needs. Else an import could change what an id means."""
+    going = dict.fromkeys(versions)
+    referrers = call.shard.referrers
+    staying = [
+        user for each in versions for user in referrers.get((each.subject, each.number), ()) if user not in going
+    ]
+    while staying:
+        for place in staying.pop().targets:
+            if (target := call.shard.version(*place)) is not None and target in going:
+                del going[target]
+                staying.append(target)
+    return list(going)
 
 
 def _readable(call: Call, given: str) -> str:

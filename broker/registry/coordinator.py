@@ -51,14 +51,13 @@ class Registry:
     One change is decided at a time, and only after the one before has settled.
     """
 
-    def __init__(self, parts: NodeParts, services: Services) -> None:
+    def __init__(self, parts: NodeParts, services: Services, ids_before_reset: dict[str, int]) -> None:
         self._parts = parts
         self._services = services
         self._image = parts.image
         topic = StateTopic(SCHEMAS_TOPIC, RawRecords(), 1, SEGMENT_BYTES, logger, is_durable=True, has_snapshots=False)
         self.shards = Shards(StateLog(topic, parts, services.led), self._new_shard, parts, services.deadlines)
-        self.ids_before_reset: dict[str, int] = {}
-        """The highest ids of a topic that the test kit has deleted. Its clients may still know them."""
+        self._ids_before_reset = ids_before_reset
         self._thread = Background("walrusmq-schemas")
         self._parser = Parser(self._in_thread)
         self._changing = asyncio.Lock()
@@ -142,7 +141,8 @@ class Registry:
         if topic is None:
             return
         if len(topic.partitions) != 1:
-            raise Refused(Code.STORE_FAILED, f"{SCHEMAS_TOPIC} has {len(topic.partitions)} partitions, but needs one.")
+            why = f"{SCHEMAS_TOPIC} has {len(topic.partitions)} partitions, but needs one. Delete it if it is empty."
+            raise Refused(Code.STORE_FAILED, why)
         if topic.configs.get("cleanup.policy", self._parts.settings.text("log.cleanup.policy")) != "compact":
             why = f"Retention would delete schemas: give the topic {SCHEMAS_TOPIC} the config cleanup.policy=compact."
             raise Refused(Code.STORE_FAILED, why)
@@ -193,7 +193,7 @@ class Registry:
 
     def _new_shard(self, index: int) -> RegistryShard:
         shard = RegistryShard(index, self._last_restore)
-        shard.highest_ids |= self.ids_before_reset
+        shard.highest_ids |= self._ids_before_reset
         return shard
 
     def _last_restore(self) -> int:

@@ -30,7 +30,11 @@ def joined(context: str, name: str) -> str:
 
 def within(context: str, subject: str) -> str:
     """The one spelling of a subject, which is in this context unless it names its own."""
-    return joined(*split(subject)) if subject.startswith(":.") else joined(context, subject)
+    while subject.startswith(":."):
+        context, subject = split(subject)
+        if context != DEFAULT_CONTEXT:
+            break
+    return joined(context, subject)
 
 
 def topic_of(subject: str) -> str:

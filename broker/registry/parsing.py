@@ -18,6 +18,8 @@ MAX_CACHED_BYTES = 4 << 20
 """The limit on the texts whose parsed schemas are kept."""
 MAX_SOURCE_BYTES = 4 << 20
 """The limit on the texts of a schema and all that it refers to."""
+MAX_LINKS = 5000
+"""The limit on the references in all those schemas. The event loop follows each."""
 MIN_CHARGED_BYTES = 4 << 10
 
 T = TypeVar("T")
@@ -35,13 +37,14 @@ class Source(NamedTuple):
 def source_of(shard: RegistryShard, context: str, content: Content, *, is_new: bool = False) -> Source:
     """Raises Refused for a reference to nothing, and for too many of them."""
     found: dict[Version, Source] = {}
-    size = 0
+    size = links = 0
 
     def gather(context: str, content: Content, depth: int) -> Source:
-        nonlocal size
+        nonlocal size, links
         size += len(content.text)
-        if depth > MAX_DEPTH or len(found) > MAX_REFERENCES or size > MAX_SOURCE_BYTES:
-            limits = f"{MAX_REFERENCES} schemas, {MAX_DEPTH} levels and {MAX_SOURCE_BYTES} bytes"
+        links += len(content.references)
+        if depth > MAX_DEPTH or len(found) > MAX_REFERENCES or links > MAX_LINKS or size > MAX_SOURCE_BYTES:
+            limits = f"{MAX_REFERENCES} schemas, {MAX_LINKS} links, {MAX_DEPTH} levels and {MAX_SOURCE_BYTES} bytes"
             raise Refused(Code.INVALID_SCHEMA, f"Invalid schema: its references are limited to {limits}.")
         references = {}
         for name, subject, number in content.references:

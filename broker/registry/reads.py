@@ -37,8 +37,9 @@ async def release(call: Call) -> Json:
 
 
 async def contexts(call: Call) -> list[str]:
+    found = {split(each)[0] async for each in call.slicer.each(list(call.shard.subjects)) if call.sees(each)}
     prefix = call.parameter("contextPrefix")
-    return call.page(sorted(each for each in call.shard.highest_ids if each.startswith(prefix)))
+    return call.page(sorted(each for each in {DEFAULT_CONTEXT, *found} if each.startswith(prefix)))
 
 
 async def subjects(call: Call) -> list[str]:

@@ -21,6 +21,7 @@ RESTORE_GAP = 100_000
 """The fewest ids that a restore skips. They may have been given out after the backup."""
 ENTRY_BYTES = 1024
 """About what a version, a configuration or a mode takes in memory, besides its texts."""
+_NAMES_IN_CONFIGS = ("compatibilityLevel", "compatibilityGroup", "alias")
 
 K = TypeVar("K")
 
@@ -152,7 +153,7 @@ class RegistryShard:
                 self._replay_setting(kind, subject, value)
             elif value is not None:
                 self._replay_event(kind, subject, value)
-        except (Refused, KeyError, TypeError, ValueError) as error:
+        except (Refused, KeyError, OverflowError, TypeError, ValueError) as error:
             raise UnknownRecord(f"its value is invalid: {error}") from None
         name = kind, subject, number if kind == SCHEMA else None
         if value is not None:
@@ -177,7 +178,9 @@ class RegistryShard:
         """After a restore, it is higher than the stored one until the next write."""
         if self._last_restore() <= self._known_restore:
             return self._floor
-        return max(self._last_restore(), RESTORE_GAP + max(self._floor, *self.highest_ids.values()))
+        restore, beyond = self._last_restore(), RESTORE_GAP + max(self._floor, *self.highest_ids.values())
+        elapsed = restore - self._known_restore  # it sets two restores of one backup apart
+        return restore if restore >= beyond else beyond + elapsed
 
     def _counter(self, context: str) -> StateRecord:
         floor = self._present_floor()
@@ -197,6 +200,7 @@ class RegistryShard:
             return
         self._note_id(context, value["id"])
         content = Content.of(value)
+        (subject + content.text).encode()  # half a surrogate pair could be neither compared nor deleted
         guid = str(value.get("guid") or content.guid())
         new = Version(subject, number, value["id"], guid, content, value.get("deleted") is True)
         holder = next(iter(self.by_id.get((context, new.id), ())), new)
@@ -221,6 +225,8 @@ class RegistryShard:
         table = self.configs if kind == CONFIG else self.modes
         if kind == MODE and value is not None and not isinstance(value.get("mode"), str):
             raise ValueError("it names no mode")
+        if value and not all(isinstance(value.get(name), str | None) for name in _NAMES_IN_CONFIGS):
+            raise ValueError(f"{', '.join(_NAMES_IN_CONFIGS)} must be strings")
         if (old := table.pop(subject, None)) is not None:
             self.size_bytes -= ENTRY_BYTES + len(str(old))
         if value is not None:

@@ -14,7 +14,7 @@ from walrusmq.broker.coordination.records import partition_for
 from walrusmq.broker.groups.share.share_state import ShareState
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.metadata.image import TopicImage
-from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC, is_internal
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, SCHEMAS_TOPIC, TRANSACTIONS_TOPIC, is_internal
 from walrusmq.broker.node import Node
 from walrusmq.certificates import Certificates
 from walrusmq.client.gaps import count_between
@@ -193,11 +193,12 @@ class Controls(Contents):
 
     def _keep_schema_ids(self) -> None:
         async def highest(node: Node) -> dict[str, int]:
+            if node.registry.started is not None:
+                await node.registry.started.shards.wait_for_load(SCHEMAS_TOPIC)
             return {context: number for each in node.registry.shards for context, number in each.highest_ids.items()}
 
         async def keep(node: Node) -> None:
-            if node.registry.started is not None:
-                node.registry.started.ids_before_reset |= ids
+            node.registry.ids_before_reset |= ids
 
         hosts = [host for host in self._network.hosts if host.is_awake and host.node and host.node.registry.started]
         ids = {context: number for host in hosts for context, number in host.ask(highest).items()}

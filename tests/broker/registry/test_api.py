@@ -158,3 +158,43 @@ def test_no_request_gets_an_internal_error(rest):
         body = {"schema": '"int"', choose(names): choose(values), choose(names): choose(values)}
         status, answer = rest.send(method, f"/{path}?{query}", choose([body] * 9 + [b"[" * 5000]))
         assert status < 500, (method, path, query, body, answer)
+
+
+def test_a_body_has_few_values_but_its_strings_may_hold_many(rest):
+    properties = {str(number): "" for number in range(6000)}
+    assert rest.refusal("POST", VERSIONS, avro(metadata={"properties": properties})) == 422
+    assert rest.refusal("PUT", "/config", {"a": "\\", "b": [[]] * 6000, "c": '"'}) == 422
+    assert rest.refusal("PUT", "/config", json.dumps({"a": "b"}).encode("utf-16")) == 400
+    assert rest.register("s", {"schemaType": "JSON", "schema": json.dumps({"examples": [*properties, "\\"]})})
+    assert rest.register("t", b"\xef\xbb\xbf" + json.dumps(avro()).encode())
+
+
+def test_references_are_counted_each_time_that_they_are_named(rest):
+    def referring(*subjects):
+        return [{"name": f"n{n}", "subject": each, "version": 1} for n, each in enumerate(subjects)]
+
+    rest.register("s", {"schema": '"int"'})
+    for name in "abcde":
+        rest.register(name, {"schema": '"int"', "references": referring(*"s" * 1000)})
+    assert rest.refusal("POST", "/subjects/f/versions", {"schema": '"int"', "references": referring(*"abcde")}) == 42201
+
+
+def test_a_subject_has_one_spelling(rest):
+    rest.register(":.::.:s", avro())
+    assert rest.get("/subjects") == ["s"]
+
+
+def test_entering_import_keeps_what_another_context_refers_to(rest):
+    rest.register(":.c:s", avro())
+    rest.register("t", {"schema": '"Tide"', "references": [{"name": "Tide", "subject": ":.c:s", "version": 1}]})
+    rest.register(":.c:u", {"schema": '"Tide"', "references": [{"name": "Tide", "subject": "s", "version": 1}]})
+    for subject in ("t", ":.c:u", ":.c:s"):
+        rest.ok("DELETE", f"/subjects/{subject}")
+    rest.ok("PUT", "/mode/:.c:", {"mode": "IMPORT"})
+    assert rest.get("/subjects?deleted=true") == [":.c:s", "t"]
+
+
+def test_a_reset_leaves_no_context(rest, broker):
+    rest.register(":.c:s", avro())
+    broker.reset()
+    assert rest.get("/contexts") == ["."]

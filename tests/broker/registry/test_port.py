@@ -27,6 +27,8 @@ def test_it_has_the_nodes_tls_logins_and_acls():
         assert Rest(url, tls=tls).refusal("GET", "/subjects") == 401
         secret = root.register("payroll-value", avro(name="Pay"))
         own = alice.register("orders-value", avro())
+        root.register(":.merger:payroll-value", avro())
+        assert (root.get("/contexts"), bob.get("/contexts")) == ([".", ".merger"], ["."])
         assert bob.get(f"/schemas/ids/{own}")["schemaType"] == "AVRO"
         assert bob.get("/subjects") == [each["subject"] for each in bob.get("/schemas")] == ["orders-value"]
         assert bob.refusal("POST", "/subjects/orders-value/versions", avro("a")) == 40301

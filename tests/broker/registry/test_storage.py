@@ -5,11 +5,14 @@ import json
 import shutil
 from concurrent.futures import ThreadPoolExecutor
 
+import confluent_kafka
 import pytest
 from support.embedded import running_node
 from support.restores import next_snapshot, old_node, restored_node
 from support.schema_registry import Rest, avro
 
+from walrusmq.broker.registry.records import counter_record
+from walrusmq.broker.registry.shard import RegistryShard
 from walrusmq.client import Admin, Producer
 from walrusmq.client.errors import BrokerError
 from walrusmq.testing import Broker, Cluster
@@ -140,3 +143,54 @@ def test_an_unfit_topic_is_explained(walrus, configs, advice):
     status, answer = Rest(walrus.schema_registry_url).send("GET", "/subjects")
     assert status == 500
     assert advice in answer["message"]
+
+
+def test_two_restores_of_one_backup_continue_with_different_ids():
+    def restored(*clock):
+        shard = RegistryShard(last_restore=lambda: clock[-1])
+        for offset, at in enumerate(clock[:-1]):
+            shard.replay(counter_record(".", {"id": at + 5, "floor": at, "restore": at}), offset, -1)
+        return shard.next_id(".")
+
+    assert restored(2_000_000, 2_000_600) + 600 <= restored(2_000_000, 2_001_200)
+
+
+def test_no_id_is_reused_after_a_reset_and_a_restart(walrus):
+    rest = Rest(walrus.schema_registry_url)
+    assert rest.register("s", avro()) == 1
+    walrus.reset()
+    walrus.restart()
+    assert rest.register("s", avro("a")) == 2
+
+
+def test_a_client_that_asks_for_the_topic_first_does_not_spoil_it(walrus):
+    rest = Rest(walrus.schema_registry_url)
+    producer = confluent_kafka.Producer({"bootstrap.servers": walrus.bootstrap_servers})
+    producer.list_topics("_schemas", timeout=60)
+    assert rest.register("s", avro()) == 1
+
+
+async def test_a_topic_with_two_partitions_can_be_replaced():
+    async with Broker() as broker, Admin(broker.bootstrap_servers) as admin:
+        rest = Rest(broker.schema_registry_url)
+        broker.create_topic("_schemas", partitions=2)
+        await admin.delete_topic("_schemas")
+        assert rest.register("s", avro()) == 1
+
+
+async def test_unusable_records_are_skipped_and_keep_their_ids():
+    key, value = schema("s", 7, '{"type":"string","doc":"\ud800"}')
+    records = [
+        (key, json.dumps({**json.loads(value), "guid": "0"})),
+        schema("\ud800", 8),
+        ('{"keytype":"CONFIG","magic":0}', '{"compatibilityLevel":5}'),
+        ('{"keytype":"CONFIG","subject":"s","magic":0}', '{"compatibilityGroup":["a"]}'),
+        ('{"keytype":"NOOP","subject":"__walrusmq_highest_id","magic":0}', '{"id":1,"floor":Infinity}'),
+    ]
+    async with Broker() as broker, Producer(broker.bootstrap_servers) as producer:
+        broker.create_topic("_schemas", partitions=1, cleanup_policy="compact")
+        for key, value in records:
+            await producer.send_and_wait("_schemas", value.encode(), key=key.encode())
+        rest = Rest(broker.schema_registry_url)
+        assert rest.get("/subjects") == []
+        assert [rest.register("s", each) for each in (avro(), avro("a"))] == [9, 10]
