@@ -84,11 +84,10 @@ class Security:
             settings["authorizer"] = "standard"
         if any(name.startswith("authorizer") for name in settings):
             settings["super.users"] = _joined(";", OWN_PRINCIPAL, given.get("super.users"))
-        return (
-            {**self.certificates().settings(), "http.security.protocol": "SSL", **settings}
-            if self._has_tls
-            else settings
-        )
+        if self._has_tls and str(given["http.listen"]).endswith(":0"):
+            # for the schema registry; a test that has chosen the HTTP port chooses its protocol too
+            settings.setdefault("http.security.protocol", "SSL")
+        return {**self.certificates().settings(), **settings} if self._has_tls else settings
 
     async def set_up(self, node: Node, *, is_founder: bool) -> None:
         """Prepare a node that has just started. The founder adds the users and rules."""

@@ -4,8 +4,10 @@ import json
 import ssl
 import subprocess
 import sys
+from urllib.request import urlopen
 
 import pytest
+from support.broker_process import free_address
 from support.embedded import running_node
 from support.schema_registry import Rest, avro
 
@@ -79,3 +81,9 @@ async def test_without_the_extra_the_start_says_what_to_install(tmp_path, monkey
     with pytest.raises(SettingError, match=r"pip install 'walrusmq\[schema-registry\]'"):
         async with running_node(tmp_path, schema_registry_listen="127.0.0.1:0"):
             pass
+
+
+def test_tls_leaves_an_http_port_that_the_test_has_chosen_in_plaintext():
+    address = free_address()
+    with Broker(tls=True, http_listen=address), urlopen(f"http://{address}/metrics", timeout=30) as response:
+        assert b"walrusmq_" in response.read()
