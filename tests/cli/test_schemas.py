@@ -221,3 +221,18 @@ def test_the_brokers_own_registry_gets_their_login_but_no_scram_password_in_the_
             brokers += " --registry-user ada"
         assert run(f"produce o 7 --schema o-value {brokers}")[0] == 0
         assert run(f"consume o {brokers}") == (0, "7\n", "")
+
+
+def test_the_subject_of_a_json_schema_leaves_out_the_usual_double_suffix(run):
+    save("users.schema.json", '{"type": "object"}')
+    assert run("schemas register users.schema.json")[1] == "users.schema.json is in users-value with id 1\n"
+    assert run("schemas check users.schema.json")[:2] == (0, "users.schema.json is compatible with users-value\n")
+
+
+def test_a_problem_that_the_check_finds_itself_reads_as_sentences(run):
+    (file, text), (imported, imported_text), _, breaking = FILES["PROTOBUF"]
+    save(file, text)
+    save(imported, imported_text)
+    run(f"schemas register {file}")
+    save(imported, imported_text.replace(*breaking))
+    assert "has int32 (FIELD_SCALAR_KIND_CHANGED). Keep" in run(f"schemas check {file}")[1].splitlines()[-1]

@@ -52,7 +52,10 @@ class Check:
             old = await parsed(self._registry, text)
             problems = [] if level.startswith("FORWARD") else new.problems(old)
             problems += [] if level.startswith("BACKWARD") else old.problems(new)
-            found += [f"version {version}, {it.field}: {it.reason} {it.way_out} ({it.rule})" for it in problems]
+            found += [
+                f"version {version}, {it.field}: {it.reason.removesuffix('.')} ({it.rule}). {it.way_out}"
+                for it in problems
+            ]
         return found
 
     def _parse(self, file: SchemaFile) -> Schema:

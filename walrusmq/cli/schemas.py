@@ -37,6 +37,11 @@ def _subject(_: click.Context, __: click.Parameter, subject: str | None) -> str 
     return subject
 
 
+def _subject_of(file: Path) -> str:
+    """JSON Schemas are often named like ``orders.schema.json``."""
+    return f"{file.stem.removesuffix('.schema')}-value"
+
+
 def _options(function: Command) -> Command:
     return json_option(registry_options(f"SCHEMA_REGISTRY_URL, or {USUAL_URL}")(function))
 
@@ -89,7 +94,7 @@ async def register(file: Path, subject: str | None, kind: str | None, as_json: b
     from walrusmq.client.registry_imports import Imports
     from walrusmq.client.schema_files import read_schema
 
-    registry, subject = _registry(), subject or f"{file.stem}-value"
+    registry, subject = _registry(), subject or _subject_of(file)
     with schema_errors():
         read = read_schema(file, kind)
     schema_id = await registry.register(subject, await Imports(registry, may_register=True).of(read))
@@ -106,7 +111,7 @@ async def check(file: Path, subject: str | None, kind: str | None, as_json: bool
     from walrusmq.cli.schema_check import Check
     from walrusmq.client.schema_files import read_schema
 
-    registry, name = _registry(), subject or f"{file.stem}-value"
+    registry, name = _registry(), subject or _subject_of(file)
     with schema_errors():
         read = read_schema(file, kind)
     is_new = not await registry.has(name)
