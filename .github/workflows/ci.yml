@@ -13,8 +13,9 @@ jobs:
           - { system: macos-latest, command: ./run-tests }
           - system: windows-latest
             command: >-
-              python -m pip install . &&
-              python -I -c 'from walrusmq import Admin, Consumer, Producer'
+              python -m pip install -r .ci/windows-packages.txt &&
+              python -m pip wheel --no-deps -w dist . &&
+              .ci/windows dist/*.whl
     runs-on: ${{ matrix.system }}
     timeout-minutes: 120
     steps:

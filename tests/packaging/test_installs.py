@@ -20,7 +20,8 @@ from walrusmq import __version__
 
 ROOT = Path(__file__).parents[2]
 FOLDER_NAMES = ("broker", "consensus", "segments", "metrics", "protocol")
-PARTS = ("walrusmq", *FOLDER_NAMES, "pyproject.toml", "setup.py", "README.md", "LICENSE", "run", "run-tests", "scripts")
+BUILD_FILES = ("pyproject.toml", "setup.py", "MANIFEST.in", "README.md", "LICENSE")
+PARTS = ("walrusmq", *FOLDER_NAMES, *BUILD_FILES, "run", "run-tests", "scripts")
 LEFTOVERS = shutil.ignore_patterns("__pycache__", "*.egg-info")
 INSTALL_TIMEOUT_S = 240
 #: How `python3` behaves on Debian without python3-venv.

@@ -9,6 +9,7 @@ import subprocess
 import sys
 import time
 from pathlib import Path
+from urllib.request import ProxyHandler, Request, build_opener
 
 import pytest
 
@@ -59,19 +60,28 @@ def run(*words, text=b""):
     return done.stdout
 
 
+def ask_registry(ready, path, body=None):
+    headers = {"Content-Type": "application/vnd.schemaregistry.v1+json"}
+    request = Request(ready["schema_registry_url"] + path, body and json.dumps(body).encode(), headers)
+    with build_opener(ProxyHandler({})).open(request, timeout=LIMIT_S) as answer:
+        return json.load(answer)
+
+
 def press_ctrl_c(process):
     subprocess.run([sys.executable, "-c", CTRL_C, str(process.pid)], check=True, timeout=LIMIT_S)
     return process.wait(LIMIT_S)
 
 
-def test_a_killed_node_keeps_its_records_and_ctrl_c_stops_it(start):
-    serve = ("serve", "--listen", "127.0.0.1:0")
-    node, _ = start(*serve)
+def test_a_killed_node_keeps_its_records_and_schemas_and_ctrl_c_stops_it(start):
+    serve = ("serve", "--listen", "127.0.0.1:0", "--schema-registry-listen", "127.0.0.1:0")
+    node, ready = start(*serve)
+    schema_id = ask_registry(ready, "/subjects/names-value/versions", {"schema": '"string"'})["id"]
     run("produce", "greetings", text="hello\r\nwälrus\x1a\r\n".encode())  # it finds the node by itself
     node.kill()
     node.wait()
     node, ready = start(*serve)
     assert run("consume", "greetings", "--bootstrap", ready["listen"]) == "hello\nwälrus\x1a\n".encode()
+    assert ask_registry(ready, f"/schemas/ids/{schema_id}")["schema"] == '"string"'
     assert press_ctrl_c(node) == 0
     assert Path("log-1").read_text().rstrip().endswith("stopped")
 
