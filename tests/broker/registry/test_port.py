@@ -86,4 +86,4 @@ async def test_without_the_extra_the_start_says_what_to_install(tmp_path, monkey
 def test_tls_leaves_an_http_port_that_the_test_has_chosen_in_plaintext():
     address = free_address()
     with Broker(tls=True, http_listen=address), urlopen(f"http://{address}/metrics", timeout=30) as response:
-        assert b"walrusmq_" in response.read()
+        assert b"# TYPE walrus" in response.read()
