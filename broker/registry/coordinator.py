@@ -39,6 +39,8 @@ REQUEST_TIMEOUT_S = 28.0
 #: The pauses between the attempts to reach the leader.
 FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.005, 0.1
 MAX_ANSWER_BYTES = 8 << 20
+MAX_LISTS_AT_ONCE = 4
+"""How many lists are being encoded. Each may grow to the size of an answer."""
 MAX_BATCH_RECORDS = 200
 SEGMENT_BYTES = 16 << 20
 
@@ -61,6 +63,7 @@ class Registry:
         self._thread = Background("walrusmq-schemas")
         self._parser = Parser(self._in_thread)
         self._changing = asyncio.Lock()
+        self._encoding = asyncio.Semaphore(MAX_LISTS_AT_ONCE)
         self._has_settled = asyncio.Event()
         """Whether the last write has. Its request may have timed out, while its id may still be stored."""
         self._has_settled.set()
@@ -183,12 +186,13 @@ class Registry:
         if not isinstance(answer, list):
             return answer.encode() if isinstance(answer, Text) else _json(answer)
         parts, size = [], 0
-        async for each in self._parts.slicer.each(answer):
-            parts.append(_json(each))
-            size += len(parts[-1]) + 1
-            if size > MAX_ANSWER_BYTES:
-                why = f"The answer is longer than {MAX_ANSWER_BYTES} bytes. Ask for parts, with offset and limit."
-                raise Refused(Code.UNPROCESSABLE, why)
+        async with self._encoding:
+            async for each in self._parts.slicer.each(answer):
+                parts.append(_json(each))
+                size += len(parts[-1]) + 1
+                if size > MAX_ANSWER_BYTES:
+                    why = f"The answer is longer than {MAX_ANSWER_BYTES} bytes. Ask for parts, with offset and limit."
+                    raise Refused(Code.UNPROCESSABLE, why)
         return b"[%s]" % b",".join(parts)
 
     def _new_shard(self, index: int) -> RegistryShard:

@@ -25,8 +25,11 @@ MEDIA_TYPE = "application/vnd.schemaregistry.v1+json"
 MAX_BODY_BYTES = 2 << 20
 #: Each producer and consumer has a connection, and all of them may start at once.
 MAX_CONNECTIONS = 512
-#: The limit on the bodies that are being read or answered. A chunked one counts as the largest.
+#: The limit on the bodies that are being read or answered, and another on the answers that are being sent. A chunked
+#: body counts as the largest.
 MAX_BUFFERED_BYTES = 128 << 20
+#: An answer up to this size is always sent.
+SHORT_ANSWER_BYTES = 64 << 10
 #: Under a low limit on open files, the port may take one for this many of the segments' files.
 FILES_PER_CONNECTION = 8
 
@@ -117,4 +120,7 @@ class RegistryPort:
             )
         finally:
             self._buffered_bytes -= size
+        is_long = request.method in ("GET", "HEAD") and len(response.body) > SHORT_ANSWER_BYTES
+        if is_long and self._http.unsent_bytes + len(response.body) > MAX_BUFFERED_BYTES:
+            return HttpResponse(503, b"Too many long answers are on their way.", headers={"Retry-After": "1"})
         return HttpResponse(response.status, bytes(response.body), MEDIA_TYPE)

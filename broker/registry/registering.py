@@ -135,7 +135,7 @@ def _imported_guid(call: Call, fields: Json, content: Content) -> str:
     except ValueError:
         raise Refused(Code.INVALID_SCHEMA, "Invalid schema: its guid is no UUID.") from None
     holder = next(iter(call.shard.by_guid.get(guid, ())), None)
-    if holder is not None and holder.content.text != content.text:
+    if holder is not None and holder.content != content and not guid == content.guid() == holder.content.guid():
         raise Refused(Code.NOT_PERMITTED, f"Another schema has the guid {guid}.")
     return guid
 

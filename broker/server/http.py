@@ -357,7 +357,11 @@ class HttpConnection:
         has_body, keeps_alive = request.method != "HEAD", request.keeps_alive and response.stream is None
         self.is_answering = response.stream is not None  # a client that doesn't read may be evicted
         self._server.has_answered(self)
-        await self._send(encode_response(response, with_body=has_body, keeps_alive=keeps_alive))
+        self._server.unsent_bytes += len(response.body)
+        try:
+            await self._send(encode_response(response, with_body=has_body, keeps_alive=keeps_alive))
+        finally:
+            self._server.unsent_bytes -= len(response.body)
         if response.stream is not None and has_body:
             await self._stream(response.stream)
         self.answers += 1
@@ -422,6 +426,8 @@ class HttpServer:
         self._tasks = Tasks(logger)
         #: Ordered by activity, most recent last.
         self.connections: dict[HttpConnection, None] = {}
+        #: The bodies of the responses that clients haven't read to the end.
+        self.unsent_bytes = 0
         self._refusal_lines = LogBudget(REFUSAL_LINES_PER_S)
 
     async def start(self) -> None:

@@ -198,3 +198,10 @@ def test_a_reset_leaves_no_context(rest, broker):
     rest.register(":.c:s", avro())
     broker.reset()
     assert rest.get("/contexts") == ["."]
+
+
+def test_an_import_cannot_take_the_guid_of_the_same_text_with_other_metadata(rest):
+    first = rest.ok("POST", "/subjects/t/versions", avro())
+    rest.ok("PUT", "/mode/s", {"mode": "IMPORT"})
+    other = {"schema": first["schema"], "metadata": {"properties": {"a": "b"}}, "id": first["id"] + 1}
+    assert rest.refusal("POST", VERSIONS, {**other, "guid": first["guid"]}) == 42205

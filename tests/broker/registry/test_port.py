@@ -1,9 +1,12 @@
 """Turning the registry on, and who gets in at its port."""
 
+import asyncio
 import json
 import ssl
 import subprocess
 import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from urllib.request import urlopen
 
 import pytest
@@ -11,6 +14,7 @@ from support.broker_process import free_address
 from support.embedded import running_node
 from support.schema_registry import Rest, avro
 
+from walrusmq.broker.server.http import HttpConnection
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.cli import main
@@ -87,3 +91,27 @@ def test_tls_leaves_an_http_port_that_the_test_has_chosen_in_plaintext():
     address = free_address()
     with Broker(tls=True, http_listen=address), urlopen(f"http://{address}/metrics", timeout=30) as response:
         assert b"# TYPE walrus" in response.read()
+
+
+def test_long_answers_that_nobody_reads_take_bounded_memory(walrus, monkeypatch):
+    rest, send = Rest(walrus.schema_registry_url), HttpConnection._send
+    rest.register("s", {"schemaType": "JSON", "schema": json.dumps({"title": "x" * 100_000})})
+    is_stalled, may_go_on = threading.Event(), threading.Event()
+
+    async def stalling(connection, data):
+        if connection.request.query == "stall":
+            is_stalled.set()
+            await asyncio.to_thread(may_go_on.wait, 60)
+        await send(connection, data)
+
+    monkeypatch.setattr(HttpConnection, "_send", stalling)
+    monkeypatch.setattr("walrusmq.broker.registry.port.MAX_BUFFERED_BYTES", 150_000)
+    with ThreadPoolExecutor(1) as pool:
+        stalled = pool.submit(rest.get, "/schemas?stall")
+        try:
+            assert is_stalled.wait(60)
+            assert rest.send("GET", "/schemas")[0] == 503
+            assert rest.get("/subjects") == ["s"]
+        finally:
+            may_go_on.set()
+        assert len(stalled.result()) == 1
