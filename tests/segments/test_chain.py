@@ -178,3 +178,12 @@ def test_one_pass_removes_every_expired_segment_and_no_other(
         is_excess = 0 <= retention_bytes <= open_size + sum(later.size_bytes for later in chain[place + 1 :])
         assert is_too_old or is_excess
     assert gone(kept, 20, retention_ms, retention_bytes, open_size, 0) is None, "once is enough"
+
+
+def test_zero_is_a_retention_time_and_a_timestamp_like_any_other() -> None:
+    assert gone(segments((10, NOW_MS - 1)), NOW_MS, 0, NO_LIMIT, 0, 0) == 10
+    assert gone(segments((10, 0)), NOW_MS, 50, NO_LIMIT, 0, 0) == 10
+
+
+def test_without_a_size_limit_even_the_smallest_segment_stays() -> None:
+    assert gone(segments((0, 0), (1, 0)), NOW_MS, NO_LIMIT, NO_LIMIT, 0, 0) is None

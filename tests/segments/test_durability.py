@@ -233,3 +233,28 @@ async def test_a_stop_syncs_sealed_segments_even_with_fsync_never(tmp_path: Path
     store = a_store(tmp_path, disk)
     assert values(read_all(a_partition(store, image, NEVER))) == [b"a", b"b"]
     await store.stop()
+
+
+async def test_after_a_failed_sync_late_waiters_are_answered_at_once(tmp_path: Path) -> None:
+    disk = CrashDisk(tmp_path)
+    store = a_store(tmp_path, disk)
+    partition = a_partition(store)
+    await append_durably(partition, "synced")
+    disk.fail("fdatasync")
+    assert await acknowledged(partition, append(partition, "lost").end_offset) is not None
+    answers: list[object] = []
+    for end_offset in 1, 2:
+        partition.when_synced(end_offset, answers.append)
+    assert [each is None for each in answers] == [True, False]
+    await store.stop()
+
+
+async def test_nothing_counts_as_durable_in_a_partition_that_is_gone(tmp_path: Path) -> None:
+    store = a_store(tmp_path)
+    partition = a_partition(store, config=NEVER)
+    append(partition, "a")
+    store.remove(partition.topic_id, partition.index)
+    answers: list[object] = []
+    partition.when_durable(1, answers.append)
+    assert [each is None for each in answers] == [False]
+    await store.stop()

@@ -10,6 +10,7 @@ from support.chains import sealed_of
 from support.embedded import Wire, create_topic, produce, running_node
 from support.embedded_clusters import leading, roll, three_nodes
 from support.reading import only_partition, read_compacted
+from support.segment_stores import a_partition, a_store, append
 from support.waiting import until
 
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
@@ -167,3 +168,37 @@ async def test_segments_are_sealed_while_retention_waits_and_a_new_limit_stops_i
         answer.set()
         assert await start_after_retention(node) == 0
         assert await start_after_retention(node) == 0
+
+
+async def test_a_limit_that_is_lifted_during_a_check_deletes_nothing(tmp_path, monkeypatch):
+    async def lift_the_limit(partition, segment):
+        await configure(node, "retention.ms", "-1")
+        return 0
+
+    async with running_node(tmp_path) as node:
+        await create(node)
+        await put(node)
+        await roll_over(node.services, "t")
+        monkeypatch.setattr(Partition, "written_ms", lift_the_limit)
+        assert await start_after_retention(node) == 0
+
+
+async def test_an_open_segment_is_as_old_as_its_newest_record(tmp_path):
+    store = a_store(tmp_path)
+    partition = a_partition(store)
+    assert not partition.is_open_past(DAY_MS)
+    append(partition, "old", timestamps=[0])
+    assert [partition.is_open_past(each) for each in (0, 1)] == [False, True]
+    await store.stop()
+
+
+@pytest.mark.parametrize(("limit_ms", "is_sealed"), [(-1, False), (0, True), (DAY_MS, True), (3 * DAY_MS, False)])
+async def test_retention_seals_an_open_segment_only_past_its_limit(tmp_path, monkeypatch, limit_ms, is_sealed):
+    async with running_node(tmp_path) as node:
+        reasons = set()
+        monkeypatch.setattr(node.partitions.retention._rollovers, "begin", lambda _, reason: reasons.add(reason))
+        await create(node, retention_ms=str(limit_ms))
+        await put(node)
+        age(log_of(node, 1), days=2)
+        await node.partitions.retention.apply()
+        assert reasons == ({"age"} if is_sealed else set())

@@ -16,8 +16,10 @@ from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.quotas import Entity, SetQuotas, saved_entity
 from walrusmq.broker.security import authorizer
 from walrusmq.broker.security.authorizer import Access, Authorizer
+from walrusmq.broker.security.dead_letter_rights import would_gain_copies
 from walrusmq.protocol.acls import Operation, Permission, ResourceType
 from walrusmq.protocol.errors import PolicyViolation, TopicAuthorizationFailed, UnsupportedVersion
+from walrusmq.runtime.time_slicer import run_to_end
 
 READ, WRITE, TOPIC = Operation.READ, Operation.WRITE, ResourceType.TOPIC
 
@@ -147,3 +149,26 @@ def test_too_many_rules_are_refused_as_a_whole(monkeypatch: pytest.MonkeyPatch) 
 def test_rules_need_feature_level_4() -> None:
     with pytest.raises(UnsupportedVersion, match="level 4"):
         encode_command(ChangeAcls(), 3)
+
+
+def test_a_client_sees_only_what_it_may_describe() -> None:
+    world = World(
+        Acl.allow("a", READ, topic="t"), Acl.allow("a", READ, group="g"), Acl.allow("b", "describe", cluster=True)
+    )
+    asked = [{"topic": "t"}, {"group": "g"}, {"topic": "t", "group": "g"}, {"topic": "t", "group": "other"}, {}]
+    assert [world.of("a").sees(**each) for each in asked] == [True, True, True, False, False]
+    assert [world.of("b").sees(**each) for each in asked] == [False, False, False, False, True]
+    assert all(world.of("root").sees(**each) for each in asked)
+
+
+def test_a_rule_for_a_range_of_hosts_gives_no_way_to_copies_in_dead_letters() -> None:
+    def who_gains() -> str | None:
+        return run_to_end(would_gain_copies(world.authorizer, world.image.acls, "g", "source", "dead"))
+
+    world = World(
+        Acl.allow("a", "alter-configs", group="g", host="10.0.0.0/8"),
+        Acl.allow("a", READ, topic="dead", host="10.1.0.0/16"),
+    )
+    assert who_gains() == "User:a"
+    world.change(added=[Acl.allow("a", READ, topic="source")])
+    assert who_gains() is None

@@ -161,3 +161,11 @@ async def test_an_address_with_a_limit_of_0_is_blocked(tmp_path):
         async with await Wire.to(node) as wire:
             assert await wire.is_closed_by_peer()
         assert node.metrics.connections_refused == {"max.connections.per.ip": 1}
+
+
+async def test_a_plain_login_ends_when_the_users_other_credential_gets_a_new_password(tmp_path):
+    async with node_with_logins(tmp_path) as node, await Wire.to(node) as wire:
+        await give(node, "bob", "old", SHA_256)
+        assert (await log_in(wire, "PLAIN", "bob", "old"))[-1].error_code == 0
+        await give(node, "bob", "new", SHA_512)
+        assert await wire.is_closed_by_peer()

@@ -250,3 +250,65 @@ class World:
 @pytest.mark.parametrize("seed", seeds(8, 500))
 def test_it_agrees_with_a_model_of_single_records(seed: int) -> None:
     World(random.Random(seed)).run()
+
+
+def test_one_acknowledge_type_covers_its_whole_range() -> None:
+    batch = AcknowledgementBatch(first_offset=3, last_offset=9, acknowledge_types=[Verdict.ACCEPT])
+    assert acknowledgements_of([batch], has_renewals=False) == [(3, 10, Verdict.ACCEPT)]
+
+
+def test_a_lock_runs_out_exactly_at_its_time() -> None:
+    state = fresh()
+    state.acquire("a", 3, None, 0)
+    state.expire(RULES.lock_ms - 1)
+    assert state.in_flight == 3
+    state.expire(RULES.lock_ms)
+    assert state.in_flight == 0
+
+
+def test_a_group_that_forbids_renewals_still_takes_other_verdicts() -> None:
+    state = fresh(RULES._replace(may_renew=False))
+    state.acquire("a", 2, None, 0)
+    with pytest.raises(InvalidRecordState):
+        state.acknowledge("a", [(0, 1, Verdict.ACCEPT), (1, 2, Verdict.RENEW)], 0)
+    assert state.start_offset == 0
+    state.acknowledge("a", [(0, 2, Verdict.ACCEPT)], 0)
+    assert state.start_offset == 2
+
+
+def test_a_rejected_record_waits_for_its_own_dead_letter() -> None:
+    state = fresh(RULES._replace(dead_letter_topic="dead"))
+    state.acquire("a", 3, None, 0)
+    state.acknowledge("a", [(0, 3, Verdict.REJECT)], 0)
+    state.finish_dead_letters([0])
+    assert (state.start_offset, state.has_dead) == (1, True)
+    assert state.dead(5) == [(1, 1, State.REJECTED), (2, 1, State.REJECTED)]
+
+
+def test_skipping_released_records_is_a_change_to_store() -> None:
+    state = SharePartition(0, [(0, 4, State.AVAILABLE, 1)], RULES, Counts())
+    state.skip([(0, 2)])
+    assert (state.start_offset, state.has_changed) == (2, True)
+
+
+@pytest.mark.parametrize(("log_end_offset", "start_offset"), [(7, 5), (3, 3)])
+def test_offsets_that_the_log_has_lost_are_delivered_again(log_end_offset: int, start_offset: int) -> None:
+    state = SharePartition(5, [(6, 9, State.DONE, 0)], RULES, Counts())
+    state.cut_at(10)
+    assert not state.has_changed
+    state.cut_at(log_end_offset)
+    assert (state.start_offset, state.has_changed) == (start_offset, True)
+    assert state.acquire("a", 10, None, 0)[-1] == (log_end_offset, 9, 1)
+
+
+def test_the_counts_add_up_what_happened_to_each_record() -> None:
+    counts = Counts()
+    state = SharePartition(10, [], RULES._replace(delivery_limit=1), counts)
+    for first in (10, 20):
+        state.acquire("a", first + 10, None, 0)
+        state.acknowledge("a", [(first, first + 4, Verdict.ACCEPT), (first + 4, first + 5, Verdict.PUT_BACK)], 0)
+        state.skip([(first + 4, first + 5)])
+        state.expire(RULES.lock_ms)
+    assert (counts.delivered, counts.expired, counts.exhausted) == (20, 10, 10)
+    assert counts.verdicts == {Verdict.ACCEPT: 8, Verdict.RELEASE: 2}
+    assert state.given_up == [(15, 19), (25, 29)]

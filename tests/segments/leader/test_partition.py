@@ -278,3 +278,10 @@ async def test_removing_a_partition_notifies_all_waiters(tmp_path: Path) -> None
         await seal(partition)
     await store.stop()
     assert not list((tmp_path / "topics").iterdir())
+
+
+async def test_producer_id_0_has_its_duplicates_recognised_too(tmp_path: Path) -> None:
+    store = a_store(tmp_path)
+    partition = a_partition(store, config=NEVER)
+    assert [append(partition, "a", producer=Producer(0, 0, 0)).base_offset for _ in range(2)] == [0, 0]
+    await store.stop()

@@ -115,3 +115,21 @@ def test_newcomers_wait_while_the_limit_is_taken_by_transactions(monkeypatch: py
         producers.check(9, 0, 0, 0, MARKER_KEPT_MS + 1000)
     opening(producers, 9, MARKER_KEPT_MS + 2000)
     assert [each.producer_id for each in producers.snapshot(MARKER_KEPT_MS + 2000)] == [2, 3, 9]
+
+
+def test_an_open_transaction_keeps_its_first_offset_and_takes_its_producers_latest_epoch() -> None:
+    transactions = Transactions(0)
+    transactions.write(1, 0, 3)
+    transactions.write(1, 2, 4)
+    assert transactions.still_open() == ((1, 2, 3),)
+
+
+def test_a_rewind_drops_the_transactions_that_begin_at_the_cut_and_keeps_earlier_markers_pending() -> None:
+    transactions = Transactions(1000)
+    transactions.write(1, 0, 1000)
+    transactions.end(marker(1, is_commit=True), 1001, 1001)
+    transactions.write(2, 0, 1002)
+    transactions.end(marker(2), 1003, 1001)
+    transactions.rewind(1002)
+    assert (transactions.still_open(), transactions.abort_count) == ((), 0)
+    assert [transactions.first_unstable(each) for each in (1001, 1002, 1003)] == [1000, 1002, 1003]

@@ -14,12 +14,14 @@ from support.transactional_log import abort, commit, committed, write
 from support.waiting import until
 
 from walrusmq.protocol.errors import KafkaStorageError, NotEnoughReplicas, OffsetOutOfRange
+from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.segments.leader import thresholds
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log import sealed_log
 from walrusmq.segments.log_config import Durability, LogConfig
-from walrusmq.segments.reads.committed_reads import MAX_ABORTS_PER_READ
+from walrusmq.segments.reads.committed_reads import MAX_ABORTS_PER_READ, RecordsWithAborts, cut_remote, empty_batch
 from walrusmq.segments.sealed.compacted_files import salvage
+from walrusmq.segments.segment import Abort, OpenSegment
 
 
 class Log:
@@ -222,3 +224,45 @@ async def test_a_read_names_a_limited_number_of_aborts(log: Log) -> None:
     assert (len(read.aborts), read.is_all) == (MAX_ABORTS_PER_READ, False)
     assert committed(partition) == [b"plain"]
     partition.sync_soon()
+
+
+async def test_a_plain_read_stands_in_only_in_an_open_segment_without_aborts_or_open_transactions(log: Log) -> None:
+    async def may_have_uncommitted(offset: int) -> bool:
+        await log.synced()
+        return partition.may_have_uncommitted(offset, partition.last_stable_offset)
+
+    partition = log.partition
+    append(partition, b"plain")
+    assert not await may_have_uncommitted(0)
+    write(partition, 1, b"open")
+    assert await may_have_uncommitted(0)
+    abort(partition, 1)
+    assert await may_have_uncommitted(0)
+    await roll(partition, log.image)
+    assert [await may_have_uncommitted(offset) for offset in (2, 3)] == [True, False]
+
+
+async def test_a_reader_crosses_a_gap_and_stops_at_the_open_transaction_behind_it(log: Log) -> None:
+    append(log.partition, b"plain")
+    await roll(log.partition, log.image)
+    await log.stop(is_killed=True)
+    log.image.open = OpenSegment(2, 1, 0, 10, (1,))
+    write(log.start(), 1, b"open")
+    await log.synced()
+    assert log.partition.read_committed(1, 1000, minimum_one=True) == (empty_batch(9, 0), (), True)
+
+
+def test_records_from_another_node_are_cut_at_the_last_stable_offset() -> None:
+    batches = [encode_batch([Record(offset, 1, None, b"value")]) for offset in range(10, 14)]
+    records = RecordsWithAborts(b"".join(batches))
+    records.aborts = first, second = Abort(1, 10, 11), Abort(2, 12, 13)
+    assert cut_remote(records, 14, 14, 3) == cut_remote(records, 20, 14, 3) == (records, [first, second], 14)
+    assert cut_remote(records, 12, 14, 3) == (b"".join(batches[:2]), [first], 12)
+    assert cut_remote(records, 10, 14, 3) == (empty_batch(9, 3), [], 10)
+
+
+def test_nothing_behind_damage_in_records_from_another_node_counts_as_stable() -> None:
+    intact = encode_batch([Record(10, 1, None, b"value")])
+    assert cut_remote(intact + bytes(100), 12, 14, 3) == (intact, [], 12)
+    with pytest.raises(KafkaStorageError):
+        cut_remote(bytes(100), 12, 14, 3)

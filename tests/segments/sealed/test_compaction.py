@@ -2,15 +2,26 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from walrusmq.protocol.records.batch import Producer, Record, decode_batch, encode_batch
 from walrusmq.protocol.records.compression import MAX_UNPACKED_BYTES, Codec
-from walrusmq.protocol.records.header import parse_header
+from walrusmq.protocol.records.header import TRANSACTIONAL, parse_header, set_log_append_time
+from walrusmq.protocol.records.markers import Marker, encode_marker
 from walrusmq.protocol.records.record_bytes import batch_keys, pack
-from walrusmq.segments.sealed.compaction import CompactionRules, NewestOffsets, compacted
+from walrusmq.segments.sealed.compaction import (
+    HASH_BYTES,
+    CompactionRules,
+    NewestOffsets,
+    Outcomes,
+    compacted,
+    plan_cleaning,
+)
+from walrusmq.segments.segment import Abort, SealedSegment
 
 NOW_MS = 1_000_000
 RETENTION_MS = 500
@@ -173,3 +184,79 @@ def test_an_unreadable_batch_is_kept_and_supersedes_nothing(record: bytes) -> No
 
 def test_a_record_without_a_key_is_removed() -> None:
     assert [record.offset for record in records_of(compact(batches_of([[(None, b"1"), (b"a", b"2")]])))] == [1]
+
+
+@pytest.mark.parametrize("size", [HASH_BYTES - 1, HASH_BYTES, HASH_BYTES + 1])
+def test_keys_that_are_long_enough_to_be_hashed_replace_each_other_too(size: int) -> None:
+    one, other = bytes(size), b"x" * size
+    batches = batches_of([[(one, b"1"), (other, b"2"), (one, b"3")]])
+    assert [record.value for record in records_of(compact(batches))] == [b"2", b"3"]
+
+
+def test_a_round_takes_the_segments_between_the_cleaned_offset_and_the_first_young_record() -> None:
+    times = [0, 0, 0, NOW_MS - 50, NOW_MS - 49, 0]
+    chain = [SealedSegment(at + 1, 1, 0, 10 * at, 10 * at + 10, 5, time, 0, (1,)) for at, time in enumerate(times)]
+    assert plan_cleaning(chain, 20, NOW_MS, 50) == (chain[2:4], 0.5)
+    assert plan_cleaning(chain, 30, 0, 0) == (chain[3:], 0.5), "without a lag, records from the future count too"
+    assert plan_cleaning(chain, 60, NOW_MS, 0) == plan_cleaning([], 0, NOW_MS, 0) == ([], 0.0)
+
+
+def in_transaction(offset: int, key: bytes) -> bytes:
+    return encode_batch([Record(offset, 10, key, b"")], producer=Producer(7, 0, offset), flags=TRANSACTIONAL)
+
+
+def marker_at(offset: int) -> bytes:
+    return offset.to_bytes(8) + encode_marker(Marker(7, 0, offset, is_commit=True), 10)[8:]
+
+
+def test_only_transactional_batches_between_an_aborts_offsets_are_aborted() -> None:
+    outcomes = Outcomes()
+    outcomes.enter([Abort(7, 2, 4), Abort(7, 7, 8)])
+    aborted = [at for at in (1, 2, 3, 5, 6, 7, 9) if outcomes.is_aborted(parse_header(in_transaction(at, b"a")))]
+    assert aborted == [2, 3, 7]
+    assert not outcomes.is_aborted(parse_header(encode_batch([Record(3, 10, b"a", b"")], producer=Producer(7, 0, 3))))
+
+
+def test_a_marker_outlasts_its_records_by_the_delete_retention_and_a_producers_last_one_stays() -> None:
+    def offsets(batches: list[bytes]) -> list[int]:
+        return [parse_header(batch).base_offset for batch in batches]
+
+    last = encode_batch([Record(4, 10, b"a", b"")])
+    once = compact([in_transaction(0, b"b"), marker_at(1), in_transaction(2, b"a"), marker_at(3), last])
+    assert offsets(once) == [0, 1, 3, 4]
+    assert compact(once, by=rules(NOW_MS + RETENTION_MS - 1)) == once
+    later = rules(NOW_MS + RETENTION_MS)
+    assert offsets(compact(once, by=later)) == [0, 1, 4]
+    assert compact(once, by=replace(later, last_markers={3})) == once
+
+
+def test_producer_id_0_keeps_its_last_batch_too() -> None:
+    header = parse_header(encode_batch([Record(5, 10, b"a", b"")], producer=Producer(0, 0, 0)))
+    assert rules(p0=5).is_producers_end(header)
+
+
+def test_an_aborted_batch_goes_and_an_empty_key_stays() -> None:
+    batches, outcomes = [in_transaction(0, b"a"), encode_batch([Record(1, 10, b"", b"value")])], Outcomes()
+    outcomes.enter([Abort(7, 0, 2)])
+    assert [each.data for each in compacted(batches, noted(batches), rules(), 1, outcomes=outcomes)] == batches[1:]
+
+
+def test_a_batch_that_loses_records_stays_in_its_transaction_and_gets_the_time_of_those_left() -> None:
+    records = [Record(0, 10, b"a", b"1"), Record(1, 20, b"b", b"2"), Record(2, 30, b"c", b"3")]
+    batch = bytearray(encode_batch(records, producer=Producer(7, 0, 0), flags=TRANSACTIONAL))
+    later = encode_batch([Record(3, 40, b"c", b"4")])
+    header = parse_header(compact([bytes(batch), later])[0])
+    assert (header.record_count, header.is_transactional, header.max_timestamp) == (2, True, 20)
+    set_log_append_time(memoryview(batch), 99)
+    assert [record.timestamp for record in records_of(compact([bytes(batch), later]))] == [99, 99, 40]
+
+
+def test_a_tombstone_keeps_its_horizon_when_its_batch_loses_other_records() -> None:
+    first, later = batches_of([[(b"a", None), (b"b", b"1")], [(b"b", b"2")]])
+    again = compact([*compact([first]), later], by=rules(NOW_MS + 1))
+    assert parse_header(again[0]).delete_horizon_ms == NOW_MS + RETENTION_MS
+
+
+def test_the_first_batch_behind_the_noted_ones_is_left_as_it_is() -> None:
+    batches = batches_of([[(b"a", b"1")], [(b"b", None)]])
+    assert compact(batches, noted(batches[:1])) == batches

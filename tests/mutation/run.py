@@ -1,0 +1,208 @@
+"""Makes mutmut's changes to the functions in ``targets.toml``, and prints those that no test notices.
+
+    python tests/mutation/run.py GROUP [REGEX]
+
+mutmut's own runner copies the tree, and skips properties. This one changes no file: it collects the tests once, and
+forks for each mutant. The child swaps the function's code, and runs the tests that reach the changed line, the quickest
+first, until one fails. With a REGEX, only the mutants whose description matches are tried.
+"""
+
+from __future__ import annotations
+
+import gc
+import importlib
+import inspect
+import json
+import os
+import random
+import re
+import signal
+import sys
+import textwrap
+import threading
+import time
+import tomllib
+from collections import Counter
+from functools import partial
+from pathlib import Path
+from types import CodeType, FunctionType
+from typing import NamedTuple
+
+import libcst
+import pytest
+from _pytest.runner import runtestprotocol
+from libcst.metadata import MetadataWrapper, PositionProvider
+from mutmut.mutation.mutators import mutation_operators
+
+TESTS = Path(__file__).resolve().parents[1]
+#: The other kinds change texts, or put None where it fails at once.
+KINDS = {"number", "name", "assignment.augmented", "operator.unary", "keyword", "operator", "if_expression"}
+#: The CPU time of the tests that one mutant gets. A survivor's line says how many that were.
+BUDGET_S = float(os.environ.get("MUTANT_BUDGET_S", "2"))
+#: A group with more mutants than this gets a sample of them, always the same one.
+SAMPLE = int(os.environ.get("MUTANT_SAMPLE", "1000"))
+#: A test hangs if it takes three times as long as without the mutant, and this much more.
+SLACK_S = 2.0
+
+
+class Mutant(NamedTuple):
+    function: FunctionType
+    source: str
+    lines: range
+    description: str
+
+
+def functions_in(module_name, names):
+    for name in names:
+        found = importlib.import_module(f"walrusmq.{module_name}")
+        for part in name.split("."):
+            found = vars(found)[part]
+        for each in vars(found).values() if inspect.isclass(found) else [found]:
+            each = getattr(each, "fget", each)
+            if inspect.isfunction(each) and each.__module__.endswith(module_name):
+                yield each
+
+
+def nodes_in(node, statement):
+    """Each node with its statement, except in what only reports."""
+    if isinstance(node, libcst.Raise | libcst.Assert | libcst.Annotation | libcst.FormattedString):
+        return
+    statement = node if isinstance(node, libcst.BaseStatement) else statement
+    yield node, statement
+    for child in node.children:
+        yield from nodes_in(child, statement)
+
+
+def mutants_of(function):
+    lines, first = inspect.getsourcelines(function)
+    wrapper = MetadataWrapper(libcst.parse_module(textwrap.dedent("".join(lines))))
+    module, places = wrapper.module, wrapper.resolve(PositionProvider)
+    for node, statement in nodes_in(module.body[0].body, None):
+        for node_type, kind, operator in mutation_operators:
+            for changed in operator(node) if kind in KINDS and isinstance(node, node_type) else ():
+                place = places[node]
+                old, new = (" ".join(module.code_for_node(each).split()) for each in (node, changed))
+                yield Mutant(
+                    function,
+                    module.deep_replace(node, changed).code,
+                    range(first + places[statement].start.line - 1, first + place.end.line),
+                    f"{function.__qualname__}+{place.start.line - 1}:{place.start.column} {old} -> {new}",
+                )
+
+
+def in_child(work):
+    """What ``work`` returns in a fork, or None if it hangs."""
+    reading, writing = os.pipe()
+    if not (pid := os.fork()):
+        try:
+            os.write(writing, json.dumps(work()).encode())
+        finally:
+            os._exit(0)
+    os.close(writing)
+    with open(reading) as pipe:
+        answer = pipe.read()
+    was_stopped = os.WIFSIGNALED(os.waitpid(pid, 0)[1])
+    return None if was_stopped else json.loads(answer)
+
+
+def passes(item, next_item):
+    return not any(report.failed for report in runtestprotocol(item, log=False, nextitem=next_item))
+
+
+def survey(items, functions):
+    """For each test: whether it passes, its CPU time, its duration, and the lines of the functions that it reaches."""
+    names = {(each.__code__.co_filename, each.__qualname__) for each in functions}
+    reached, is_watched, found = set(), {}, []
+
+    def on_line(frame, event, argument):
+        reached.add((frame.f_code.co_filename, frame.f_lineno))
+        return on_line
+
+    def on_call(frame, event, argument):
+        key = frame.f_code.co_filename, frame.f_code.co_qualname
+        if key not in is_watched:
+            is_watched[key] = (key[0], key[1].partition(".<locals>")[0]) in names
+        return on_line if is_watched[key] else None
+
+    for item, next_item in zip(items, [*items[1:], None], strict=True):
+        reached.clear()
+        cpu_s, wall_s = time.process_time(), time.monotonic()
+        threading.settrace(on_call)
+        sys.settrace(on_call)
+        has_passed = passes(item, next_item)
+        sys.settrace(None)
+        found.append((has_passed, time.process_time() - cpu_s, time.monotonic() - wall_s, list(reached)))
+    return found
+
+
+def first_failure(mutant, tests):
+    """The id of the first test that fails with the mutant, or an empty text."""
+    compiled = compile(mutant.source, "mutant", "exec")
+    mutant.function.__code__ = [each for each in compiled.co_consts if isinstance(each, CodeType)][-1]
+    signal.signal(signal.SIGALRM, signal.SIG_DFL)
+    for item, wall_s in tests:
+        signal.setitimer(signal.ITIMER_REAL, 3 * wall_s + SLACK_S)
+        if not passes(item, None):
+            return item.nodeid
+    return ""
+
+
+class Mutations:
+    """A pytest plugin that tries the mutants, in place of running the tests once."""
+
+    def __init__(self, code, pattern):
+        self._code, self._pattern = code, pattern
+        self.counts = Counter()
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_configure(self):
+        from hypothesis import Phase, settings
+
+        settings.register_profile("unshrunk", settings(), phases=[Phase.explicit, Phase.generate])
+        settings.load_profile("unshrunk")
+
+    def pytest_runtestloop(self, session):
+        assert not session.testsfailed, "a test file can't be collected"
+        functions = [each for module, names in self._code.items() for each in functions_in(module, names)]
+        mutants = [each for function in functions for each in mutants_of(function)]
+        mutants = [
+            mutants[at] for at in sorted(random.Random(1).sample(range(len(mutants)), min(SAMPLE, len(mutants))))
+        ]
+        gc.collect()
+        gc.freeze()
+        tests = []
+        surveyed = in_child(partial(survey, session.items, functions))
+        for item, (has_passed, cpu_s, wall_s, lines) in zip(session.items, surveyed, strict=True):
+            assert has_passed, f"{item.nodeid} fails without a mutant"
+            tests.append((item, cpu_s, wall_s, set(map(tuple, lines))))
+        kills = Counter()
+        for mutant in (each for each in mutants if re.search(self._pattern, each.description)):
+            lines = {(mutant.function.__code__.co_filename, line) for line in mutant.lines}
+            reaching = [test for test in tests if lines & test[3]]
+            reaching.sort(key=lambda test: test[1])
+            chosen, spent_s = [], 0.0
+            for item, cpu_s, wall_s, _ in reaching:
+                if spent_s < BUDGET_S:
+                    chosen.append((item, wall_s))
+                    spent_s += cpu_s
+            chosen.sort(key=lambda test: -kills[mutant.function, test[0].nodeid])
+            killer = in_child(partial(first_failure, mutant, chosen)) if chosen else ""
+            kills[mutant.function, killer] += 1
+            outcome = "hung" if killer is None else "killed" if killer else "survived"
+            self.counts[outcome] += 1
+            if not killer:
+                print(f"{outcome}: {mutant.description}  [{len(chosen)} of {len(reaching)} tests]", flush=True)
+        return True
+
+
+def main(group, pattern=""):
+    target = tomllib.loads((TESTS / "mutation" / "targets.toml").read_text())[group]
+    mutations = Mutations(target["code"], pattern)
+    options = ["-qq", "-n0", "--tb=no", "-p", "no:cacheprovider", "-m", "not slow and not soak and not gateway"]
+    status = pytest.main([*options, *(str(TESTS / each) for each in target["tests"])], [mutations])
+    print(f"{group}: {mutations.counts.total()} mutants, {dict(mutations.counts)}")
+    return status
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))
