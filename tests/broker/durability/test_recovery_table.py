@@ -126,6 +126,15 @@ async def test_a_log_that_is_shorter_than_a_file_beside_it_says_is_a_loss(single
     await single.check(without(1, 2, 3, 4), is_loss=True)
 
 
+async def test_no_offset_of_a_synced_end_is_used_again_though_its_headers_are_unreadable(single, monkeypatch):
+    monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", 400)
+    monkeypatch.setattr(index_files, "SMALL_REST_BYTES", 0)
+    await single.crash(loses_power=False)
+    single.log.with_suffix(".checkpoint").unlink()  # the index proves the sync, and has no end offset
+    change(single.log, lambda data: data[: single.batch_bytes].ljust(len(data), b"\0"))
+    await single.check(without(1, 2, 3, 4), is_loss=True)
+
+
 async def test_a_log_that_is_shorter_than_the_journal_says_keeps_what_the_journal_has(single):
     await single.crash()
     node = Node(settings(single.folder), files=single.disk)
