@@ -82,6 +82,7 @@ class Asker:
         registered = dict.fromkeys(range(nodes), SimpleNamespace(is_leaving=False))
         node = SimpleNamespace(
             settings=settings,
+            registry_url=None,
             image=SimpleNamespace(topics_by_name=topics, nodes=registered, feature_level=COPIES_LEVEL),
             me=NodeIdentity(7, "MkU3OEVBNTcwNTJENDM2Qg"),
         )

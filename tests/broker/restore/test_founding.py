@@ -47,7 +47,8 @@ async def last(tmp_path):
         await commit(old, "ahead", 3)
         await next_snapshot(old)
         await next_snapshot(old)
-        await configure(old, "", **{"remote.snapshot.interval.ms": "1000000"})
+        await next_snapshot(old)  # the first may have come early, and then isn't kept
+        await old.object_store.snapshots._taking.acquire()  # so that the kill interrupts none
     shutil.rmtree(tmp_path / "old")
     return max((tmp_path / "bucket").glob("*/snapshots/*"))
 

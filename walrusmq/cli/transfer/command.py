@@ -23,6 +23,7 @@ EXAMPLES = """
     walrusmq copy --from-registry http://registry:8081 --to-registry http://localhost:8081
 """
 MAX_REPLICAS = 2**15 - 1
+NAMES_SCHEMAS_TOPIC = re.compile(r"(?<![\w.-])_schemas\b", re.ASCII)
 
 
 @command("copy", examples=EXAMPLES)
@@ -95,7 +96,7 @@ async def copy(
         if schemas:  # again, for those that the last records name
             await schemas.run()
     except Failed as failure:
-        if schemas or not re.search(rf"(?<![\w.-]){SCHEMAS_TOPIC}\b", failure.message):
+        if schemas or not NAMES_SCHEMAS_TOPIC.search(failure.message):
             raise
         advice = "If the target's schema registry is on, use --from-registry and --to-registry instead"
         raise Failed(f"{failure.message.rstrip('.')}. {advice}") from failure

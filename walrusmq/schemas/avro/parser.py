@@ -19,7 +19,7 @@ MAX_NAME_CHARACTERS = 1000
 
 _TYPE_KEYS = {"type", "name", "namespace", "doc", "aliases", "fields", "symbols", "size", "items", "values"}
 _FIELD_KEYS = {"name", "type", "doc", "default", "order", "aliases"}
-_NAME = re.compile(r"[^\W\d]\w*")  # Java takes the letters of any script.
+_NAME = re.compile(r"(?=\D)\w+")  # Java takes the letters of any script.
 _STRING_OR_COMMENT = re.compile(r'"(?:[^"\\]|\\.)*+"?|//[^\r\n]*|/\*.*?(?:\*/|\Z)', re.DOTALL)
 
 

@@ -90,7 +90,7 @@ class Parser:
 
     def _integer(self) -> int:
         sign = -1 if self._accept("-") else 1
-        if not re.fullmatch(r"0[xX][0-9a-fA-F]+|\d+", self._token):
+        if not re.fullmatch(r"0[xX][0-9a-fA-F]+|[0-9]+", self._token):
             raise self._expected("an integer")
         digits = self._take()
         return sign * int(digits, 16 if "x" in digits.lower() else 8 if digits[0] == "0" else 10)
