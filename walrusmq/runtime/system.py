@@ -48,3 +48,11 @@ else:
             return pwd.getpwuid(os.geteuid()).pw_name
         except KeyError:
             return str(os.geteuid())
+
+
+def folder_of_url(url: str) -> str:
+    """The folder that a ``file://`` URL names. On Windows, ``file:///C:/store`` names ``C:/store``."""
+    folder = url.removeprefix("file://")
+    if sys.platform == "win32" and folder[:1] == "/" and folder[2:3] == ":":
+        return folder[1:]
+    return folder
