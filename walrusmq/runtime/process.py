@@ -72,6 +72,8 @@ def share_of_segments() -> int:
 
 def room_for_connections(segment_files: int) -> int | None:
     """How many clients may connect alongside this many open segments. None if there is no limit."""
+    if sys.platform == "win32":  # fewer open segments make no more room in ``select``
+        segment_files = max(segment_files, WINDOWS_FILES // 2)
     limit = _limit()
     return None if limit is None else max(MIN_FILES, limit - segment_files - OTHER_FILES)
 
