@@ -29,7 +29,7 @@ Port = collections.namedtuple("Port", "key name address")
 class Node:
     node_id, listen_address, http_address, internal_address = 1, ("127.0.0.1", 1), ("127.0.0.1", 2), None
     cluster_id, is_stuck, gateway_address = "c", False, None
-    addresses, encryption = dict(), types.SimpleNamespace(http=None)
+    addresses, encryption, registry = dict(), types.SimpleNamespace(http=None), types.SimpleNamespace(port=None)
     listener = types.SimpleNamespace(ports=[Port("CLIENT", "listen", listen_address)])
     disk, hang_up_without_lease = types.SimpleNamespace(look_count=0, is_watching=False), None
     def __init__(self, settings):
