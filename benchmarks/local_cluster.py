@@ -80,6 +80,11 @@ class LocalNode:
             future.result(PATIENCE_S)
 
     @property
+    def pid(self) -> int:
+        """The id of its process."""
+        return self._process.pid
+
+    @property
     def internal(self) -> str:
         """Its address for other nodes."""
         return self._settings["internal.listen"]
