@@ -7,7 +7,7 @@ import logging
 from itertools import count
 
 from walrusmq.broker.cluster.errors import NEEDS_MAJORITY, RemovedFromCluster
-from walrusmq.broker.cluster.replacement import predecessor
+from walrusmq.broker.cluster.replacement import namesakes, predecessor
 from walrusmq.broker.cluster.voters import next_change
 from walrusmq.broker.data_folder import FORMAT_VERSION
 from walrusmq.broker.node_parts import NodeParts
@@ -55,11 +55,16 @@ class Joins:
     async def admit(self, request: JoinClusterRequest) -> JoinClusterResponse:
         """Admit a node as a learner, or update the address of a returning member."""
         log = self._proposer.log
+        if log.core.may_serve and any(node.id in self._running() for node in namesakes(request, self._image)):
+            # Only what is heard after this request shows that the asker isn't that node. A new controller has heard
+            # nothing yet, and counts everybody as running.
+            await asyncio.sleep(log.core.config.election_min_s)
         if log.leader == NOBODY:
             return self._answer_join(ErrorCode.NOT_CONTROLLER, f"it knows no controller. {NEEDS_MAJORITY}")
         if not log.core.may_serve:
             return self._answer_join(ErrorCode.NOT_CONTROLLER, "it isn't the controller, or isn't ready yet")
-        replaced = predecessor(request, self._image, log.core.configuration, self._running())
+        running = self._running()
+        replaced = predecessor(request, self._image, log.core.configuration, running)
         if replaced is not None and self._is_used(request.node_id):
             request.node_id = -1  # its node.id stands for the place, and the id's votes are forgotten
         problem = self._problem_with(request)
@@ -87,7 +92,7 @@ class Joins:
                 )
         response = self._answer_join(ErrorCode.NONE, None, node_id)
         if replaced is not None:  # a registration that it sent before it died may have been applied meanwhile
-            replaced = predecessor(request, self._image, log.core.configuration, self._running())
+            replaced = predecessor(request, self._image, log.core.configuration, running)
         if replaced is not None:
             logger.warning("node %d has an empty data folder, and replaces node %d", node_id, replaced.id)
             response.replaced_node_id, response.replaced_incarnation = replaced.id, replaced.incarnation
@@ -184,13 +189,15 @@ class Joins:
         raise refusal
 
     def _answer_join(self, code: ErrorCode, message: str | None, node_id: int = -1) -> JoinClusterResponse:
+        """A refusal never refers the asker to this node again: its address in the log may be a stranger's by now."""
+        leader = self._proposer.log.leader
         return JoinClusterResponse(
             error_code=code,
             error_message=message,
             cluster_id=self._me.cluster_id,
             has_zero_epochs=self._image.has_zero_epochs,
             node_id=node_id,
-            controller_id=self._proposer.log.leader,
+            controller_id=NOBODY if code != ErrorCode.NONE and leader == self._me.node_id else leader,
             members=[
                 Member(node_id=member.node_id, host=member.host, port=member.port)
                 for member in self._proposer.log.core.configuration.members

@@ -32,12 +32,21 @@ def predecessor(
     """The registered node in whose place an empty one asks to join."""
     if request.cluster_id is not None:
         return None
-    advertised = (request.advertised_host, request.advertised_port) if request.advertised_host else None
-    found = [node for node in image.nodes.values() if advertised and advertised in _main_address(node)]
+    found, advertised = namesakes(request, image), _advertised(request)
     if not found or any(node.id in running for node in found):
         here = {each.node_id for each in members.members if (each.host, each.port) == (request.host, request.port)}
         found = [node for node in image.nodes.values() if node.id in here and not _has_other_name(node, advertised)]
     return max(found, key=lambda node: node.incarnation, default=None)
+
+
+def namesakes(request: JoinClusterRequest, image: ClusterImage) -> list[NodeImage]:
+    """The registered nodes with the ``advertised.listener`` of an empty one that asks to join."""
+    advertised = _advertised(request) if request.cluster_id is None else None
+    return [node for node in image.nodes.values() if advertised in _main_address(node)]
+
+
+def _advertised(request: JoinClusterRequest) -> tuple[str, int] | None:
+    return (request.advertised_host, request.advertised_port) if request.advertised_host else None
 
 
 def _has_other_name(node: NodeImage, advertised: tuple[str, int] | None) -> bool:

@@ -14,6 +14,8 @@ from support.embedded import running_node
 from support.waiting import until
 
 from walrusmq.broker.cluster import peer_names
+from walrusmq.broker.cluster.membership import controller_in
+from walrusmq.protocol.errors import ErrorCode
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs several loopback addresses")
 
@@ -61,6 +63,18 @@ async def test_a_stranger_at_the_old_address_is_left_alone_and_the_peer_is_found
         async with running_node(tmp_path / "1", internal_listen=f"{NEW}:{port}"):
             await restarting
     assert (is_up.is_set(), dialed) == (True, [])
+
+
+async def test_a_controller_that_isnt_ready_sends_nobody_to_its_address_in_the_log(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It records its new address only once it is ready."""
+    async with running_node(tmp_path) as node:
+        many = await node.cluster._ensure_multi_node()
+        with monkeypatch.context() as patch:
+            patch.setattr(type(many._proposer.log.core), "may_serve", False)
+            response = await many._answer_join(many.peers.own_request())
+    assert (response.error_code, controller_in(response)) == (ErrorCode.NOT_CONTROLLER, None)
 
 
 @pytest.mark.parametrize("text", ["", "[]", '{"a": "b"}', '{"1": 2}', '{"1": "10.0.0.1"}', "[" * 100_000], ids=len)

@@ -20,7 +20,7 @@ from walrusmq.broker.metadata.commands import CommandListener
 from walrusmq.broker.node import Node
 from walrusmq.consensus.raft.configuration import Configuration, Member
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
-from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest
+from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse
 
 QUICK = {"replica_rejoin_ms": 0, "auto_leader_rebalance_enable": "false"}
 THREE_COPIES = CreatableTopic(
@@ -108,6 +108,27 @@ async def test_a_node_is_replaced_although_its_last_registration_is_applied_duri
         await wipe(three)
         monkeypatch.setattr(Joins, "_change", change_after_the_registration)
         async with again(three, join=address_of(one)):
+            await until(lambda: set(one.image.nodes) == {1, 2, 4})
+
+
+@pytest.mark.slow
+async def test_a_node_is_replaced_by_name_although_it_has_only_just_been_heard_from(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """So it seems to a new controller too, which has heard from nobody yet."""
+    admit, named = Joins.admit, {"advertised_listener": "pod-3.test:9092"}
+
+    async def admit_after_a_last_sign_of_life(joins: Joins, request: JoinClusterRequest) -> JoinClusterResponse:
+        monkeypatch.undo()
+        await joins._proposer.propose(pod(3, "pod-3.test"))
+        joins._proposer.log.core.leadership._progress[3].heard_s = joins._clock.monotonic()
+        return await admit(joins, request)
+
+    async with three_nodes(tmp_path) as (one, _, three):
+        await wipe(three)
+        monkeypatch.setattr(Joins, "admit", admit_after_a_last_sign_of_life)
+        async with running_node(tmp_path / "4", join=address_of(one), **named) as four:
+            assert four.me.replaces[0] == 3
             await until(lambda: set(one.image.nodes) == {1, 2, 4})
 
 
