@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from walrusmq.broker.metadata.commands import RolloverReason
 from walrusmq.broker.metadata.members import is_draining
+from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.consensus.transport.errors import NotSent, TransportError
 from walrusmq.protocol.errors import (
     NotLeaderOrFollower,
@@ -139,8 +140,9 @@ class RequestedRollovers:
         goes_home = next_leader == self._image.partition(topic_id, index).assigned[0]
         if reason is RolloverReason.REBALANCE and partition.share_groups:
             raise PolicyViolation(f"{partition} stays where it is while share groups read it")
-        if reason is RolloverReason.REBALANCE and not (partition.config.rotates_leader or goes_home):
-            raise PolicyViolation(f"{partition} stays where it is: it is pinned, compacted or internal")
+        may_move = partition.config.rotates_leader or goes_home or is_internal(self._image.topics[topic_id].name)
+        if reason is RolloverReason.REBALANCE and not may_move:
+            raise PolicyViolation(f"{partition} stays where it is: it is pinned or compacted")
         rollover = self._rollovers.begin(partition, "drain" if drains else reason.name.lower(), requested)
         await asyncio.wait([rollover], timeout=TIMEOUT_S)
         if not rollover.done():

@@ -9,8 +9,11 @@ from typing import Any
 import pytest
 from support.embedded import Wire, create_topic, running_node
 from support.embedded_clusters import put
+from support.group_members import commit, committed, fetch_error, loaded, make_coordinator
 from support.waiting import until
 
+from walrusmq.broker.coordination.records import partition_for
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.node import Node
 from walrusmq.runtime.files import OsFiles
 
@@ -49,6 +52,25 @@ async def test_idle_partitions_spread_over_nodes_that_join_and_nothing_moves_aft
         async with running_node(tmp_path / "2", join=join(one), **QUICK) as two:
             await looks(10)
             assert (led(one), moved(one, two)) == ([4, 2], 2)
+
+
+async def test_groups_move_to_a_node_that_joins_and_keep_their_offsets(tmp_path: Path) -> None:
+    given = {**QUICK, "offsets_topic_num_partitions": 4}
+    groups = {partition_for(f"group {number}", 4): f"group {number}" for number in range(8)}
+    async with running_node(tmp_path / "1", **given) as one, await Wire.to(one) as wire:
+        await create_topic(wire, "t")
+        await make_coordinator(wire)
+        await loaded(one)
+        assert [await commit(wire, groups[index], 10 + index) for index in range(4)] == [0] * 4
+        partitions = one.image.topics_by_name[OFFSETS_TOPIC].partitions
+        async with running_node(tmp_path / "2", join=join(one), **given) as two, await Wire.to(two) as second:
+            await until(lambda: sorted(each.open.leader for each in partitions) == [1, 1, 2, 2])
+            for index, partition in enumerate(partitions):
+                coordinator = wire if partition.open.leader == 1 else second
+                async with asyncio.timeout(60):
+                    while await fetch_error(coordinator, groups[index]):
+                        await looks(1)
+                assert await committed(coordinator, groups[index]) == (10 + index, "")
 
 
 class FullDisk(OsFiles):
