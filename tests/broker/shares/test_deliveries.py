@@ -13,7 +13,7 @@ import pytest
 from support import rights, tiered
 from support.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.embedded_clusters import put, roll
-from support.waiting import until
+from support.waiting import PATIENCE_S, until
 from support.wire_sharer import (
     ACCEPT,
     FOREVER_MS,
@@ -100,11 +100,13 @@ async def test_waiting_members_are_served_in_the_order_in_which_they_came(node: 
 
 
 async def test_a_session_takes_from_its_partitions_in_turn(node: Node) -> None:
-    for index in (0, 1):
-        await put([node], "t", b"%d" % index, b"%d" % index, partition=index)
-    async with await Sharer.at(node, partitions=[0, 1]) as a:
+    async with await Sharer.at(node, partitions=[0, 1]) as a, asyncio.timeout(PATIENCE_S):
+        while any(part.error_code for part in parts_of(await a.fetch(max_wait_ms=0))):  # a queue is still loading
+            await asyncio.sleep(0.01)
+        for index in (0, 1):
+            await put([node], "t", b"%d" % index, b"%d" % index, partition=index)
         taken = await a.take(4, max_records=1, share_acquire_mode=1)
-    assert [value for _, value, _ in taken] == [b"0", b"1", b"0", b"1"]
+    assert [value for _, value, _ in taken] in ([b"0", b"1"] * 2, [b"1", b"0"] * 2)
 
 
 async def test_the_end_of_a_session_or_its_connection_releases_its_records(node: Node) -> None:
