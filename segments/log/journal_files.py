@@ -113,7 +113,7 @@ class JournalFile:
         return frames
 
     def clear(self) -> None:
-        """Make all frames void, durably."""
+        """Make all frames void, durably. The write lies within one sector, so a crash can't leave half of it."""
         if self._fd is not None:
             write_exactly(self._files, self._fd, bytes(_FRAME.size), 0)
             self._files.fdatasync(self._fd)

@@ -23,7 +23,7 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
-from support.sectors import Sectors
+from support.sectors import SECTOR_BYTES, Sectors
 
 from walrusmq.runtime.files import Buffer, OsFiles
 from walrusmq.runtime.system import native
@@ -145,9 +145,11 @@ class CrashDisk(OsFiles):
             try:
                 self._enter("pwrite", self._paths[fd])
             except OSError:
-                part = data[: self.chance.randint(0, len(data))]
-                if part and not self._was_off:
-                    self._write(fd, inode, part, position)
+                end = position + self.chance.randint(0, len(data))
+                if end < min(position + len(data), os.fstat(fd).st_size):  # a sector is overwritten whole or not at all
+                    end -= end % SECTOR_BYTES
+                if end > position and not self._was_off:
+                    self._write(fd, inode, data[: end - position], position)
                 raise
             growth = max(0, position + len(data) - os.fstat(fd).st_size)
             if self.room is not None:

@@ -332,6 +332,21 @@ async def test_frames_of_an_earlier_use_of_a_file_are_not_replayed(node):
     assert path.read_bytes() == changed
 
 
+async def test_a_crash_while_a_file_is_cleared_is_no_damage(node, caplog):
+    for cut in (0, 16, 600):
+        for _ in range(2):  # each file gets two frames
+            await node.flush()
+            await node.write(0, 1)
+            await node.write(0, 1)
+        node.disk.chance.randint = lambda low, high, cut=cut: min(cut, high)
+        node.disk.fail("pwrite", path="journal-")
+        with pytest.raises(OSError, match="journal-"):
+            await node.flush()
+        await node.kill()
+        node.start().check()
+        assert "damaged" not in caplog.text
+
+
 async def follow(node, *indexes):
     """Followers that have acknowledged two batches each, and their bytes."""
     node.store.node_id = 2
