@@ -16,9 +16,9 @@ import pytest
 from support.crash_disk import CrashDisk
 from support.embedded import Wire, batch_of, create_topic, produce, settings
 from support.image_check import check_image
-from support.reading import only_partition, read_all
+from support.reading import only_partition, read_all, read_compacted
 from support.seeds import seeds
-from support.waiting import PATIENCE_S
+from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import rollovers
@@ -48,7 +48,7 @@ class _Partition:
 
     def check(self, found: list[tuple[int, bytes | None]]) -> None:
         by_offset = dict(found)
-        assert list(by_offset) == list(range(len(found))), "offsets are dense from 0 on"
+        assert [offset for offset, _ in found] == sorted(by_offset), "each offset comes once, in order"
         missing = {offset: value for offset, value in self.safe.items() if by_offset.get(offset, b"none") != value}
         assert not missing, f"acknowledged or seen, and not there: {missing}"
         values = list(by_offset.values())
@@ -112,7 +112,7 @@ RETRIABLE = {
 class _History:
     def __init__(self, folder: Path, seed: int) -> None:
         self.chance = chance = random.Random(seed)
-        self.disk = CrashDisk(folder, seed)
+        self.folder, self.disk = folder, CrashDisk(folder, seed)
         self.settings = settings(folder, monitor_check_ms=chance.choice([5, 10_000]))
         self.segment_entries = chance.choice([1, 3, 10, 1000])
         self.partitions = [_Partition() for _ in range(chance.randint(1, 3))]
@@ -225,8 +225,16 @@ class _History:
         check_image(node.image)
         async with await Wire.to(node) as wire:
             for index, model in enumerate(self.partitions):
-                found = await read_all(wire, "t", partition=index, max_bytes=self.chance.choice([1, 1 << 20]))
+                max_bytes = self.chance.choice([1, 1 << 20])
+                if any(self.folder.glob(f"topics/set-aside/*-{index}.*.log")):  # their offsets are skipped
+                    assert self.disk.boots > 1, "only a power loss leaves unsynced batches behind a hole"
+                    await until(lambda: all(each.is_open for each in node.led))  # a rollover lets readers pass the gap
+                    records = await read_compacted(wire, "t", partition=index)
+                    model.check([(record.offset, record.value) for record in records])
+                    continue
+                found = await read_all(wire, "t", partition=index, max_bytes=max_bytes)
                 model.check(found)
+                assert [offset for offset, _ in found] == list(range(len(found))), "offsets are dense from 0 on"
                 image = node.image.topics_by_name["t"].partitions[index]
                 for sealed in image.sealed:
                     readable = sum(sealed.first_offset <= offset < sealed.end_offset for offset, _ in found)
