@@ -6,6 +6,7 @@ import json
 import os
 
 from walrusmq.protocol.scram import Credential, ScramMechanism
+from walrusmq.runtime import shared_files
 from walrusmq.runtime.saved_text import read_text
 
 #: With the dot, the folder still counts as new.
@@ -27,7 +28,7 @@ def write(folder: str, users: Users) -> None:
         json.dump(rows, file)
         file.flush()
         os.fsync(file.fileno())
-    os.replace(file.name, path)
+    shared_files.replace(file.name, path)
 
 
 def find(folder: str) -> str | None:

@@ -12,6 +12,8 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from walrusmq.runtime import shared_files
+
 if TYPE_CHECKING:
     from cryptography import x509
 
@@ -157,7 +159,7 @@ class _Issuer:
             form = serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
             self._write(path, key.private_bytes(*form), 0o600)
         try:
-            return serialization.load_pem_private_key(path.read_bytes(), None)
+            return serialization.load_pem_private_key(shared_files.read_bytes(path), None)
         except (TypeError, ValueError):
             raise CertificateError(f"{path} isn't a private key in PEM format without a password") from None
 
@@ -175,9 +177,9 @@ class _Issuer:
                 file.flush()
                 os.chmod(aside, mode)
                 os.fsync(descriptor)
-            os.replace(aside, path)
+            shared_files.replace(aside, path)
         except BaseException:
-            os.unlink(aside)
+            shared_files.remove(aside)
             raise
         self.written.append(path)
 
@@ -239,7 +241,7 @@ def _read_certificate(path: Path) -> x509.Certificate:
     from cryptography import x509
 
     try:
-        return x509.load_pem_x509_certificate(path.read_bytes())
+        return x509.load_pem_x509_certificate(shared_files.read_bytes(path))
     except ValueError:
         raise CertificateError(f"{path} isn't a certificate in PEM format: remove it, or use another folder") from None
 

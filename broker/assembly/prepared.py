@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 
 from walrusmq.broker import formatted_users
 from walrusmq.broker.metadata.image import ClusterImage
@@ -15,6 +14,7 @@ from walrusmq.broker.metadata.users import setting
 from walrusmq.broker.settings import SettingError, Settings
 from walrusmq.protocol.errors import DuplicateResource, KafkaError, TopicAlreadyExists
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig
+from walrusmq.runtime import shared_files
 
 logger = logging.getLogger("walrusmq.node")
 
@@ -36,7 +36,7 @@ async def make_formatted_users(settings: Settings, proposer: Proposer) -> None:
             logger.info("created the user %r, whom --add-scram names", name)
     except DuplicateResource:
         logger.info("--add-scram has no effect: the cluster has users already")
-    await asyncio.to_thread(os.remove, path)
+    await asyncio.to_thread(shared_files.remove, path)
 
 
 async def make_listed_topics(settings: Settings, image: ClusterImage, proposer: Proposer) -> None:

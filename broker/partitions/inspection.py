@@ -11,6 +11,7 @@ from typing import NamedTuple
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.runtime import shared_files
 from walrusmq.runtime.files import OsFiles
 from walrusmq.runtime.system import PLAIN, native
 from walrusmq.segments.log.abort_files import decode_aborts
@@ -55,7 +56,7 @@ def logs_in(folder: Path) -> list[Path]:
 
 class _ReadOnlyFiles(OsFiles):
     def open(self, path: str, /, *, create: bool = False) -> int:
-        return os.open(path, os.O_RDONLY | PLAIN)
+        return shared_files.when_free(path, lambda: os.open(path, os.O_RDONLY | PLAIN))
 
 
 def logs_behind_journal(path: Path) -> list[Path]:
@@ -169,4 +170,4 @@ class Inspection:
 
 
 def _contents(path: Path) -> bytes:
-    return path.read_bytes() if path.is_file() else b""
+    return shared_files.read_bytes(path) if path.is_file() else b""

@@ -19,7 +19,8 @@ import stat
 from collections.abc import Collection
 
 from walrusmq.consensus.transport.secret import Role, Secret
-from walrusmq.runtime.system import HAS_OWNERS, PLAIN, WARY
+from walrusmq.runtime import shared_files
+from walrusmq.runtime.system import PLAIN, WARY, is_private, user_id
 from walrusmq.runtime.whole_files import UNFINISHED
 
 logger = logging.getLogger("walrusmq.transport")
@@ -47,14 +48,14 @@ class MadeSecret(Secret):
         self._proven: set[tuple[int, Role]] = set()
         with contextlib.suppress(OSError):  # there is none, or it isn't ours and is replaced below
             os.chmod(self.path, OWNER_ONLY)  # a restore or a volume's driver may have opened it to others
-        stored = _read(self.path, owner=_owner())
+        stored = _read(self.path, owner=user_id())
         super().__init__(stored or secrets.token_hex(SECRET_BYTES))
         if stored is None:
             self._store(SECRET_NAME, self._key + b"\n")
         required = os.path.join(self._folder, REQUIRED_NAME)
         self.is_required = is_protected and os.path.exists(required)
         if not is_protected and os.path.exists(required):  # nodes without the secret may join from now on
-            os.unlink(required)
+            shared_files.remove(required)
 
     def excuses(self, *, is_member: bool) -> bool:
         return not self.is_required and (is_member or not self.is_protected)
@@ -63,7 +64,7 @@ class MadeSecret(Secret):
         """A member trusts only its owner's files: otherwise anybody could pose as a node that is down."""
         if path is None or mark == self.mark(nonce):
             return self
-        text = _read(path, owner=None if is_joining and not self.is_wary else _owner())
+        text = _read(path, owner=None if is_joining and not self.is_wary else user_id())
         return self if text is None else Secret(text)
 
     def adopt(self, other: Secret) -> None:
@@ -90,21 +91,16 @@ class MadeSecret(Secret):
         """A full disk mustn't stop the node, which has the secret in memory."""
         path = os.path.join(self._folder, name)
         try:
-            with contextlib.suppress(FileNotFoundError):
-                os.unlink(path + UNFINISHED)
+            shared_files.remove(path + UNFINISHED, missing_ok=True)
             with open(
                 os.open(path + UNFINISHED, os.O_WRONLY | os.O_CREAT | os.O_EXCL | PLAIN, OWNER_ONLY), "wb"
             ) as file:
                 file.write(content)
                 file.flush()
                 os.fsync(file.fileno())
-            os.replace(path + UNFINISHED, path)
+            shared_files.replace(path + UNFINISHED, path)
         except OSError as error:
             logger.error("can't write %s, so other nodes may not get in until a restart: %s", path, error.strerror)
-
-
-def _owner() -> int | None:
-    return os.geteuid() if HAS_OWNERS else None
 
 
 def _read(path: str, owner: int | None) -> str | None:
@@ -112,13 +108,11 @@ def _read(path: str, owner: int | None) -> str | None:
     if os.path.basename(path) != SECRET_NAME:
         return None
     try:
-        fd = os.open(path, os.O_RDONLY | WARY)
+        fd = shared_files.when_free(path, lambda: os.open(path, os.O_RDONLY | WARY))
         try:
             facts = os.fstat(fd)
-            is_private = stat.S_ISREG(facts.st_mode) and not (
-                HAS_OWNERS and facts.st_mode & (stat.S_IRWXG | stat.S_IRWXO)
-            )
-            content = os.read(fd, 4 * SECRET_BYTES) if is_private and owner in (None, facts.st_uid) else b""
+            is_trusted = stat.S_ISREG(facts.st_mode) and is_private(facts) and owner in (None, facts.st_uid)
+            content = os.read(fd, 4 * SECRET_BYTES) if is_trusted else b""
         finally:
             os.close(fd)
     except (OSError, ValueError):

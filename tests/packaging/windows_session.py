@@ -13,6 +13,8 @@ from urllib.request import ProxyHandler, Request, build_opener
 
 import pytest
 
+from walrusmq.runtime import shared_files
+
 WALRUSMQ = (sys.executable, "-m", "walrusmq")
 LIMIT_S = 120
 #: Joins the console of a process, and presses Ctrl-C there.
@@ -23,6 +25,12 @@ kernel.FreeConsole()
 assert kernel.AttachConsole(int(sys.argv[1])) and kernel.SetConsoleCtrlHandler(None, True)
 assert kernel.GenerateConsoleCtrlEvent(0, 0)
 """
+#: A node gives up a stop after three seconds, which a busy machine can exceed.
+MORE_TIME = f"""
+from walrusmq.broker import node
+from walrusmq.cli import dev_node, serve
+node.MAX_STOP_S = serve.MAX_STOP_S = dev_node.STOP_TIMEOUT_S = dev_node.START_TIMEOUT_S = {LIMIT_S}
+"""
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -32,26 +40,28 @@ def start(tmp_path, monkeypatch):
     """Starts a command that runs until it is stopped. Returns its process and the content of its ready file."""
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
+    Path("sitecustomize.py").write_text(MORE_TIME)
+    path = os.pathsep.join(filter(None, (str(tmp_path), os.environ.get("PYTHONPATH"))))
+    how = {"env": {**os.environ, "PYTHONPATH": path}, "creationflags": subprocess.CREATE_NO_WINDOW}  # its own console
     processes = []
 
     def start(*words):
         ready, log = Path(f"ready-{len(processes)}"), Path(f"log-{len(processes)}")
-        own_console = {"creationflags": subprocess.CREATE_NO_WINDOW}
         with log.open("wb") as output:
             command = [*WALRUSMQ, *words, "--ready-file", str(ready)]
-            process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=output, stderr=output, **own_console)
+            process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=output, stderr=output, **how)
         processes.append(process)
         deadline = time.monotonic() + LIMIT_S
         while not ready.exists():
             assert process.poll() is None, log.read_text()
             assert time.monotonic() < deadline, log.read_text()
             time.sleep(0.05)
-        return process, json.loads(ready.read_text())
+        return process, json.loads(shared_files.read_bytes(ready))
 
     yield start
     for process in processes:
         process.kill()
-        process.communicate()
+        process.communicate(timeout=LIMIT_S)
 
 
 def run(*words, text=b""):

@@ -17,7 +17,7 @@ from walrusmq.testing import Broker
 ROOT = Path(__file__).parents[2]
 FOLDERS = ("walrusmq", "broker", "consensus", "segments", "metrics", "protocol")
 KNOWS_THE_SYSTEM = re.compile(
-    r"\b(sys\.platform|os\.name|os\.uname|platform\.system|os\.(pread|pwrite|statvfs|fchmod|O_CLOEXEC))\b"
+    r"\b(sys\.platform|os\.name|os\.uname|platform\.system|os\.(pread|pwrite|statvfs|fchmod|gete?uid|O_CLOEXEC))\b"
     r"|^\s*(import|from) (fcntl|pwd|grp|resource|termios|tty|msvcrt|winreg)\b"
 )
 AWKWARD_TOPICS = ("con", "NUL.txt", "com1", "a.", "a", "A", "...", "x" * 249)

@@ -13,7 +13,7 @@ from typing import Any
 
 from walrusmq.cli import REMOVED
 from walrusmq.cli.ready_file import NODE_FIELDS
-from walrusmq.runtime import children
+from walrusmq.runtime import children, shared_files
 
 START_TIMEOUT_S = 60.0
 STOP_TIMEOUT_S = 15.0
@@ -45,7 +45,7 @@ class DevNode:
     def launch(self, join: str | None) -> None:
         """Start the process. Its output goes to its log. Raises OSError."""
         self.folder.mkdir(parents=True, exist_ok=True)
-        self._ready_file.unlink(missing_ok=True)
+        shared_files.remove(self._ready_file, missing_ok=True)
         flags = (f"--{name.replace('.', '-')}={value}" for name, value in self.settings.items())
         words = ["serve", *flags, "--ready-file", str(self._ready_file), "--stop-at-eof"]
         if join is not None:
@@ -69,7 +69,7 @@ class DevNode:
     def set_registry_port(self, port: int | None) -> None:
         """Turn the schema registry on or off. It is kept in the folder, so that `command` finds it. Raises OSError."""
         if port is None:
-            self._registry_file.unlink(missing_ok=True)
+            shared_files.remove(self._registry_file, missing_ok=True)
         else:
             self.folder.mkdir(parents=True, exist_ok=True)
             self._registry_file.write_text(str(port))
@@ -94,7 +94,7 @@ class DevNode:
     def readiness(self) -> dict[str, Any] | None:
         """The content of the node's ready file, once there is one."""
         try:
-            details: dict[str, Any] = json.loads(self._ready_file.read_text())
+            details: dict[str, Any] = json.loads(shared_files.read_bytes(self._ready_file))
         except (FileNotFoundError, ValueError):
             return None
         return details

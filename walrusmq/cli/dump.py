@@ -18,6 +18,7 @@ from walrusmq.client.records import Record
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import decode_batch
 from walrusmq.protocol.records.compression import Codec
+from walrusmq.runtime import shared_files
 
 EXAMPLES = """
     walrusmq dump walrus-data               # check all segments, and show their topics
@@ -51,7 +52,7 @@ def dump(paths: tuple[Path, ...], with_records: bool, as_json: bool) -> int:
         if len(logs) > 1 and not is_brief and not as_json:
             click.secho(f"\n==> {printable(str(log))} <==", bold=True)
         try:
-            with log.open("rb") as file:
+            with shared_files.open_to_read(log) as file:
                 segment = Inspection(log, file.fileno())
                 if is_brief:
                     for _ in segment.scan():

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from walrusmq.cli.commands import Failed
 from walrusmq.cli.ready_file import JsonFile
+from walrusmq.runtime import shared_files
 from walrusmq.runtime.user_folder import is_ours, user_folder
 
 USUAL = "127.0.0.1:9092"
@@ -38,7 +39,7 @@ def noted(listen: str, cluster_id: str) -> Iterator[None]:
 def forget(listen: str) -> None:
     """Remove the address of a broker that was killed."""
     if is_ours(user_folder()):
-        _file_of(listen).unlink(missing_ok=True)
+        shared_files.remove(_file_of(listen), missing_ok=True)
 
 
 def find() -> str:
@@ -64,11 +65,11 @@ def _running() -> Iterator[dict[str, str]]:
     """The address files of running brokers. Removes those of brokers that were killed."""
     for file in sorted(user_folder().glob("*.json")) if is_ours(user_folder()) else ():
         with contextlib.suppress(FileNotFoundError):  # its broker has just stopped
-            note = json.loads(file.read_text())
+            note = json.loads(shared_files.read_bytes(file))
             if _listens(note["listen"]):
                 yield note
             else:
-                file.unlink()
+                shared_files.remove(file)
 
 
 def _file_of(listen: str) -> Path:

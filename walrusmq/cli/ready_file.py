@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from walrusmq.runtime import shared_files
+
 
 @dataclass(frozen=True, slots=True)
 class Readiness:
@@ -32,26 +34,26 @@ class JsonFile:
     def __init__(self, path: str) -> None:
         #: An absolute path.
         self.path = Path(os.path.abspath(path))
-        self._content = ""
+        self._content = b""
 
     def write(self, details: Any) -> None:
         """Write the file under another name, then rename it. Raises OSError."""
-        self._content = json.dumps(details) + "\n"
+        self._content = json.dumps(details).encode() + b"\n"
         aside = self.path.with_name(f"{self.path.name}.{os.getpid()}")
-        aside.write_text(self._content)
-        os.replace(aside, self.path)
+        aside.write_bytes(self._content)
+        shared_files.replace(aside, self.path)
 
     def prepare(self) -> None:
         """Remove the file that a killed process may have left. Call this before the start.
 
         Raises OSError if the file can't be written later, for example because its folder doesn't exist.
         """
-        self.path.unlink(missing_ok=True)
+        shared_files.remove(self.path, missing_ok=True)
         if not self.path.parent.is_dir():
             raise OSError(f"there is no folder {self.path.parent}")
 
     def remove(self) -> None:
         """Remove the file, unless another node has written its own in the meantime."""
         with contextlib.suppress(OSError):
-            if self._content and self.path.read_text() == self._content:
-                self.path.unlink()
+            if self._content and shared_files.read_bytes(self.path) == self._content:
+                shared_files.remove(self.path)

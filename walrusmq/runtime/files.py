@@ -12,6 +12,7 @@ import sys
 from struct import Struct
 from typing import Protocol
 
+from walrusmq.runtime import shared_files
 from walrusmq.runtime.system import PLAIN, native
 
 OPEN_FLAGS = os.O_RDWR | PLAIN
@@ -149,14 +150,14 @@ class OsFiles:
     pwrite = staticmethod(native.pwrite)
     fdatasync = staticmethod(_sync_data)
     ftruncate = staticmethod(native.ftruncate)
-    replace = staticmethod(native.replace)
-    unlink = staticmethod(os.unlink)
+    replace = staticmethod(shared_files.replace)
+    unlink = staticmethod(shared_files.remove)
     listdir = staticmethod(os.listdir)
     exists = staticmethod(os.path.exists)
 
     def open(self, path: str, /, *, create: bool = False) -> int:
         if sys.platform == "win32":
-            return native.open_shared(path, create=create)
+            return shared_files.when_free(path, lambda: native.open_shared(path, create=create))
         return os.open(path, OPEN_FLAGS | os.O_CREAT if create else OPEN_FLAGS, FILE_MODE)
 
     def size(self, fd: int, /) -> int:
@@ -212,7 +213,7 @@ class OsFiles:
             if stat.S_ISDIR(os.lstat(inner).st_mode):
                 self.remove_tree(inner)
             else:
-                os.unlink(inner)
+                shared_files.remove(inner)
         os.rmdir(path)
 
     def folder_id(self, path: str, /) -> int:

@@ -10,6 +10,8 @@ import codecs
 import os
 from collections.abc import Iterator
 
+from walrusmq.runtime import shared_files
+
 #: Longer than any record that a broker accepts.
 MAX_LINE_BYTES = 64 << 20
 #: Files that are read whole hold settings. A larger one is the wrong file, or a device that never ends.
@@ -111,7 +113,7 @@ def decode(content: bytes) -> str:
 
 def read_text(path: str | os.PathLike[str]) -> str:
     """The text of a small file. Each line ends in LF. Raises OSError and UnreadableText."""
-    with open(path, "rb") as file:
+    with shared_files.open_to_read(path) as file:
         content = file.read(MAX_FILE_BYTES + 1)
     if len(content) > MAX_FILE_BYTES:
         raise UnreadableText(f"it is larger than {MAX_FILE_BYTES >> 20} MiB")

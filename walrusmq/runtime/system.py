@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import mmap
 import os
+import stat
 import sys
-
-#: Whether a file has a uid and a mode that say who can read it.
-HAS_OWNERS = sys.platform != "win32"
 
 if sys.platform == "win32":
     from walrusmq.runtime import windows
@@ -22,6 +20,13 @@ if sys.platform == "win32":
 
     def user_name() -> str:
         return os.environ.get("USERNAME", "unknown")
+
+    def user_id() -> int | None:
+        return None
+
+    def is_private(facts: os.stat_result) -> bool:
+        """Windows has no mode that says so. A file has the rights of its folder."""
+        return True
 
 else:
     import fcntl
@@ -48,6 +53,14 @@ else:
             return pwd.getpwuid(os.geteuid()).pw_name
         except KeyError:
             return str(os.geteuid())
+
+    def user_id() -> int | None:
+        """The uid that owns this process's files. None on a system without uids."""
+        return os.geteuid()
+
+    def is_private(facts: os.stat_result) -> bool:
+        """Whether only the file's owner has rights on it."""
+        return not facts.st_mode & (stat.S_IRWXG | stat.S_IRWXO)
 
 
 def folder_of_url(url: str) -> str:

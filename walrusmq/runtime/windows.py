@@ -10,14 +10,11 @@ if sys.platform == "win32":  # elsewhere this module is empty
     import msvcrt
     import os
     import socket
-    import time
     from ctypes.wintypes import DWORD, HANDLE
 
     READ_AND_WRITE, SHARE_ALL, OPEN_EXISTING, OPEN_ALWAYS, NORMAL = 0xC0000000, 7, 3, 4, 0x80
     END_OF_FILE = 38
     FILE_END_OF_FILE_INFO = 6
-    #: How often a rename is tried while another thread, or a virus scanner, has the file open for a moment.
-    RENAME_TRIES, RENAME_PAUSE_S = 50, 0.01
     #: A locked byte can't be read by others, so it lies beyond the file's content.
     LOCKED_POSITION = 1 << 30
     _kernel = ctypes.WinDLL("kernel32", use_last_error=True)
@@ -59,14 +56,6 @@ if sys.platform == "win32":  # elsewhere this module is empty
         handle, end = HANDLE(msvcrt.get_osfhandle(fd)), ctypes.c_int64(size)
         if not _kernel.SetFileInformationByHandle(handle, FILE_END_OF_FILE_INFO, ctypes.byref(end), ctypes.sizeof(end)):
             raise ctypes.WinError(ctypes.get_last_error())
-
-    def replace(source: str, target: str, /) -> None:
-        for _ in range(RENAME_TRIES - 1):
-            try:
-                return os.replace(source, target)
-            except PermissionError:
-                time.sleep(RENAME_PAUSE_S)
-        return os.replace(source, target)
 
     def strerror(code: int, /) -> str:
         """The text for a socket's error, which ``os.strerror`` doesn't know."""

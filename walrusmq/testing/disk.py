@@ -43,11 +43,11 @@ class TemporaryDisk(OsFiles):
 
     def replace(self, source: str, target: str, /) -> None:  # type: ignore[override]
         self._check()
-        native.replace(source, target)
+        super().replace(source, target)
 
     def unlink(self, path: str, /) -> None:  # type: ignore[override]
         self._check()
-        os.unlink(path)
+        super().unlink(path)
 
     def mkdir(self, path: str, /) -> None:
         self._check()

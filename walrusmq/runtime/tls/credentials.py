@@ -16,6 +16,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
+from walrusmq.runtime import shared_files
 from walrusmq.runtime.tls.certificate import Certificate, read_certificate
 
 #: A bundle of all public CAs has a fifth of this.
@@ -193,7 +194,7 @@ def _read(name: str, path: str) -> bytes:
     try:
         if not stat.S_ISREG(os.stat(path).st_mode):  # reading a pipe could take forever
             raise BadCredentials(f"{path} (setting {name}) isn't a file: name the PEM file itself")
-        with open(path, "rb") as file:
+        with shared_files.open_to_read(path) as file:
             content = file.read(MAX_FILE_BYTES + 1)
     except OSError as error:
         raise BadCredentials(f"can't read {path} (setting {name}): {error.strerror}") from None
@@ -296,7 +297,9 @@ def _context(protocol: ssl._SSLMethod, options: TlsOptions, trusted: bytes) -> s
         return options.key_password.encode(errors="surrogateescape")
 
     try:
-        context.load_cert_chain(options.certificate, options.key, password)
+        shared_files.when_free(
+            options.certificate, lambda: context.load_cert_chain(options.certificate, options.key, password)
+        )
     except (OSError, ValueError) as error:
         reason = getattr(error, "reason", None)
         if reason in ("KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):

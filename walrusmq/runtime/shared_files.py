@@ -1,0 +1,55 @@
+"""Opens, replaces and removes files that another process may be using.
+
+Windows refuses to replace or remove a file that someone reads, and to open one that someone renames or removes. Each
+of these takes only a moment. So there, a refused call is tried again. On other systems a refusal is final.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from collections.abc import Callable
+from typing import BinaryIO, TypeVar
+
+#: Whether one process's use of a file can keep others out.
+IS_EXCLUSIVE = sys.platform == "win32"
+#: Pauses are counted, not timed, so that a stalled machine doesn't use them up.
+MAX_PAUSES, PAUSE_S = 200, 0.01
+
+AnyPath = str | os.PathLike[str]
+Result = TypeVar("Result")
+
+
+def when_free(path: AnyPath, call: Callable[[], Result]) -> Result:
+    """Make a call that uses this file. Raises the call's OSError."""
+    for _ in range(MAX_PAUSES if IS_EXCLUSIVE else 0):
+        try:
+            return call()
+        except PermissionError:
+            if os.path.isdir(path):  # Windows gives the same error for opening a folder
+                raise
+            time.sleep(PAUSE_S)
+    return call()
+
+
+def open_to_read(path: AnyPath) -> BinaryIO:
+    return when_free(path, lambda: open(path, "rb"))
+
+
+def read_bytes(path: AnyPath) -> bytes:
+    with open_to_read(path) as file:
+        return file.read()
+
+
+def replace(source: AnyPath, target: AnyPath, /) -> None:
+    """Rename a file or a folder. A file at the target is replaced atomically."""
+    when_free(target, lambda: os.replace(source, target))
+
+
+def remove(path: AnyPath, /, *, missing_ok: bool = False) -> None:
+    try:
+        when_free(path, lambda: os.unlink(path))
+    except FileNotFoundError:
+        if not missing_ok:
+            raise
