@@ -13,8 +13,9 @@ import pytest
 from confluent_kafka import KafkaError, Message, Producer
 from confluent_kafka.admin import NewTopic
 from interop.compat.programs import CLIENTS, NotHere, Verdict, Workshop, measured
-from support.clusters import ClusterOfProcesses, cluster
+from support.clusters import ClusterOfProcesses
 from support.confluent import delivered_offset
+from support.patient_nodes import patient_cluster
 from support.waiting import PROCESS_PATIENCE_S, eventually
 
 ENTRIES = 1000
@@ -54,7 +55,7 @@ def fill(nodes: ClusterOfProcesses, start: int, segments: int) -> int:
 def test_a_fourth_node_leads_every_fourth_segment_and_all_clients_read_the_whole_topic(
     tmp_path: Path, workshop: Workshop, nodes_per_client: int
 ) -> None:
-    with cluster(tmp_path, 3) as nodes:
+    with patient_cluster(tmp_path, 3) as nodes:
         admin = nodes.admin(1)  # the client must outlive the request
         topic = NewTopic("logs", 1, config={"walrus.segment.entries": str(ENTRIES)})
         admin.create_topics([topic])["logs"].result(PROCESS_PATIENCE_S)

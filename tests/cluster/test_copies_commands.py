@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 
 import pytest
-from support.clusters import cluster
+from support.patient_nodes import patient_cluster
 from support.waiting import eventually
 
 from walrusmq.blocking import Admin
@@ -20,7 +20,7 @@ def test_topics_get_copies_and_keep_them_through_rollovers_and_a_drain(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     settings = {"gateway.listen": "127.0.0.1:0", "replica.rejoin.ms": 1, "offsets.topic.num.partitions": 3}
-    with cluster(tmp_path, 3, settings=settings) as nodes, Admin(nodes.bootstrap) as admin:
+    with patient_cluster(tmp_path, 3, settings=settings) as nodes, Admin(nodes.bootstrap) as admin:
 
         def run(*words: str) -> str:
             assert main([*words, "-b", nodes.nodes[2].gateway]) == 0

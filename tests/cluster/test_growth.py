@@ -10,8 +10,10 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
 from support.broker_process import BrokerProcess, installed_command
 from support.clusters import ClusterOfProcesses, cluster
-from support.frequent_snapshots import COMMAND, SNAPSHOT_EVERY_ENTRIES
+from support.forked_command import Prepare
+from support.frequent_snapshots import SNAPSHOT_EVERY_ENTRIES, snapshot_often
 from support.metadata_callers import Callers
+from support.patient_nodes import be_patient_and_snapshot_often
 from support.raw_client import RawClient
 from support.waiting import PATIENCE_S, PROCESS_PATIENCE_S, eventually
 
@@ -92,7 +94,8 @@ def consumed(bootstrap: str, partition: int, count: int) -> list[bytes]:
 def add_through(nodes: ClusterOfProcesses, member: int) -> int:
     """Start another node that joins through this member."""
     node_id = max(nodes.nodes) + 1
-    joining = BrokerProcess(nodes.folder / f"node{node_id}", {"join": nodes.nodes[member].internal}, COMMAND)
+    joining = BrokerProcess(nodes.folder / f"node{node_id}", {"join": nodes.nodes[member].internal})
+    joining.prepare = nodes.prepare
     nodes.nodes[node_id] = joining
     joining.start()
     return node_id
@@ -151,8 +154,8 @@ def grow_and_shrink(nodes: ClusterOfProcesses, controller: int) -> float:
     return max(gaps_s.values())
 
 
-def longest_gap_s(folder: Path) -> float:
-    with cluster(folder, 3, COMMAND) as nodes:
+def longest_gap_s(folder: Path, prepare: Prepare) -> float:
+    with cluster(folder, 3, prepare=prepare) as nodes:
         eventually(lambda: nodes.voters(1) == {1, 2, 3})
         fill_log_until_snapshots(nodes)
         controller = nodes.controller(1)
@@ -166,9 +169,9 @@ def longest_gap_s(folder: Path) -> float:
 
 
 def test_nodes_join_and_leave_under_load(tmp_path: Path) -> None:
-    assert longest_gap_s(tmp_path) < PATIENCE_S
+    assert longest_gap_s(tmp_path, be_patient_and_snapshot_often) < PATIENCE_S
 
 
 @pytest.mark.soak
 def test_no_command_waits_longer_than_an_election_while_nodes_join_and_leave(tmp_path: Path) -> None:
-    assert longest_gap_s(tmp_path) < ELECTION_S + MARGIN_S
+    assert longest_gap_s(tmp_path, snapshot_often) < ELECTION_S + MARGIN_S

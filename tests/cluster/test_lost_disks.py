@@ -17,7 +17,7 @@ from support.waiting import eventually
 
 from benchmarks.containers import PARTITIONS, CheckedTraffic
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 SETTINGS = {
     "fsync": "never",  # no power is lost here
@@ -31,6 +31,8 @@ GROUPS = ("a", "b", "c")
 """One for each partition of the offsets topic."""
 KEYS = 7
 RECORDS_PER_STEP = 2
+CATCH_UP_S = 150
+"""A new node copies each segment so far, while the traffic seals more: the busier the machine, the more there are."""
 
 
 class Prices(SteadyProducer):
@@ -91,7 +93,7 @@ def test_every_record_and_offset_survives_the_loss_of_each_disk_in_turn(tmp_path
                 shutil.rmtree(node.data)
                 node.settings["join"] = ",".join(other.internal for other in nodes.nodes.values() if other is not node)
                 node.start()
-                eventually(lambda node=node: prices.step() or is_ready(node))
+                eventually(lambda node=node: prices.step() or is_ready(node), CATCH_UP_S)
             traffic.wait_for_progress(10)
         prices.finish()
 

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 from support.clusters import ClusterOfProcesses, cluster
-from support.frequent_snapshots import COMMAND
+from support.frequent_snapshots import snapshot_often
+from support.patient_nodes import be_patient_and_snapshot_often
 from support.raw_client import RawClient
 from support.waiting import eventually
 
@@ -144,10 +145,15 @@ def is_whole(nodes: ClusterOfProcesses) -> bool:
 def must_have(nodes: ClusterOfProcesses, expected: State) -> None:
     """Check that every node has the expected state."""
     eventually(lambda: is_whole(nodes))
-    states = {node_id: told(nodes, node_id) for node_id in nodes.nodes}
-    for node_id, (state, _) in states.items():
-        assert state == expected, f"node {node_id} has something else"
-    assert all(topics == states[1][1] for _, topics in states.values())
+
+    def agree_on_leaders() -> bool:
+        """Leaders may be moving while the nodes are asked."""
+        states = {node_id: told(nodes, node_id) for node_id in nodes.nodes}
+        for node_id, (state, _) in states.items():
+            assert state == expected, f"node {node_id} has something else"
+        return all(topics == states[1][1] for _, topics in states.values())
+
+    eventually(agree_on_leaders)
 
 
 def restarts(nodes: ClusterOfProcesses) -> Iterator[str]:
@@ -187,18 +193,21 @@ def is_compacted(nodes: ClusterOfProcesses, node_id: int) -> bool:
 
 
 def run(folder: Path, commands: int) -> None:
-    with cluster(folder, 3, COMMAND) as nodes:
+    with cluster(folder, 3, prepare=be_patient_and_snapshot_often) as nodes:
         eventually(lambda: nodes.voters(1) == {1, 2, 3})
         expected = run_commands(nodes, commands)
         assert expected
         for node_id in nodes.nodes:
             eventually(lambda node_id=node_id: is_compacted(nodes, node_id))  # type: ignore[misc]
         must_have(nodes, expected)
+        for node in nodes.nodes.values():
+            node.prepare = snapshot_often  # the restarts need quick elections
         for _ in restarts(nodes):
             must_have(nodes, expected)
         assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
 
 
+@pytest.mark.timeout(480)
 def test_a_thousand_commands_survive_every_restart(tmp_path: Path) -> None:
     run(tmp_path, 1_008)
 

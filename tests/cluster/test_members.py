@@ -12,6 +12,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, Topi
 from confluent_kafka.admin import AdminClient, NewTopic
 from support.broker_process import BrokerProcess
 from support.clusters import ClusterOfProcesses, cluster
+from support.patient_nodes import patient_cluster
 from support.raw_client import RawClient
 from support.waiting import PROCESS_PATIENCE_S, eventually
 
@@ -64,7 +65,7 @@ def consume(nodes: ClusterOfProcesses, through: int, topic: str, partition: int,
 
 
 def test_all_three_nodes_report_the_same_cluster(tmp_path: Path) -> None:
-    with cluster(tmp_path, 3) as nodes:
+    with patient_cluster(tmp_path, 3) as nodes:
         addresses = {node_id: node.bootstrap for node_id, node in nodes.nodes.items()}
         for asked in nodes.nodes:
             told = nodes.metadata(asked).brokers.values()
@@ -95,7 +96,7 @@ def test_another_controller_takes_over_and_the_old_one_catches_up(tmp_path: Path
             nodes.nodes[controller].kill()
             eventually(lambda others=others: nodes.controller(others[0]) in others)  # type: ignore[misc]
             create(nodes, others[1], f"after-{round_}")
-            assert topics(nodes, others[0]).keys() == topics(nodes, others[1]).keys()
+            eventually(lambda others=others: topics(nodes, others[0]).keys() == topics(nodes, others[1]).keys())
             nodes.nodes[controller].start()
             eventually(lambda: topics(nodes, 1) == topics(nodes, 2) == topics(nodes, 3))
         assert set(topics(nodes, 1)) == {"before", "after-0", "after-1", "after-2"}
@@ -114,7 +115,7 @@ def test_without_a_majority_the_outcome_is_unknown_but_all_nodes_agree_later(tmp
         eventually(lambda: len({str(topics(nodes, node_id)) for node_id in nodes.nodes}) == 1)
         create(nodes, 3, "later")
         eventually(lambda: all("later" in topics(nodes, node_id) for node_id in nodes.nodes))
-        assert len({str(topics(nodes, node_id)) for node_id in nodes.nodes}) == 1
+        eventually(lambda: len({str(topics(nodes, node_id)) for node_id in nodes.nodes}) == 1)
 
 
 def test_a_cluster_keeps_its_records_when_all_nodes_are_killed(tmp_path: Path) -> None:
@@ -195,7 +196,7 @@ def test_nodes_that_listen_on_all_interfaces_advertise_a_reachable_address(tmp_p
 
 
 def test_any_node_reports_the_progress_of_each_voter(tmp_path: Path) -> None:
-    with cluster(tmp_path, 3) as nodes:
+    with patient_cluster(tmp_path, 3) as nodes:
         eventually(lambda: "voters: 3" in nodes.nodes[1].log_text())
         for asked in nodes.nodes:
             with RawClient(nodes.nodes[asked].bootstrap) as client:

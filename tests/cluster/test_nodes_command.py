@@ -15,6 +15,7 @@ from confluent_kafka import ConsumerGroupTopicPartitions, Producer, TopicPartiti
 from confluent_kafka.admin import NewTopic
 from support.broker_process import BrokerProcess
 from support.clusters import ClusterOfProcesses, cluster
+from support.patient_nodes import patient_cluster
 from support.raw_client import RawClient
 from support.waiting import PROCESS_PATIENCE_S, eventually
 
@@ -85,7 +86,7 @@ def is_dead(nodes: ClusterOfProcesses, node_id: int, through: int) -> bool:
 
 
 def test_any_node_shows_the_role_and_data_of_every_node(tmp_path: Path) -> None:
-    with cluster(tmp_path, 3) as nodes:
+    with patient_cluster(tmp_path, 3) as nodes:
         eventually(lambda: all_vote(nodes, 1))
         create(nodes, "t", 3)
         producer = Producer({"bootstrap.servers": nodes.bootstrap})
@@ -141,7 +142,7 @@ def test_a_dead_node_is_removed_cannot_rejoin_and_is_replaced(tmp_path: Path) ->
 
 
 def test_a_live_node_leaves_and_stops_by_itself(tmp_path: Path) -> None:
-    with cluster(tmp_path, 3) as nodes:
+    with patient_cluster(tmp_path, 3) as nodes:
         eventually(lambda: all_vote(nodes, 1))
         assert remove(nodes, 2, 2).returncode == 0
         assert nodes.nodes[2].wait_ended() == REMOVED_CODE
@@ -150,7 +151,7 @@ def test_a_live_node_leaves_and_stops_by_itself(tmp_path: Path) -> None:
 
 
 def test_controllers_hand_over_and_leave_until_one_node_remains(tmp_path: Path) -> None:
-    with cluster(tmp_path, 3) as nodes:
+    with patient_cluster(tmp_path, 3) as nodes:
         eventually(lambda: all_vote(nodes, 1))
         assert nodes.controller(2) == 1
         assert remove(nodes, 1, 1).returncode == 0
@@ -251,7 +252,7 @@ def test_all_nodes_agree_on_a_removal_interrupted_by_a_controller_crash(tmp_path
 
 
 def test_a_drained_node_leads_nothing_until_it_restarts(tmp_path: Path) -> None:
-    with cluster(tmp_path, 3) as nodes:
+    with patient_cluster(tmp_path, 3) as nodes:
         drain = ("node", "drain", "2", "--bootstrap", nodes.nodes[1].bootstrap)
         admin = nodes.admin(1)
         for name, config in {"orders": {"walrus.rotation": "off"}, "latest": {"cleanup.policy": "compact"}}.items():

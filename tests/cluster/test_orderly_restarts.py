@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import AbstractContextManager
 from pathlib import Path
 
 import pytest
 from support.broker_process import installed_command
 from support.clusters import ClusterOfProcesses, cluster
 from support.metadata_callers import Callers
+from support.patient_nodes import patient_cluster
 from support.waiting import PATIENCE_S, eventually
 
 pytestmark = pytest.mark.slow
@@ -27,8 +29,8 @@ def no_complaints(nodes: ClusterOfProcesses) -> None:
         assert "declared this node dead" not in node.log_text()
 
 
-def longest_gap_in_a_rolling_restart_s(folder: Path) -> float:
-    with cluster(folder, 3) as nodes:
+def longest_gap_in_a_rolling_restart_s(running: AbstractContextManager[ClusterOfProcesses]) -> float:
+    with running as nodes:
         eventually(lambda: nodes.voters(1) == {1, 2, 3})
         controllers, gaps_s = [], []
         for node_id in [1, 2, 3]:
@@ -46,16 +48,16 @@ def longest_gap_in_a_rolling_restart_s(folder: Path) -> float:
 
 
 def test_no_metadata_command_fails_in_a_rolling_restart(tmp_path: Path) -> None:
-    assert longest_gap_in_a_rolling_restart_s(tmp_path) < PATIENCE_S
+    assert longest_gap_in_a_rolling_restart_s(patient_cluster(tmp_path, 3)) < PATIENCE_S
 
 
 @pytest.mark.soak
 def test_a_rolling_restart_barely_delays_metadata_commands(tmp_path: Path) -> None:
-    assert longest_gap_in_a_rolling_restart_s(tmp_path) < SHORTEST_ELECTION_S
+    assert longest_gap_in_a_rolling_restart_s(cluster(tmp_path, 3)) < SHORTEST_ELECTION_S
 
 
 def test_the_other_nodes_know_immediately_when_a_node_stops(tmp_path: Path) -> None:
-    with cluster(tmp_path, 3) as nodes:
+    with patient_cluster(tmp_path, 3) as nodes:
         eventually(lambda: nodes.voters(1) == {1, 2, 3})
         controller = nodes.controller(1)
         rest = set(nodes.nodes) - {controller}

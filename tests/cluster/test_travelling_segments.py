@@ -19,6 +19,7 @@ from kafka.admin import KafkaAdminClient
 from support.clusters import ClusterOfProcesses, cluster
 from support.confluent import first_messages
 from support.embedded import batch_of
+from support.patient_nodes import patient_cluster
 from support.raw_client import RawClient, produce_request
 from support.waiting import PROCESS_PATIENCE_S, eventually
 
@@ -27,14 +28,23 @@ from walrusmq.protocol.messages.metadata import MetadataRequest
 
 ENTRIES = 100
 LEASE_S = 3.0
+ONLY_AS_TOLD = {"auto.leader.rebalance.enable": "false"}
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterOfProcesses]:
-    only_as_told = {"auto.leader.rebalance.enable": "false"}
-    with cluster(tmp_path_factory.mktemp("cluster"), 3, settings=only_as_told) as nodes:
+    with patient_cluster(tmp_path_factory.mktemp("cluster"), 3, settings=ONLY_AS_TOLD) as nodes:
+        yield nodes
+        assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
+
+
+@pytest.fixture(scope="module")
+def watchful_nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterOfProcesses]:
+    """With the real time limits, for the tests in which a node fails."""
+    with cluster(tmp_path_factory.mktemp("cluster"), 3, settings=ONLY_AS_TOLD) as nodes:
+        eventually(lambda: nodes.voters(1) == {1, 2, 3})
         yield nodes
         assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
 
@@ -130,8 +140,9 @@ def test_a_pinned_topic_stays_where_it_is(nodes: ClusterOfProcesses) -> None:
 
 
 def test_a_partition_accepts_records_while_a_holder_is_down_and_is_complete_afterwards(
-    nodes: ClusterOfProcesses,
+    watchful_nodes: ClusterOfProcesses,
 ) -> None:
+    nodes = watchful_nodes
     create(nodes, "held")
     acknowledged = produced(nodes, "held", 6 * ENTRIES)
     shown = state(nodes, "held")
@@ -144,9 +155,8 @@ def test_a_partition_accepts_records_while_a_holder_is_down_and_is_complete_afte
     assert consumed(nodes.bootstrap, "held", len(acknowledged)) == acknowledged
 
 
-def test_a_node_frozen_for_longer_than_its_lease_rejects_appends(
-    nodes: ClusterOfProcesses,
-) -> None:
+def test_a_node_frozen_for_longer_than_its_lease_rejects_appends(watchful_nodes: ClusterOfProcesses) -> None:
+    nodes = watchful_nodes
     create(nodes, "frozen")
     produced(nodes, "frozen", 1)
     leader = state(nodes, "frozen")["leader_node"]

@@ -8,10 +8,12 @@ import statistics
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 from support.clusters import ClusterOfProcesses, cluster
 from support.embedded import batch_of, fetch
+from support.patient_nodes import patient_cluster
 from support.raw_client import RawClient, produce_request
 from support.waiting import eventually
 
@@ -43,7 +45,7 @@ Clients = dict[int, RawClient]
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterOfProcesses]:
-    with cluster(tmp_path_factory.mktemp("cluster"), 3) as nodes:
+    with patient_cluster(tmp_path_factory.mktemp("cluster"), 3) as nodes:
         eventually(lambda: "voters: 3" in nodes.nodes[1].log_text())
         yield nodes
         assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
@@ -134,7 +136,15 @@ def test_a_deleted_topic_is_gone_from_every_node(clients: Clients) -> None:
         assert codes == [ErrorCode.UNKNOWN_TOPIC_OR_PARTITION] * 2
 
 
-def test_a_hung_node_only_delays_the_others_briefly(nodes: ClusterOfProcesses, clients: Clients) -> None:
+def test_a_hung_node_only_delays_the_others_briefly(tmp_path: Path) -> None:
+    with cluster(tmp_path, 3) as nodes, ExitStack() as opened:
+        eventually(lambda: nodes.voters(1) == {1, 2, 3})
+        clients = {node_id: opened.enter_context(RawClient(node.bootstrap)) for node_id, node in nodes.nodes.items()}
+        create_while_one_hangs(nodes, clients)
+        assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
+
+
+def create_while_one_hangs(nodes: ClusterOfProcesses, clients: Clients) -> None:
     controller = nodes.controller(1)
     hanging, asked = (node_id for node_id in clients if node_id != controller)
     os.kill(nodes.nodes[hanging].pid, signal.SIGSTOP)

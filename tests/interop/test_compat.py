@@ -14,7 +14,7 @@ from interop.compat.programs import CLIENTS, Outcome, Verdict, Workshop
 from interop.compat.scenarios import FEATURES
 from interop.compat.table import PAGE, Row, Table, documented, renewed, with_absent_rows, worse
 from support.broker_process import BrokerProcess
-from support.clusters import cluster
+from support.patient_nodes import patient_cluster
 from support.waiting import eventually
 
 #: The first run of a toolchain's clients fetches and compiles them.
@@ -50,7 +50,7 @@ def measuring(
         for item in request.session.items
         if isinstance(item, pytest.Function) and item.function is test_each_client_behaves_as_documented
     ]
-    with cluster(tmp_path_factory.mktemp("cluster"), NODES - 1) as others:
+    with patient_cluster(tmp_path_factory.mktemp("cluster"), NODES - 1) as others:
         eventually(lambda: others.voters(1) == set(others.nodes))
         with Cells(workshop, [broker.bootstrap, *(node.bootstrap for node in others.nodes.values())]) as cells:
             yield cells, cells.begin_all(chosen)

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from support.forked_command import ForkedCommand
+from support.forked_command import ForkedCommand, Prepare
 from support.waiting import PROCESS_PATIENCE_S
 
 POLL_S = 0.002
@@ -85,6 +85,7 @@ class BrokerProcess:
         self._process: subprocess.Popen[bytes] | ForkedCommand | None = None
         #: The address of its gateway, once it has started with one.
         self.gateway = ""
+        self.prepare: Prepare = None
 
     def start(self) -> BrokerProcess:
         """Start the process and wait until it is ready. Raises AssertionError with its log if it fails."""
@@ -107,7 +108,7 @@ class BrokerProcess:
         flags = [part for name, value in settings.items() for part in (f"--{name.replace('.', '-')}", str(value))]
         arguments = ["serve", *flags, "--ready-file", str(self._ready_file)]
         if self._is_forked:
-            self._process = ForkedCommand(arguments, self._environment, self.folder, self.log)
+            self._process = ForkedCommand(arguments, self._environment, self.folder, self.log, self.prepare)
             return
         with self.log.open("ab") as log:
             self._process = subprocess.Popen(

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from confluent_kafka.admin import AdminClient, ClusterMetadata
 from support.broker_process import BrokerProcess
+from support.forked_command import Prepare
 from support.raw_client import RawClient
 
 from walrusmq.protocol.messages.describe_quorum import (
@@ -32,12 +33,14 @@ class ClusterOfProcesses:
         self._command = command
         self._settings = dict(settings or {})
         self.nodes: dict[int, BrokerProcess] = {}
+        self.prepare: Prepare = None
 
     def add(self) -> BrokerProcess:
         """Start one more node, and wait until it serves."""
         node_id = max(self.nodes, default=0) + 1
         settings = self._settings | ({"join": self.nodes[node_id - 1].internal} if self.nodes else {})
         node = self.nodes[node_id] = BrokerProcess(self.folder / f"node{node_id}", settings, self._command)
+        node.prepare = self.prepare
         return node.start()
 
     @property
@@ -92,10 +95,15 @@ class ClusterOfProcesses:
 
 @contextmanager
 def cluster(
-    folder: Path, size: int, command: Sequence[str] | None = None, settings: Mapping[str, object] | None = None
+    folder: Path,
+    size: int,
+    command: Sequence[str] | None = None,
+    settings: Mapping[str, object] | None = None,
+    prepare: Prepare = None,
 ) -> Iterator[ClusterOfProcesses]:
     """A running cluster of the given size, stopped on exit."""
     processes = ClusterOfProcesses(folder, command, settings)
+    processes.prepare = prepare
     try:
         for _ in range(size):
             processes.add()

@@ -12,7 +12,7 @@ import os
 import signal
 import sys
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from multiprocessing.connection import wait
 from pathlib import Path
@@ -36,13 +36,17 @@ _CONTEXT.set_forkserver_preload(
 )
 #: Starting a process polls all others, and only one thread may read an exit status.
 _POLLING = threading.Lock()
+#: A function of a module in this folder. The new process calls it before the command.
+Prepare = Callable[[], None] | None
 
 
 class ForkedCommand:
     """A running command, with the methods of `subprocess.Popen` that tests need. Its output is appended to ``log``."""
 
-    def __init__(self, arguments: Sequence[str], environment: Mapping[str, str], folder: Path, log: Path) -> None:
-        self._process = _CONTEXT.Process(target=_run, args=(arguments, environment, folder, log), daemon=True)
+    def __init__(
+        self, arguments: Sequence[str], environment: Mapping[str, str], folder: Path, log: Path, prepare: Prepare = None
+    ) -> None:
+        self._process = _CONTEXT.Process(target=_run, args=(arguments, environment, folder, log, prepare), daemon=True)
         with _POLLING:
             self._process.start()
         assert self._process.pid is not None
@@ -74,7 +78,7 @@ def _kill_leftovers() -> None:
         process.kill()
 
 
-def _run(arguments: Sequence[str], environment: Mapping[str, str], folder: Path, log: Path) -> None:
+def _run(arguments: Sequence[str], environment: Mapping[str, str], folder: Path, log: Path, prepare: Prepare) -> None:
     with log.open("ab") as output:
         os.dup2(output.fileno(), sys.stdout.fileno())
         os.dup2(output.fileno(), sys.stderr.fileno())
@@ -82,4 +86,6 @@ def _run(arguments: Sequence[str], environment: Mapping[str, str], folder: Path,
     os.environ.clear()
     os.environ.update(environment)
     node.MAX_STOP_S, serve.MAX_STOP_S = PATIENCE_S, PATIENCE_S + 1  # the machine may be busy
+    if prepare is not None:
+        prepare()
     sys.exit(main(arguments))

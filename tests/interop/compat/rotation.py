@@ -21,7 +21,8 @@ from typing import IO
 
 from interop.compat.programs import CLIENTS, ENVIRONMENT, Client, NotHere, Outcome, Verdict, Workshop, from_file
 from interop.compat.scenarios import Missing, new_name, require
-from support.clusters import ClusterOfProcesses, cluster
+from support.clusters import ClusterOfProcesses
+from support.patient_nodes import patient_cluster
 
 from walrusmq.cli.rollover import refused_rollovers
 from walrusmq.client import Admin
@@ -196,7 +197,7 @@ def measure_rotation(
         turn = asyncio.Semaphore(at_once)
         return await asyncio.gather(*(outcome(name, nodes, turn) for name in commands))
 
-    with cluster(folder, 3, settings=SETTINGS) as nodes:
+    with patient_cluster(folder, 3, settings=SETTINGS) as nodes:
         found = dict(zip(commands, asyncio.run(outcomes(nodes)), strict=True))
         assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
     return found, absent
