@@ -140,7 +140,7 @@ def lags(bootstrap: str, group: str, topic: str) -> list[int]:
     wanted = ConsumerGroupTopicPartitions(group, partitions)
     committed = admin.list_consumer_group_offsets([wanted])[group].result(PROCESS_PATIENCE_S).topic_partitions
     return [
-        ends[partition].result(PROCESS_PATIENCE_S).offset - found.offset
+        ends[partition].result(PROCESS_PATIENCE_S).offset - max(found.offset, 0)  # an empty one has no commit
         for partition, found in zip(partitions, committed, strict=True)
     ]
 

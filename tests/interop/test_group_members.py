@@ -22,6 +22,7 @@ from walrusmq.protocol.messages.sync_group import SyncGroupRequest, SyncGroupReq
 
 POLL_MS = 100
 RECORDS = 100
+PARTITIONS = 4
 DESCRIBE_VERSION, FIND_VERSION, JOIN_VERSION, SYNC_VERSION = 6, 6, 9, 5
 
 
@@ -50,9 +51,9 @@ async def static_member(broker: BrokerProcess, topic: str, instance: str) -> Asy
 
 
 async def shared_out(*members: AIOKafkaConsumer) -> None:
-    """Wait until each of the members has partitions."""
+    """Wait until each of the members has partitions, and none still has those of another."""
     async with asyncio.timeout(PROCESS_PATIENCE_S):
-        while not all(member.assignment() for member in members):
+        while any(len(member.assignment()) != PARTITIONS // len(members) for member in members):
             await asyncio.gather(*(member.getmany(timeout_ms=POLL_MS) for member in members))
 
 
@@ -69,7 +70,7 @@ async def restart_a_static_member(broker: BrokerProcess, topic: str) -> None:
 
 
 async def test_a_static_member_comes_back_to_the_same_partitions_in_the_same_generation(broker: BrokerProcess) -> None:
-    await restart_a_static_member(broker, make_topic(broker, partitions=4))
+    await restart_a_static_member(broker, make_topic(broker, partitions=PARTITIONS))
 
 
 async def read_all_asynchronously(broker: BrokerProcess, topic: str) -> list[bytes]:

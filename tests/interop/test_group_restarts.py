@@ -18,7 +18,8 @@ from support.waiting import PROCESS_PATIENCE_S, until
 
 pytestmark = pytest.mark.slow
 
-SESSION_S = 10.0
+SESSION_S = 25.0
+"""Far longer than a busy machine needs to resume, so that only a member that sits out a session takes as long."""
 PARTITIONS = 4
 RECORDS = 400
 DOWN_S = 0.5

@@ -14,6 +14,7 @@ from support.confluent import consume, produce
 from support.raw_client import RawClient, produce_request
 from support.samples import Received, Sample
 from support.topics import make_topic
+from support.waiting import eventually
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
@@ -116,7 +117,7 @@ def test_a_connection_flood_leaves_enough_file_descriptors_for_segments(start_br
             answer = first.ask(produce_request(topic, batch), 9)
             assert answer.responses[0].partition_responses[0].error_code == 0
         assert broker.page("/readyz") == "ready\n"
-        assert broker.metric("walrus_connections_refused_total", reason="open files") >= 400
+        eventually(lambda: broker.metric("walrus_connections_refused_total", reason="open files") >= 400)
     assert serves_others(broker)
     assert "ulimit -n" in broker.log_text()
     assert len(broker.log_text().splitlines()) < 100

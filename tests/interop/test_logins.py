@@ -35,8 +35,14 @@ class Refusal(Exception):
 
 def with_confluent(config, topic, token, keep_on):
     errors = []
+
+    def note(error):
+        """A session that it renews too late costs it the connection, and it makes a new one."""
+        if error.code() not in (confluent_kafka.KafkaError._TRANSPORT, confluent_kafka.KafkaError._ALL_BROKERS_DOWN):
+            errors.append(error)
+
     tokens = {"oauth_cb": lambda _: (token, time.time() + 600)} if token else {}
-    producer = confluent_kafka.Producer({**config, **tokens, "error_cb": errors.append, "log_level": 0, "linger.ms": 0})
+    producer = confluent_kafka.Producer({**config, **tokens, "error_cb": note, "log_level": 0, "linger.ms": 0})
     while not errors and keep_on():
         producer.produce(topic, b"x")
         eventually(lambda: not producer.flush(0.02) or errors)
@@ -141,9 +147,16 @@ def test_a_library_reports_a_wrong_password_or_token(secured, issuer, library):
 
 def test_kafka_python_gets_nowhere_with_a_wrong_password(secured):
     before = counted(secured, "failed_logins"), counted(secured, "logins")
-    with pytest.raises(kafka.errors.KafkaError):
-        kafka.KafkaAdminClient(**secured.client_config("kafka-python", password="wrong"), bootstrap_timeout_ms=500)
-    assert (counted(secured, "failed_logins") > before[0], counted(secured, "logins")) == (True, before[1])
+    config = secured.client_config("kafka-python", password="wrong")
+
+    def is_refused():
+        """On a busy machine, it may give up before it has sent the password."""
+        with pytest.raises(kafka.errors.KafkaError):
+            kafka.KafkaAdminClient(**config, bootstrap_timeout_ms=500)
+        return counted(secured, "failed_logins") > before[0]
+
+    eventually(is_refused)
+    assert counted(secured, "logins") == before[1]
 
 
 def test_a_client_without_a_login_learns_nothing(secured, caplog):

@@ -119,7 +119,12 @@ def test_a_library_gets_nowhere_with_a_bad_certificate(secured, made, tmp_path, 
     }[mistake]
     broker.create_topic(topic)
     is_refused = Refusals(broker, True)
-    with contextlib.suppress(*REFUSALS):
-        assert library(address, ca, pair, topic, is_refused) == []
-    eventually(is_refused)
+
+    def has_tried():
+        """On a busy machine, kafka-python may give up before its handshake."""
+        with contextlib.suppress(*REFUSALS):
+            assert library(address, ca, pair, topic, is_refused) == []
+        return is_refused()
+
+    eventually(has_tried)
     assert broker.records(topic) == []

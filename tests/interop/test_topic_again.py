@@ -80,12 +80,18 @@ class Lasting:
             }
         )
         self._consumer.assign([TopicPartition(TOPIC, 0, 0)])
+        self._newest = -1, -1
 
     def sees_nothing_older_than(self, life: int) -> None:
-        """Poll briefly, and check that every record belongs to the current incarnation of the topic."""
+        """Poll briefly, and check that no record of an earlier incarnation of the topic comes back.
+
+        The client may still hold some that it fetched in time. Those are newer than all that it has delivered.
+        """
         for message in self._consumer.consume(50, 0.5):
             if message.error() is None:
-                assert message.value() == b"life %d" % life
+                place = int(message.value().removeprefix(b"life ")), message.offset()
+                assert place[0] == life or place > self._newest
+                self._newest = max(self._newest, place)
             else:
                 assert message.error().code() in GONE, str(message.error())
 
