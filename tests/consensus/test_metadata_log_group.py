@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
-from support.journal import fail, heal, outcomes
+from support.journal import fail, heal, outcomes, snapshot_written
 from support.log_group import FOLDER, LogGroup
 from support.waiting import PATIENCE_S, until
 
@@ -70,11 +70,11 @@ async def test_a_new_leader_accepts_commands_and_keeps_the_acknowledged_ones() -
 async def test_without_a_majority_a_command_times_out_with_an_unknown_outcome(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(metadata_log, "PROPOSAL_TIMEOUT_S", 0.3)
 
     async with running_group() as group:
         await group.grow(2, 3)
         leader = await group.leader()
+        monkeypatch.setattr(metadata_log, "PROPOSAL_TIMEOUT_S", 0.3)
         group.cut_off = {node_id for node_id in group.logs if node_id != leader.core.node_id}
         (answer,) = await outcomes([leader.propose(b"unknown")])
         assert type(answer) is ProposalUncertain
@@ -94,6 +94,7 @@ async def test_a_lagging_member_gets_a_snapshot_and_the_entries_after_it() -> No
         await group.stop(late)
         for place in range(0, 200, 20):
             await outcomes([leader.propose(b"%d" % (place + number)) for number in range(20)])
+            await snapshot_written(leader)
         await until(lambda: leader.core.log.prev_index > 60)
         await group.start(late)
         await group.agree(lambda applied: len(applied) == 200)
@@ -123,6 +124,7 @@ async def test_a_proposal_overtaken_by_a_snapshot_fails_promptly_as_uncertain() 
             group.cut_off = {follower.core.node_id}
             for number in range(100):
                 await leader.propose(b"%d" % number)
+                await snapshot_written(leader)
             await until(lambda: leader.core.log.prev_index > follower.applied_index + 10)
             released.set()
             group.cut_off = set()

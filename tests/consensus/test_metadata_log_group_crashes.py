@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import itertools
 import random
 import time
 
@@ -82,8 +84,12 @@ class Storm:
         for weather in self.weather.values():
             weather.faults_left = 0
         await asyncio.gather(*self.waiting)
-        await (await group.leader()).propose(b"last")
-        await group.agree(lambda applied: applied[-1:] == [b"last"])
+        for number in itertools.count():  # a leader that was cut off may not know yet that it is deposed
+            last = b"last %d" % number
+            with contextlib.suppress(metadata_log.ProposalRefused, metadata_log.ProposalUncertain):
+                await (await group.leader()).propose(last)
+                break
+        await group.agree(lambda applied: applied[-1:] == [last])
         applied = group.journals[1].applied
         assert len(set(applied)) == len(applied), "nothing is applied twice"
         assert self.acknowledged <= set(applied), "what was acknowledged is there"

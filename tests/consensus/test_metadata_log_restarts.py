@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.journal import FOLDER, fail, heal, outcomes, started
+from support.journal import FOLDER, fail, heal, outcomes, snapshot_written, started
 from support.lossy_disk import LossyDisk, PowerLoss
 from support.seeds import seeds
 
@@ -28,11 +28,11 @@ async def test_a_damaged_folder_keeps_the_log_from_starting_and_leaves_nothing_o
     await log.propose(b"a")
     await log.stop()
     disk.names[f"{FOLDER}/{1:020d}.log"].cached[-1] ^= 1
-    threads = threading.active_count()
+    threads = set(threading.enumerate())
     with pytest.raises(MetadataDamaged):
         await started(disk)
     assert not disk.open_files
-    assert threading.active_count() == threads
+    assert set(threading.enumerate()) <= threads
 
 
 @pytest.mark.slow
@@ -82,6 +82,7 @@ async def test_the_next_snapshot_waits_until_the_log_is_larger_than_the_previous
     log, _ = await started(disk, snapshot_every_entries=10)
     for number in range(300):
         await log.propose(b"%100d" % number)
+        await snapshot_written(log)
     await log.stop()
     last = max(name for name in disk.listdir(FOLDER) if name.endswith(".snapshot"))
     assert 100 < int(last.removesuffix(".snapshot")) < 290
@@ -110,12 +111,14 @@ async def test_a_hundred_starts_and_stops_leak_no_threads_or_files(tmp_path: Pat
     log, _ = await started(OsFiles(), folder)
     await log.propose(b"a")
     await log.stop()
-    threads, descriptors, tasks = threading.active_count(), open_descriptors(), len(asyncio.all_tasks())
+    threads, descriptors, tasks = set(threading.enumerate()), open_descriptors(), len(asyncio.all_tasks())
     for _ in range(100):
         log, journal = await started(OsFiles(), folder)
         await log.propose(b"b")
         await log.stop()
-    assert (threading.active_count(), open_descriptors(), len(asyncio.all_tasks())) == (threads, descriptors, tasks)
+    assert set(threading.enumerate()) <= threads
+    assert open_descriptors() <= descriptors
+    assert len(asyncio.all_tasks()) == tasks
     assert len(journal.applied) == 101
 
 

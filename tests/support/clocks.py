@@ -24,3 +24,17 @@ class StoppedClock(MovedClock):
 
     def monotonic(self) -> float:
         return self.seconds
+
+
+class SteadyTime:
+    """Real seconds, without those in which the process stood still. Read it at least every 10 ms, as timers do."""
+
+    MAX_STEP_S = 0.02
+
+    def __init__(self) -> None:
+        self._now_s = self._read_s = time.monotonic()
+
+    def __call__(self) -> float:
+        before_s, self._read_s = self._read_s, time.monotonic()
+        self._now_s += min(self._read_s - before_s, self.MAX_STEP_S)
+        return self._now_s

@@ -55,6 +55,12 @@ async def started(files: Files, folder: str = FOLDER, **settings: Any) -> tuple[
     return log, journal
 
 
+async def snapshot_written(log: MetadataLog) -> None:
+    """No snapshot begins while one is being written, so a slow thread would shift all later ones."""
+    if log._snapshot_writer is not None:
+        await asyncio.wait([log._snapshot_writer])
+
+
 def fail(disk: LossyDisk, call: str) -> None:
     def before_call(name: str) -> None:
         if name == call:

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Protocol
 
+from support.clocks import SteadyTime
 from support.journal import Journal
 from support.lossy_disk import LossyDisk
 from support.waiting import until
@@ -71,6 +72,7 @@ class LogGroup:
         self.forwards = 0
         self.failures: list[BaseException] = []
         self.settings = settings
+        self._monotonic = SteadyTime()  # or a pause of this process would depose the leader
 
     async def before_forward_is_answered(self) -> None:
         """Tests replace this to delay a response."""
@@ -105,6 +107,7 @@ class LogGroup:
             ),
             peers=Way(self, node_id),
             on_failure=self.failures.append,
+            monotonic=self._monotonic,
             **self.settings,
         )
         await log.start()

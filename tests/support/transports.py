@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from support.broker_process import free_port
+from support.clocks import SteadyTime
 from support.hellos import identity
 from support.waiting import until
 
@@ -21,8 +22,8 @@ from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatResp
 from walrusmq.runtime.address import Address
 
 QUICK = TransportTimes(
-    connect_ms=500,
-    handshake_ms=500,
+    connect_ms=60_000,
+    handshake_ms=60_000,
     control_silence_ms=300,
     replication_silence_ms=300,
     bulk_silence_ms=300,
@@ -32,7 +33,7 @@ QUICK = TransportTimes(
     reconnect_max_ms=50,
     id_taken_ms=500,
 )
-"""Short timeouts, but longer than the 100 ms for which a busy machine may stall a node."""
+"""Short timeouts, except for those of a dial: they would count the time in which a busy machine stalls the node."""
 
 
 class Node:
@@ -61,7 +62,9 @@ class Node:
         self.transport = self._make(self.address)
 
     def _make(self, listen: Address) -> Transport:
-        return Transport(self._me, listen, self, secret=self._secret, limits=self._limits, times=self._times)
+        return Transport(
+            self._me, listen, self, secret=self._secret, limits=self._limits, times=self._times, monotonic=SteadyTime()
+        )
 
     async def start(self) -> Node:
         self.address = await self.transport.start()

@@ -46,6 +46,7 @@ from walrusmq.protocol.schema import schema_of
 
 NEWCOMER = HelloIdentity(None, -1, bytes(16))
 QUICK_VALUES = dataclasses.asdict(QUICK)
+SHORT_HELLO = dataclasses.replace(QUICK, handshake_ms=500)
 FUZZED_CONNECTIONS = 150
 FORWARD_PROPOSE_KEY = 10_005
 API_VERSIONS_FRAME = struct.pack(">hhih", 18, 0, 1, -1)
@@ -137,14 +138,14 @@ async def test_a_replayed_hello_is_refused() -> None:
 
 @pytest.mark.parametrize("start", [b"", b"\0\0", b"\0\0\0\x40\x27\x10"])
 async def test_an_unfinished_hello_times_out(start: bytes) -> None:
-    async with node() as living, RawDialer.to(living.address) as slow:
+    async with node(times=SHORT_HELLO) as living, RawDialer.to(living.address) as slow:
         slow.send(start)
         assert await slow.is_closed()
         assert living.transport.counters.connections_refused == {"slow_hello": 1}
 
 
 async def test_a_trickled_hello_times_out_without_growing_the_buffer() -> None:
-    async with node() as living, RawDialer.to(living.address) as slow:
+    async with node(times=SHORT_HELLO) as living, RawDialer.to(living.address) as slow:
         slow.send(struct.pack(">i", 4000))
         began = asyncio.get_running_loop().time()
         with contextlib.suppress(ConnectionError):
@@ -153,7 +154,7 @@ async def test_a_trickled_hello_times_out_without_growing_the_buffer() -> None:
                 await asyncio.sleep(0.01)
                 held = [each._reader.buffer_bytes for each in living.transport._acceptor.connections]
                 assert held in ([], [FIRST_BUFFER_BYTES])
-                assert asyncio.get_running_loop().time() - began < 5
+                assert asyncio.get_running_loop().time() - began < PATIENCE_S
 
 
 async def test_idle_unauthenticated_connections_do_not_lock_nodes_out() -> None:

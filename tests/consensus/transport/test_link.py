@@ -138,7 +138,7 @@ async def test_pending_requests_fail_when_the_local_node_stops() -> None:
 
 async def test_a_peer_that_never_says_hello_is_redialed_and_logged_once(caplog: pytest.LogCaptureFixture) -> None:
     mute = RawAcceptor(Manner.MUTE)
-    one = await Node(1).start()
+    one = await Node(1, times=dataclasses.replace(QUICK, handshake_ms=500)).start()
     one.transport.set_peers({2: await mute.start()})
     link = one.transport._links[2][Purpose.CONTROL]
     with patch.object(link, "_dial", wraps=link._dial) as dial:
