@@ -15,6 +15,7 @@ import pytest
 from support.crash_disk import CrashDisk
 from support.seeds import seeds
 from support.segment_stores import Image, StillClock, a_partition, a_store, append, batch, read_batches, roll
+from support.stepped_threads import SteppedThreads
 
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError, NotLeaderOrFollower
 from walrusmq.protocol.records.batch import Producer, decode_batches
@@ -26,7 +27,9 @@ from walrusmq.segments.store import SegmentStore
 
 pytestmark = pytest.mark.slow
 
-SEEDS = seeds(80, 200)
+STEPPED_SEEDS = 80
+"""Their threads run step by step, so a seed replays exactly. The later seeds, of soak runs, have real threads."""
+SEEDS = seeds(STEPPED_SEEDS, 200)
 LIVES = 4
 CHECKPOINT_BYTES = 2000
 STEPS = 25
@@ -217,4 +220,8 @@ class _History:
 async def test_a_crash_loses_nothing_acknowledged(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", CHECKPOINT_BYTES)
     monkeypatch.setattr(index_files, "SMALL_REST_BYTES", 0)
-    await _History(tmp_path, seed).run()
+    threads = SteppedThreads(monkeypatch, random.Random(seed)) if seed < STEPPED_SEEDS else None
+    running = asyncio.create_task(_History(tmp_path, seed).run())
+    if threads is not None:
+        await threads.until(running.done, "the history")
+    await running
