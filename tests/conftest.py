@@ -86,6 +86,7 @@ def no_slow_writes_by_chance() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("walrusmq.segments.leader.slow_writes.SLOW_WRITE_S", math.inf)
         patch.setattr("walrusmq.segments.leader.partition.SLOW_WRITE_S", math.inf)
+        patch.setattr("walrusmq.segments.follower.follower_log.SLOW_WRITE_S", math.inf)
         yield
 
 

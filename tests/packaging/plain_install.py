@@ -85,13 +85,13 @@ def test_whatever_cannot_unpack_a_batch_names_the_extra(walrus, codec, caplog):
     walrus.create_topic("users", cleanup_policy="compact")
     for _ in range(2):
         assert produce(walrus, "users", codec, b"a") == ["UNSUPPORTED_COMPRESSION_TYPE"]
-    assert [EXTRA in line for line in caplog.messages] == [True]
+    assert sum(EXTRA in line for line in caplog.messages) == 1  # a busy machine may add warnings of its own
 
     assert produce(walrus, "logs", codec, b"a") == []
     with pytest.raises(CodecMissing, match="codecs"):
         walrus.records("logs")
     with blocking.Consumer(walrus.bootstrap_servers, "logs", auto_offset_reset=1) as reader:
-        assert [EXTRA in line for line in caplog.messages] == [True, True]
+        assert sum(EXTRA in line for line in caplog.messages) == 2
         with pytest.raises(Unreadable, match="codecs"):
             reader.getone()
     for arguments in (["consume", "logs"], ["topics", "create", "more", "--config", f"compression.type={codec}"]):

@@ -18,6 +18,7 @@ from support.segment_stores import (
     roll,
     values,
 )
+from support.waiting import until
 
 from walrusmq.segments.leader.sealing import seal
 from walrusmq.segments.log_config import Durability, LogConfig
@@ -95,7 +96,7 @@ async def test_an_append_during_a_sync_waits_for_the_next(tmp_path: Path) -> Non
     partition.watch(lambda _: marks.append(partition.high_watermark))
     with disk.held("fdatasync"):
         append(partition, "a")
-        await a_few_turns()
+        await until(lambda: disk.held_calls)
         append(partition, "b")
         syncs = store.counters.syncs
     await acknowledged(partition, 1)

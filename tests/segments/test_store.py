@@ -142,7 +142,7 @@ async def test_a_partition_that_nobody_touched_stays_clean(tmp_path: Path) -> No
 
 
 async def test_a_hundred_starts_and_stops_leave_nothing_behind(tmp_path: Path) -> None:
-    threads, descriptors = threading.active_count(), len(os.listdir("/dev/fd"))
+    threads, descriptors = set(threading.enumerate()), len(os.listdir("/dev/fd"))
     image = Image()
     for _ in range(100):
         store = a_store(tmp_path)
@@ -152,8 +152,8 @@ async def test_a_hundred_starts_and_stops_leave_nothing_behind(tmp_path: Path) -
         partition.stop()
         await seal(partition)
         await store.stop()
-        assert threading.active_count() == threads
-    assert len(os.listdir("/dev/fd")) == descriptors
+        assert set(threading.enumerate()) <= threads
+    assert len(os.listdir("/dev/fd")) <= descriptors
     assert len(asyncio.all_tasks()) == 1
 
 

@@ -1,7 +1,7 @@
 import builtins
 import contextlib
 import gzip
-import os
+import random
 import struct
 import subprocess
 import sys
@@ -18,7 +18,7 @@ from walrusmq.protocol.records.compression import MAX_GZIP_MEMBERS, Codec, Codec
 
 PACKING = [codec for codec in Codec if codec is not Codec.NONE]
 packing_codecs = pytest.mark.parametrize("codec", PACKING)
-VARIED = os.urandom(70_000) + b"ab" * 70_000
+VARIED = random.Random(1).randbytes(70_000) + b"ab" * 70_000
 
 
 @pytest.mark.parametrize("codec", Codec)

@@ -177,7 +177,6 @@ async def test_a_log_that_is_shorter_than_it_was_is_a_loss(
 
 @pytest.mark.parametrize("is_in_journal", [False, True])
 async def test_an_offer_syncs_the_name_of_its_folder_unless_the_log_has(tmp_path, monkeypatch, is_in_journal):
-    monkeypatch.setattr(follower_log, "SLOW_WRITE_S", 3600)
     monkeypatch.setattr("walrusmq.segments.sync.commit.FLUSH_S", 3600)
     node = Follower(tmp_path)
     copy, other = node.follow(), node.store.follow("t", (TOPIC_ID, 1), SEGMENT, node.config)

@@ -60,19 +60,19 @@ class Bench:
 
 
 async def test_no_thread_before_the_first_sync_and_none_after_the_stop(tmp_path: Path) -> None:
-    threads = threading.active_count()
+    threads = set(threading.enumerate())  # those of earlier tests may end meanwhile
     bench = Bench(tmp_path)
     log = bench.log("a")
     bench.write(log)
-    assert threading.active_count() == threads
+    assert set(threading.enumerate()) <= threads
     bench.commit.request(log, bench.report)
     await bench.until(1)
-    assert threading.active_count() == threads + 1
+    assert len(set(threading.enumerate()) - threads) == 1
     await bench.commit.stop()
     await bench.commit.stop()
     bench.commit.request(log, bench.report)  # as by a seal that is still under way
     await asyncio.sleep(0)
-    assert threading.active_count() == threads
+    assert set(threading.enumerate()) <= threads
     bench.pool.close()
 
 
