@@ -7,6 +7,7 @@ import sys
 from collections.abc import Iterator
 
 import pytest
+from support.long_leases import LONG_LEASES
 
 from walrusmq.blocking import Admin, Consumer
 from walrusmq.cli import FAILED, main
@@ -17,7 +18,7 @@ from walrusmq.testing import Cluster
 @pytest.fixture(scope="module")
 def half_led() -> Iterator[tuple[str, int]]:
     """The address of a cluster, and which of the two partitions of ``halves`` still has a leader."""
-    with Cluster(nodes=2, lease_ms=1000, lease_margin_ms=100) as cluster:
+    with Cluster(nodes=2, **LONG_LEASES) as cluster:
         cluster.create_topic("halves", partitions=2, replication_factor=1)
         for partition in range(2):
             cluster.send("halves", f"in {partition}", partition=partition)
@@ -115,7 +116,7 @@ def test_consume_names_the_records_of_a_segment_whose_node_is_dead(
     capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("walrusmq.cli.consume.STUCK_AFTER_S", 0)
-    with Cluster(nodes=2, lease_ms=1000, lease_margin_ms=100) as cluster:
+    with Cluster(nodes=2, **LONG_LEASES) as cluster:
         alive, dead = cluster.brokers
         where = ["--bootstrap", alive.bootstrap_servers]
         cluster.create_topic("chain", partitions=1, replication_factor=1)

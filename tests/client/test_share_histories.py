@@ -19,6 +19,7 @@ from functools import partial
 
 import pytest
 from support.cancelling import cancelled_at
+from support.long_leases import LONG_LEASES
 from support.seeds import seeds
 from support.waiting import PROCESS_PATIENCE_S
 
@@ -39,16 +40,20 @@ FAILURES = [ValueError, TimeoutError, asyncio.CancelledError, Closed]
 ENDINGS = (SystemExit, KeyboardInterrupt, Fatal)
 
 
-@pytest.fixture(scope="module")
-def cluster():
-    with Cluster(nodes=3) as cluster:
+def is_rough(seed):
+    return bool(seed % 2)
+
+
+@pytest.fixture
+def cluster(seed):
+    with Cluster(nodes=3, **({} if is_rough(seed) else LONG_LEASES)) as cluster:
         yield cluster
 
 
 class History:
     def __init__(self, cluster, seed):
         self.cluster, self.address, self.chance = cluster, cluster.bootstrap_servers, random.Random(seed)
-        self.name, self.is_rough, self.is_calm = f"jobs-{seed}", bool(seed % 2), False
+        self.name, self.is_rough, self.is_calm = f"jobs-{seed}", is_rough(seed), False
         self.jobs, self.done, self.must_be_reported = set(), set(), set()
         self.failures = Counter()
         self.violations = []
@@ -189,8 +194,5 @@ class History:
 @pytest.mark.parametrize("seed", seeds(2, 100))
 async def test_each_job_is_done_or_a_dead_letter_or_reported(cluster, seed, caplog):
     history = History(cluster, seed)
-    try:
-        await history.run()
-        history.check(caplog.text)
-    finally:
-        cluster.reset()
+    await history.run()
+    history.check(caplog.text)

@@ -11,6 +11,7 @@ from pathlib import Path
 import psutil
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
+from support.long_leases import LONG_LEASES
 from support.raw_client import RawClient
 from support.waiting import PROCESS_PATIENCE_S
 
@@ -90,6 +91,7 @@ def test_clients_go_on_without_the_leader_the_coordinator_or_the_controller(
         cluster.wait_for_copies()
 
 
+@pytest.mark.walrus(**LONG_LEASES)
 def test_a_batch_that_only_a_killed_leader_has_is_removed_without_an_alarm(
     walrus_cluster: Cluster, caplog: pytest.LogCaptureFixture
 ) -> None:

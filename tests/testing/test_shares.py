@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from freezegun import freeze_time
 from support.foreign_broker import foreign_broker
+from support.long_leases import LONG_LEASES
 from support.waiting import until
 
 from walrusmq import Acl, Admin, Consumer, ShareConsumer, ShareRecord, blocking
@@ -168,6 +169,7 @@ async def test_process_renews_the_lock_of_slow_work(
     assert (outlasted.is_set(), walrus.lag("g")) == (True, 0)
 
 
+@pytest.mark.walrus(**LONG_LEASES)
 async def test_a_worker_takes_one_record_at_a_time_from_three_leaders(walrus_cluster: Cluster) -> None:
     walrus_cluster.create_topic("jobs", partitions=3)
     for partition in (0, 1, 2, 0, 1, 2):

@@ -6,6 +6,7 @@ import contextlib
 from collections.abc import Iterator
 
 import pytest
+from support.long_leases import LONG_LEASES
 
 from walrusmq.blocking import Admin, Consumer, Producer
 from walrusmq.client import (
@@ -22,7 +23,7 @@ from walrusmq.testing.wire import ExistingBroker
 
 @pytest.fixture(scope="module", params=[Broker, Cluster])
 def shared(request: pytest.FixtureRequest) -> Iterator[Broker | Cluster]:
-    with request.param() as running:
+    with request.param(**LONG_LEASES) as running:
         yield running
 
 
@@ -120,6 +121,7 @@ def test_each_request_of_a_transaction_can_fail(
             write()
         fault = walrus.fail(request_name, error="NOT_COORDINATOR")
         write()
+    walrus.wait_for(lambda: walrus.transactions == {"id": "CompleteCommit"})  # late markers follow the response
     assert (fault.used, views(walrus)[0], walrus.groups["g"].offsets) == (1, b"a", {("t", 0): 1})
 
 
@@ -171,7 +173,8 @@ def test_a_group_with_the_new_protocol_is_shown_and_disrupted(kit: Broker | Clus
     how = {"group": "g", "group_protocol": "consumer", "on_lost": lost.append, "heartbeat_interval_ms": 20}
     with Consumer(kit.bootstrap_servers, "t", **how) as consumer:
         (member,) = kit.groups["g"].members
-        assert (member.partitions, [fault.used for fault in faults]) == ((("t", 0), ("t", 1)), [1, 1])
+        assert member.partitions == (("t", 0), ("t", 1))
+        kit.wait_for(lambda: [fault.used for fault in faults] == [1, 1])  # the start doesn't wait for a heartbeat
         epoch = consumer._client._member.generation
         kit.rebalance("g")
         kit.wait_for(lambda: consumer._client._member.generation > epoch)

@@ -6,6 +6,7 @@ import asyncio
 import logging
 
 import pytest
+from support.long_leases import LONG_LEASES
 
 from walrusmq import Producer
 from walrusmq.testing import Broker, Cluster
@@ -43,6 +44,6 @@ def test_a_report_shows_none_of_the_kits_frames(walrus: Broker) -> None:
 
 
 def test_a_cluster_starts_and_stops_without_warnings(caplog: pytest.LogCaptureFixture) -> None:
-    with caplog.at_level(logging.WARNING), Cluster() as cluster:
+    with caplog.at_level(logging.WARNING), Cluster(**LONG_LEASES) as cluster:
         cluster.send("orders", b"1")
     assert caplog.messages == []
