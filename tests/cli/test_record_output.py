@@ -66,9 +66,10 @@ def wait_for_output(process: subprocess.Popen) -> None:
 @pytest.mark.parametrize("words", [("consume", "few", "--group"), ("get", "few", "--cursor")], ids=["consume", "get"])
 @pytest.mark.parametrize("fault", ["closed", "unread", "full"])
 def test_nothing_is_committed_if_nothing_gets_out(broker: Broker, group: str, words: tuple, fault: str) -> None:
+    patient = "import walrusmq.cli.record_output as o; o.READER_TIMEOUT_S = 60"
     with (
         open("/dev/full", "wb") as full,
-        running(broker, *words, group, stdout=full if fault == "full" else subprocess.PIPE) as process,
+        running(broker, *words, group, before=patient, stdout=full if fault == "full" else subprocess.PIPE) as process,
     ):
         if fault == "unread":
             wait_for_output(process)

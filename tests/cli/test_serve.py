@@ -13,16 +13,17 @@ from pathlib import Path
 
 import pytest
 from support.broker_process import BrokerProcess, installed_command
-from support.waiting import PROCESS_PATIENCE_S
+from support.waiting import PATIENCE_S, PROCESS_PATIENCE_S
 
 from walrusmq import __version__
+from walrusmq.cli.serve import MAX_STOP_S
 
 pytestmark = pytest.mark.slow
 
 #: A fake node whose start or stop misbehaves.
 STAND_IN = """
 import asyncio, collections, resource, sys, types
-from walrusmq.cli import main
+from walrusmq.cli import main, serve
 
 Port = collections.namedtuple("Port", "key name address")
 
@@ -46,13 +47,16 @@ sys.modules["walrusmq.broker.node"] = types.ModuleType("walrusmq.broker.node")
 sys.modules["walrusmq.broker.node"].Node = Node
 # a low soft limit, like the default of macOS
 resource.setrlimit(resource.RLIMIT_NOFILE, (256, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
+serve.MAX_STOP_S = {max_stop_s}
 sys.exit(main(["serve", *sys.argv[1:]]))
 """
 NEVER_RETURNS = "await asyncio.Event().wait()"
 
 
-def stand_in(*flags: str, start: str = "", stop: str = "", folder: Path | None = None) -> subprocess.Popen[str]:
-    code = STAND_IN.format(start=start, stop=stop)
+def stand_in(
+    *flags: str, start: str = "", stop: str = "", folder: Path | None = None, max_stop_s: float = PATIENCE_S
+) -> subprocess.Popen[str]:
+    code = STAND_IN.format(start=start, stop=stop, max_stop_s=max_stop_s)
     return subprocess.Popen(
         [sys.executable, "-c", code, *flags], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, cwd=folder
     )
@@ -197,7 +201,7 @@ def test_a_second_signal_ends_it_at_once() -> None:
 
 
 def test_the_process_exits_even_if_the_stop_blocks_the_event_loop() -> None:
-    process = stand_in(stop="import time; time.sleep(60)")
+    process = stand_in(stop="import time; time.sleep(60)", max_stop_s=MAX_STOP_S)
     wait_for_line(process, "ready on")
     process.send_signal(signal.SIGTERM)
     assert end_of(process)[0] == 1

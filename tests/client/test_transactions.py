@@ -151,7 +151,10 @@ async def test_a_newer_producer_fences_the_older(bootstrap: str, topic: str, pro
 
 @pytest.mark.parametrize("sends_late", [False, True])
 async def test_a_producer_goes_on_after_a_timeout(bootstrap: str, topic: str, protocol: str, sends_late: bool) -> None:
+    has_dawdled = asyncio.Event()
+
     async def dawdle() -> None:
+        has_dawdled.set()
         async with Producer(bootstrap) as plain:
             await plain.send(topic, b"held back")
         await values(bootstrap, topic, 1)
@@ -160,8 +163,9 @@ async def test_a_producer_goes_on_after_a_timeout(bootstrap: str, topic: str, pr
 
     await fill(bootstrap, topic, 0)
     async with Producer(bootstrap, transactional_id=topic, transaction_timeout_ms=400) as producer:
-        with pytest.raises(TransactionTimedOut, match="transaction_timeout_ms"):
-            await write(producer, topic, b"slow", then=dawdle)
+        while not has_dawdled.is_set():  # on a busy machine, the time can run out before the first record is stored
+            with pytest.raises(TransactionTimedOut, match="transaction_timeout_ms"):
+                await write(producer, topic, b"slow", then=dawdle)
         while True:
             with contextlib.suppress(TransactionTimedOut):
                 await write(producer, topic, b"quick")

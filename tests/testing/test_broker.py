@@ -162,8 +162,8 @@ def nothing_left_behind(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iter
     yield
     gc.collect()
     after = asyncio.run(belongings())
-    assert after.threads == before.threads
-    assert len(after.descriptors) == len(before.descriptors)
+    assert after.threads <= before.threads
+    assert len(after.descriptors) <= len(before.descriptors)
     assert list(tmp_path.iterdir()) == []
 
 

@@ -16,7 +16,8 @@ PARTITIONS = 3
 
 def produce(cluster: Cluster, *values: str) -> None:
     """Send each value to each partition."""
-    producer = Producer({"bootstrap.servers": cluster.bootstrap_servers, "reconnect.backoff.ms": 10})
+    config = {"bootstrap.servers": cluster.bootstrap_servers, "reconnect.backoff.ms": 10}
+    producer = Producer({**config, "enable.idempotence": True})
     for partition in range(PARTITIONS):
         for value in values:
             producer.produce("orders", value, partition=partition)
@@ -46,6 +47,8 @@ def test_a_group_survives_killing_and_restarting_each_node() -> None:
             assert [each and each.value() for each in found] == [str(number).encode()] * PARTITIONS
             broker.kill()
             broker.restart()
+        # Closing gives its commit only a few attempts, so the client must have found the coordinator again.
+        cluster.wait_for(lambda: consumer.committed(consumer.assignment(), PROCESS_PATIENCE_S))
         consumer.close()
         assert cluster.wait_for(lambda: cluster.groups["billing"].state == "Empty")
         assert cluster.lag("billing") == 0

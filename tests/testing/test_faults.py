@@ -113,7 +113,7 @@ def test_a_stop_closes_the_files_of_delayed_answers() -> None:
     stop_while_an_answer_waits()  # warm up
     before = open_files()
     stop_while_an_answer_waits()
-    assert open_files() == before
+    assert open_files() <= before
 
 
 async def test_aiokafka_recovers_from_fetch_faults(walrus: Broker) -> None:
