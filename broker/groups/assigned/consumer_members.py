@@ -71,6 +71,9 @@ class ConsumerMember:
     assigned: Mapping[PartitionId, int] = field(default_factory=dict)
     revoking: Mapping[PartitionId, int] = field(default_factory=dict)
 
+    _names_bytes: int | None = field(default=None, init=False, repr=False, compare=False)
+    """Counted only once: with thousands of names, that takes milliseconds."""
+
     @property
     def seat(self) -> Seat:
         """Its key in a target."""
@@ -85,13 +88,15 @@ class ConsumerMember:
     def size_bytes(self) -> int:
         """The memory that it uses."""
         names, pattern, viewer = self.subscription
+        if (names_bytes := self._names_bytes) is None:
+            names_bytes = NAME_BYTES * len(names) + sum(map(len, names))
+            object.__setattr__(self, "_names_bytes", names_bytes)
         texts = self.member_id, self.instance_id or "", self.rack_id or "", self.client_id, pattern, *(viewer or ())
         protocols = [] if self.classic is None else self.classic.protocols
         return (
             CONSUMER_BYTES
             + sum(map(len, texts))
-            + NAME_BYTES * len(names)
-            + sum(map(len, names))
+            + names_bytes
             + sum(PROTOCOL_BYTES + len(name) + len(metadata) for name, metadata in protocols)
             + HELD_BYTES * (len(self.assigned) + len(self.revoking))
         )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -10,6 +11,8 @@ import pytest
 from support.embedded import Wire, create_topic, running_node
 from support.group_members import commit, committed, join_request, loaded, make_coordinator, stable_member
 
+from walrusmq.broker.groups.assigned.consumer_members import NAME_BYTES, ConsumerMember
+from walrusmq.broker.groups.assigned.subscriptions import Subscription
 from walrusmq.broker.groups.members import GroupsMemory, PendingMembers
 from walrusmq.broker.groups.offsets import CommittedOffset
 from walrusmq.broker.node import Node
@@ -151,3 +154,18 @@ async def test_commits_count_while_they_wait_for_their_sync(tmp_path: Path) -> N
         for number in range(20):
             node.coordinator.committed.commit(f"g{number}", offsets, outcomes.append)
         assert {type(outcome) for outcome in outcomes} == {InvalidCommitOffsetSize}
+
+
+def test_a_members_topic_names_are_counted_once_and_its_successors_anew() -> None:
+    """A heartbeat asks for a member's size several times in one turn of the event loop."""
+    passes = []
+
+    class Names(frozenset[str]):
+        def __iter__(self):
+            passes.append(self)
+            return super().__iter__()
+
+    member = ConsumerMember("m", subscription=Subscription(Names({"a", "bc"})))
+    assert member.size_bytes == member.size_bytes
+    assert len(passes) == 1
+    assert replace(member, subscription=Subscription()).size_bytes == member.size_bytes - 2 * NAME_BYTES - 3
