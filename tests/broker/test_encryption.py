@@ -151,6 +151,8 @@ async def test_each_answer_names_the_nodes_by_the_listener_that_the_client_came_
     given = {
         "listeners": "SSL://127.0.0.1:0,INSIDE://127.0.0.1:0",
         "listener_security_protocol_map": "INSIDE:PLAINTEXT",
+        "lease_ms": 60_000,  # a node without a lease names no leader
+        "offsets_topic_num_partitions": 1,
     }
     async with three_nodes(
         tmp_path, fsync="never", advertised_listeners="INSIDE://inside:7", **given, **made.settings()

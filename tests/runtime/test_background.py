@@ -53,7 +53,7 @@ async def test_a_failure_in_unawaited_work_is_logged(caplog: pytest.LogCaptureFi
 
 
 async def test_a_stop_waits_for_all_work_and_leaves_no_thread() -> None:
-    threads = threading.active_count()
+    threads = set(threading.enumerate())
     background = Background("test")
     await background.stop()
     done: list[int] = []
@@ -61,7 +61,7 @@ async def test_a_stop_waits_for_all_work_and_leaves_no_thread() -> None:
         background.start("counting", lambda number=number: done.append(number))  # type: ignore[misc]
     await background.stop()
     assert done == list(range(50))
-    assert threading.active_count() == threads
+    assert set(threading.enumerate()) <= threads
 
 
 async def test_removals_wait_for_their_delay_or_for_the_stop() -> None:
@@ -94,12 +94,15 @@ async def test_the_client_with_the_least_thread_time_goes_next(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(background_module, "SHARE_S", 0.001)
-    threads, outcomes = FairThreads("test", 1), asyncio.Queue[object]()
-    for _ in range(3):
-        threads.run(GREEDY, partial(time.sleep, 0.01), outcomes.put_nowait)
+    monkeypatch.setattr(background_module, "PERIOD_S", 3600)
+    threads, gate, outcomes = FairThreads("test", 1), threading.Event(), asyncio.Queue[object]()
+    threads.run(GREEDY, partial(time.sleep, 0.01), outcomes.put_nowait)
+    for _ in range(2):
+        threads.run(GREEDY, partial(gate.wait, PROCESS_PATIENCE_S), outcomes.put_nowait)
     assert await asyncio.wait_for(outcomes.get(), PROCESS_PATIENCE_S) is None
     threads.run(ANOTHER, lambda: "quick", outcomes.put_nowait)
-    assert [await asyncio.wait_for(outcomes.get(), PROCESS_PATIENCE_S) for _ in range(3)] == [None, "quick", None]
+    gate.set()
+    assert [await asyncio.wait_for(outcomes.get(), PROCESS_PATIENCE_S) for _ in range(3)] == [True, "quick", True]
     threads.stop()
 
 

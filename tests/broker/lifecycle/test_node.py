@@ -19,7 +19,7 @@ from support.crash_disk import CrashDisk
 from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node, settings
 from support.leftovers import Belongings
 from support.reading import read_all
-from support.waiting import until
+from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker import node as node_module
 from walrusmq.broker.data_folder import FolderInUse
@@ -176,7 +176,8 @@ async def test_a_restart_keeps_ids_and_data_and_gets_a_new_incarnation(tmp_path:
         assert await read_all(wire, "t", partition=2) == [(0, b"kept")]
 
 
-async def test_a_stop_answers_requests_in_flight(tmp_path: Path) -> None:
+async def test_a_stop_answers_requests_in_flight(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(node_module, "STOP_GRACE_S", PATIENCE_S)
     disk = CrashDisk(tmp_path)
     node = Node(settings(tmp_path), files=disk)
     await node.start()

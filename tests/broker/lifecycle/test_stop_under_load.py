@@ -10,8 +10,9 @@ import pytest
 from support.chains import check_chain
 from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node, settings
 from support.reading import found_in, only_partition, read_all
-from support.waiting import until
+from support.waiting import PATIENCE_S, until
 
+from walrusmq.broker import node as node_module
 from walrusmq.broker.node import Node
 from walrusmq.protocol.error_codes import ErrorCode
 
@@ -68,7 +69,11 @@ class _Load:
 
 
 @pytest.mark.slow
-async def test_stops_under_load_lose_nothing(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_stops_under_load_lose_nothing(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(node_module, "STOP_GRACE_S", PATIENCE_S)
+    monkeypatch.setattr(node_module, "ROLLOVERS_GRACE_S", PATIENCE_S)
     load = _Load()
     for _ in range(STOPS):
         node = Node(settings(tmp_path, monitor_check_ms=2))

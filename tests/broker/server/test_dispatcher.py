@@ -18,6 +18,7 @@ from support.waiting import until
 
 from walrusmq.broker.node import Node
 from walrusmq.broker.server import handling
+from walrusmq.broker.server.dispatcher import Dispatcher
 from walrusmq.broker.server.handling import Route
 from walrusmq.consensus.transport.framing import request_frame
 from walrusmq.protocol.codec import codec
@@ -161,9 +162,14 @@ async def test_a_stop_waits_for_handlers_and_cancels_them_after_the_grace_period
         wire.send(ASKED, VERSION)
         endless.send(DescribeClusterRequest(include_cluster_authorized_operations=True), VERSION)
         await until(lambda: len(node._dispatcher._tasks) == 2)
+        finish = Dispatcher.finish
+
+        async def finish_with_one_ready(dispatcher: Dispatcher, grace_s: float) -> None:
+            may_go_on.set()
+            await finish(dispatcher, grace_s)
+
+        monkeypatch.setattr(Dispatcher, "finish", finish_with_one_ready)
         stop = asyncio.create_task(node.stop())
-        await until(lambda: node.is_stopping)
-        may_go_on.set()
         assert (await wire.receive(ASKED, VERSION)).cluster_id == "late"
         assert await endless.is_closed_by_peer()
         await stop

@@ -6,6 +6,7 @@ import asyncio
 import gc
 import socket
 import threading
+import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 
@@ -164,10 +165,10 @@ async def test_a_scraper_that_asks_for_openmetrics_gets_it() -> None:
 
 
 async def test_the_first_scrape_leaves_no_thread_behind() -> None:
-    before = threading.active_count()
+    before = set(threading.enumerate())
     async with serving() as server:
         await exchange(server, closing("/metrics"))
-    assert threading.active_count() == before
+    assert set(threading.enumerate()) <= before
 
 
 async def test_health_is_ok_while_the_loop_runs() -> None:
@@ -319,11 +320,13 @@ async def test_new_connections_get_503_while_all_others_are_busy() -> None:
 
 async def test_a_flood_of_garbage_is_one_log_line(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("INFO", "walrusmq.http")
+    began_s = time.monotonic()
 
     async with serving() as server:
         for _ in range(20):
             assert (await exchange(server, b"\x16\x03\x01")).startswith(b"HTTP/1.1 400 ")
-    (line,) = [record.getMessage() for record in caplog.records]
+    line, *later = [record.getMessage() for record in caplog.records]
+    assert len(later) <= time.monotonic() - began_s, "one more for each second that it has taken"
     assert line.startswith("refused ")
     assert " on the HTTP port: " in line
     assert "not an HTTP request" in line

@@ -288,7 +288,8 @@ async def test_connections_that_never_log_in_make_room_for_those_that_do(node, m
         wire.writer.close()
 
 
-async def test_failed_logins_are_slowed_counted_and_logged_without_flooding(tmp_path, caplog):
+async def test_failed_logins_are_slowed_counted_and_logged_without_flooding(tmp_path, caplog, monkeypatch):
+    monkeypatch.setattr(logins, "FAILURES_PER_S", 0.01)  # none is forgiven during the test
     async with node_with_logins(tmp_path, connection_failed_authentication_delay_ms=30) as node:
         service, began = node.services.logins, time.monotonic()
         with pytest.raises(SaslAuthenticationFailed):
