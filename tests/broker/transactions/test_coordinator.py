@@ -15,9 +15,10 @@ from support.crash_disk import CrashDisk
 from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.group_members import commit, committed, loaded, make_coordinator, stable_member
 from support.transactional_producer import TransactionalProducer
-from support.waiting import until
+from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.node import Node
+from walrusmq.broker.transactions import shard, tickets
 from walrusmq.broker.transactions import transaction as rules
 from walrusmq.broker.transactions.coordinator import MAX_ID_LENGTH, Client
 from walrusmq.broker.transactions.transaction import State
@@ -47,6 +48,13 @@ STABLE_FETCH = OffsetFetchRequest(
     groups=[OffsetFetchRequestGroup(group_id="g", topics=[OffsetFetchRequestTopics(name="t", partition_indexes=[0])])],
     require_stable=True,
 )
+
+
+@pytest.fixture(autouse=True)
+def _patient_coordinator(monkeypatch: pytest.MonkeyPatch) -> None:
+    """These producers don't retry, so a slow disk must not end a request's wait for the change before it."""
+    monkeypatch.setattr(shard, "CONCURRENT_WAIT_MS", PATIENCE_S * 1000)
+    monkeypatch.setattr(tickets, "ANSWER_WITHIN_S", PATIENCE_S)
 
 
 @asynccontextmanager
@@ -388,7 +396,8 @@ async def test_making_room_unfences_no_producer_even_after_a_restart(tmp_path: P
         await until(lambda: not any(node.services.transactions().describe(name).is_open for name in ("pay", "only")))
     async with node_with_topic(tmp_path, fsync="never") as (node, zombie.wire):
         coordinator = node.services.transactions()
-        await until(lambda: not coordinator.is_loading)
+        for name in ("pay", "only"):  # a load sends their markers again, and until then they aren't idle
+            await settled(node, name)
         coordinator.memory.capacity = 100_000
         for count in range(100):
             await coordinator.initialize(f"short-{count}", rules.NOBODY, 60_000, Client("/other", 0))
