@@ -72,8 +72,14 @@ def leading(nodes: Sequence[Node], topic: str, partition: int = 0) -> Node:
     return next(node for node in nodes if node.node_id == leader)
 
 
+async def known_to_all(nodes: Sequence[Node], topic: str) -> None:
+    """Wait until all nodes know a new topic. Its creation waits for that too, but only for half a second."""
+    await until(lambda: all(topic in node.image.topics_by_name for node in nodes))
+
+
 async def put(nodes: Sequence[Node], topic: str, *values: bytes, partition: int = 0) -> int:
     """Produce one batch through the partition's leader and return its base offset."""
+    await known_to_all(nodes, topic)
     async with await Wire.to(leading(nodes, topic, partition)) as wire:
         answer = await wire.ask(produce(topic, batch_of(*values), partition=partition), 9)
         part = answer.responses[0].partition_responses[0]
@@ -84,6 +90,7 @@ async def put(nodes: Sequence[Node], topic: str, *values: bytes, partition: int 
 
 async def roll(nodes: Sequence[Node], topic: str, to: int, partition: int = 0) -> None:
     """Open the partition's next segment on the given node, and wait until all nodes know."""
+    await known_to_all(nodes, topic)
     leader = leading(nodes, topic, partition)
     opened = leader.led.get(topic, partition)
     assert opened is not None

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import time
 from typing import Any
 
 from support.embedded import Wire, fetch
+from support.waiting import PATIENCE_S
 
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.batch import Record, decode_batches
@@ -50,14 +52,17 @@ async def read_compacted(
 ) -> list[Record]:
     """Every record from ``offset`` to the high watermark of a log that has gaps. Offsets must increase.
 
-    Segments that other nodes hold take ``max_wait_ms`` at most.
+    Segments that other nodes hold need a ``max_wait_ms``. If they take longer, this asks again, as a consumer does.
     """
     found: list[Record] = []
+    give_up_s = time.monotonic() + PATIENCE_S
     while True:
         request = fetch(topic, offset, partition=partition, max_wait_ms=max_wait_ms)
         data = only_partition(await wire.ask(request, 12))
         assert data.error_code == 0, f"error {data.error_code} at offset {offset} of {topic}-{partition}"
         batches = list(decode_batches(data.records or b""))
+        if not batches and max_wait_ms and offset < data.high_watermark and time.monotonic() < give_up_s:
+            continue
         if not batches:
             assert offset == data.high_watermark, f"nothing at {offset} below {data.high_watermark}"
             return found

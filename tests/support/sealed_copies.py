@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import shutil
 from collections import Counter
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -51,6 +53,12 @@ def content(path: Path) -> bytes | None:
         return path.read_bytes()
     except FileNotFoundError:
         return None
+
+
+def copy_if_there(source: str, target: str) -> None:
+    """Copy a file of a running node. Like a backup tool, skip one that the node has removed since it was listed."""
+    with suppress(FileNotFoundError):
+        shutil.copy2(source, target)
 
 
 def flip(path: Path, position: int) -> None:

@@ -18,6 +18,7 @@ from support.clocks import MovedClock
 from support.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.image_check import check_image
 from support.reading import only_partition, read_compacted
+from support.sealed_copies import copy_if_there
 from support.waiting import until
 
 from walrusmq.broker.compaction import compaction_rounds
@@ -186,7 +187,7 @@ async def test_a_deleted_key_stays_deleted_in_a_backup_taken_during_a_compaction
         await create_topic(wire, "t", retention_ms="-1", delete_retention_ms="0")
         await put(wire, ("deleted", "old"), ("deleted", None))
         await seal(node)
-        shutil.copytree(live, backup)
+        shutil.copytree(live, backup, copy_function=copy_if_there)
         await set_policy(node, "t", "compact")
         await compacted(node)
         (note,) = live.rglob("cleaned")

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 from support.embedded import Wire, create_topic, produce, running_node
-from support.embedded_clusters import leading, put, roll, three_nodes
+from support.embedded_clusters import known_to_all, leading, put, roll, three_nodes
 from support.reading import only_partition, read_compacted
 from support.waiting import until
 
@@ -21,6 +21,7 @@ SETTINGS: dict[str, Any] = {
     "log_cleaner_backoff_ms": 20,
     "log_cleaner_min_cleanable_ratio": 0,
     "segment_rotation": "off",
+    "lease_ms": 60_000,
 }
 LEADERS = (1, 2, 3, 1, 2, 1)
 """The leader of each of the topic's segments."""
@@ -38,6 +39,7 @@ async def write(nodes: Sequence[Node]) -> None:
     """Write two records to each segment. One of them replaces a record in the previous segment."""
     async with await Wire.to(nodes[0]) as wire:
         await create_topic(wire, "t")
+    await known_to_all(nodes, "t")
     for number, leader in enumerate(LEADERS):
         if leading(nodes, "t").node_id != leader:
             await roll(nodes, "t", leader)

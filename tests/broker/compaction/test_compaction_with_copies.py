@@ -5,9 +5,11 @@ from __future__ import annotations
 import asyncio
 import shutil
 from contextlib import AsyncExitStack
+from functools import partial
 from pathlib import Path
 
 import pytest
+from support.copied_topic import PATIENT
 from support.embedded import Wire, produce
 from support.embedded_clusters import again, leading, roll, three_nodes
 from support.reading import only_partition
@@ -16,6 +18,7 @@ from support.sealed_copies import (
     consume,
     content,
     copied,
+    copy_if_there,
     create,
     flip,
     holders,
@@ -29,7 +32,7 @@ from walrusmq.protocol.errors import NotEnoughReplicas
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.segments.sealed.compacted_files import read_cleaned_offset, write_cleaned_offset
 
-BY_HAND = {**SETTINGS, "log_cleaner_backoff_ms": 600_000}
+BY_HAND = {**SETTINGS, **PATIENT, "log_cleaner_backoff_ms": 600_000}
 KEPT = [b"b1", b"a2", b"c1"]
 
 
@@ -106,15 +109,16 @@ async def test_the_damage_of_the_leaders_copy_is_not_spread(tmp_path):
 
 
 async def test_a_backup_whose_files_were_compacted_after_its_metadata_was_copied_has_every_key(tmp_path):
+    back_up = partial(shutil.copytree, copy_function=copy_if_there)
     async with three_nodes(tmp_path, **BY_HAND) as nodes:
         await write(nodes)
         for node in nodes:
             ignored = shutil.ignore_patterns("topics", "lock", "segments.*")
-            shutil.copytree(node.settings.data_dir, tmp_path / f"backup-{node.node_id}", ignore=ignored)
+            back_up(node.settings.data_dir, tmp_path / f"backup-{node.node_id}", ignore=ignored)
         await nodes[0].partitions.cleaner.compact_all()
         await until(lambda: all(map(has_just_the_chain, nodes)))
         for node in nodes:
-            shutil.copytree(Path(node.settings.data_dir, "topics"), tmp_path / f"backup-{node.node_id}" / "topics")
+            back_up(Path(node.settings.data_dir, "topics"), tmp_path / f"backup-{node.node_id}" / "topics")
     for node in nodes:
         shutil.rmtree(node.settings.data_dir)
         (tmp_path / f"backup-{node.node_id}").rename(node.settings.data_dir)

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from support.copied_topic import copied_topic
 from support.embedded import Wire
+from support.embedded_clusters import known_to_all
 from support.group_members import commit, committed, fetch_error, loaded, make_coordinator, stable_member
 from support.waiting import until
 
@@ -25,6 +26,7 @@ async def test_a_member_keeps_its_generation_and_offsets_when_its_coordinator_is
     async with copied_topic(tmp_path, **SETTINGS) as nodes, await Wire.to(nodes[1]) as asking:
         await nodes.create()
         await make_coordinator(asking)
+        await known_to_all(list(nodes.values()), OFFSETS_TOPIC)
         group = next(each for each in "abcdef" if state_partition(nodes[1].image, OFFSETS_TOPIC, each).open.leader == 3)
         async with await Wire.to(nodes[3]) as wire:
             member = await stable_member(wire, group, session_timeout_ms=60_000)

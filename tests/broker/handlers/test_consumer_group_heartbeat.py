@@ -2,12 +2,13 @@
 
 import pytest
 from support.embedded import Wire, create_topic, running_node
-from support.embedded_clusters import three_nodes
+from support.embedded_clusters import known_to_all, three_nodes
 from support.group_members import commit, committed, join_request, loaded, make_coordinator
 from support.live_events import get
 
 from walrusmq import Acl
 from walrusmq.broker.metadata.commands import COPIES_LEVEL
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.security.acl_changes import add_acls
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import offset_delete
@@ -98,10 +99,11 @@ async def test_a_pattern_follows_the_rights_of_its_member(tmp_path):
 
 @pytest.mark.slow
 async def test_the_gateway_finds_each_groups_coordinator(tmp_path):
-    settings = {"gateway_listen": "127.0.0.1:0", "offsets_topic_num_partitions": 3}
+    settings = {"gateway_listen": "127.0.0.1:0", "offsets_topic_num_partitions": 3, "lease_ms": 60_000}
     async with three_nodes(tmp_path, **settings) as nodes, await Wire.through(nodes[0]) as wire:
         await create_topic(wire, "t")
         await make_coordinator(wire)
+        await known_to_all(nodes, OFFSETS_TOPIC)
         assert [(await beat(wire, group=group)).member_epoch for group in "abc"] == [2, 2, 2]
         assert [node.coordinator.group_count for node in nodes] == [1, 1, 1]
         response = await wire.ask(ConsumerGroupDescribeRequest(group_ids=["c", "none", "a", "b"]), 1)

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
+from support.copied_topic import PATIENT
 from support.embedded import Wire
 from support.embedded_clusters import leading, put, roll, three_nodes
 from support.live_events import get
@@ -48,7 +49,7 @@ ALL = (0, 1, 2)
 @pytest.fixture
 async def nodes(tmp_path: Path) -> AsyncIterator[Nodes]:
     settings = {"offsets_topic_num_partitions": 1, "transaction_state_log_num_partitions": 1, "fsync": "never"}
-    async with three_nodes(tmp_path, gateway_listen="127.0.0.1:0", **settings) as started:
+    async with three_nodes(tmp_path, gateway_listen="127.0.0.1:0", **PATIENT, **settings) as started:
         await share_group(started)
         yield started
 

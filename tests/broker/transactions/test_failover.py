@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from support.copied_topic import Nodes, copied_topic
 from support.embedded import Wire
+from support.embedded_clusters import known_to_all
 from support.group_members import committed, loaded, make_coordinator
 from support.transactional_producer import TransactionalProducer
 from support.waiting import until
@@ -30,6 +31,7 @@ async def test_open_decided_and_abandoned_transactions_end_after_their_coordinat
         await nodes.create(1, 2, 3)
         await make_coordinator(to_leader)
         await nodes[1].services.transactions().leader_for("")
+        await known_to_all(list(nodes.values()), TRANSACTIONS_TOPIC)
         names = [f"x{number}" for number in range(20)]
         names = [each for each in names if coordinator_of(nodes, TRANSACTIONS_TOPIC, each) is nodes[3]]
         group = next(each for each in "abcdef" if coordinator_of(nodes, OFFSETS_TOPIC, each) is nodes[3])
@@ -63,6 +65,7 @@ async def test_open_decided_and_abandoned_transactions_end_after_their_coordinat
 async def test_all_copies_sync_an_epoch_before_it_is_given_out_also_with_fsync_interval(tmp_path: Path) -> None:
     async with copied_topic(tmp_path, fsync="interval", **SETTINGS) as nodes:
         await nodes[1].services.transactions().leader_for("x")
+        await known_to_all(list(nodes.values()), TRANSACTIONS_TOPIC)
         partition = state_partition(nodes[1].image, TRANSACTIONS_TOPIC, "x")
         assert (len(partition.open.members), partition.open.is_synced) == (3, True)
         coordinator = nodes[partition.open.leader]
