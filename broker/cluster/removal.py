@@ -54,6 +54,8 @@ def check_removable(node_id: int, image: ClusterImage, members: Configuration, r
     if node_id not in image.nodes and members.member(node_id) is None:
         known = ", ".join(map(str, sorted(image.nodes)))
         raise NodeNotRegistered(f"there is no node {node_id}: the cluster has {known}")
+    if image.is_live(node_id):  # a crashed node is declared dead before the controller misses its answers
+        reached = reached - {node.id for node in image.nodes.values() if not node.is_live}
     if node_id in members.voters:
         staying = members.voters - {node_id} - image.removed_nodes
         if staying:

@@ -8,7 +8,7 @@ from support.image_commands import Applied, create, register, roll
 from walrusmq.broker.cluster.errors import LastVoter, NoMajorityLeft
 from walrusmq.broker.cluster.leaving import MAX_LISTED_PARTITIONS, lost_with
 from walrusmq.broker.cluster.removal import check_removable
-from walrusmq.broker.metadata.commands import UnregisterNode
+from walrusmq.broker.metadata.commands import EndSession, UnregisterNode
 from walrusmq.broker.metadata.image import ClusterImage, NodeNotRegistered
 from walrusmq.consensus.raft.configuration import Configuration, Member
 from walrusmq.protocol.errors import KafkaError
@@ -51,6 +51,13 @@ def test_an_unknown_or_essential_node_is_not_removable(
 ) -> None:
     with pytest.raises(error, match=told):
         check_removable(node_id, image(1, 2, 3), configuration, reached)
+
+
+def test_a_node_that_has_just_died_does_not_count_for_the_majority() -> None:
+    died = Applied(register(1), register(2), register(3), EndSession(node_id=3, incarnation=3)).image
+    with pytest.raises(NoMajorityLeft, match=r"can't be reached \(3\)"):
+        check_removable(2, died, members(1, 2, 3), {1, 2, 3})
+    check_removable(3, died, members(1, 2, 3), {1, 2, 3})
 
 
 def test_two_removals_in_a_row_cannot_remove_the_last_voter() -> None:
