@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -32,12 +33,11 @@ def with_free_ports(text: str) -> str:
 
 
 @pytest.fixture
-def more_files(request: pytest.FixtureRequest, base_image: str, engine: docker.DockerClient) -> list[object]:
+def more_files(request: pytest.FixtureRequest, base_image: str) -> list[object]:
     """For the parameter "store", the object store's file, with this machine's SeaweedFS in place of its image."""
     if getattr(request, "param", None) == "same subnet":
-        probe = engine.networks.create(f"walrusmq-{uuid.uuid4().hex}")
-        probe.remove()
-        subnet = {"subnet": probe.attrs["IPAM"]["Config"][0]["Subnet"]}
+        # a range for tests (RFC 2544): Docker would give a free subnet of its own pools to another worker
+        subnet = {"subnet": f"198.18.{os.getpid() % 256}.0/24"}
         return [{"version": "3.7", "networks": {"default": {"internal": True, "ipam": {"config": [subnet]}}}}]
     if getattr(request, "param", None) != "store":
         return []
