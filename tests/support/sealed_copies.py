@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import time
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
@@ -12,7 +13,7 @@ from typing import Any
 from support.embedded import Wire, create_topic, fetch
 from support.embedded_clusters import leading, put, roll
 from support.reading import found_in, only_partition
-from support.waiting import until
+from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.metadata.commands import AssignPartition
 from walrusmq.broker.node import Node
@@ -99,9 +100,9 @@ async def copied(nodes: Sequence[Node], copies: int) -> None:
 async def consume(node: Node, count: int) -> list[bytes | None]:
     """The first values. Like a consumer, ask again after an error or a batch that fails its checksum."""
     values: list[bytes | None] = []
-    offset, errors = 0, Counter[int]()
+    offset, errors, until_s = 0, Counter[int](), time.monotonic() + PATIENCE_S
     async with await Wire.to(node) as wire:
-        for _ in range(500):
+        while time.monotonic() < until_s:
             data = only_partition(await wire.ask(fetch("t", offset, max_wait_ms=30), 12))
             errors[data.error_code] += 1
             try:
