@@ -9,7 +9,7 @@ import pytest
 from support.broker_process import free_address
 from support.embedded import Wire, running_node
 from support.embedded_clusters import members, three_nodes, voters
-from support.waiting import until
+from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.cluster.errors import RemovedFromCluster
 from walrusmq.broker.cluster.joins import Joins
@@ -21,6 +21,13 @@ from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest
 from walrusmq.protocol.messages.unregister_broker import UnregisterBrokerRequest
 from walrusmq.runtime.address import Address
+
+
+@pytest.fixture
+def patient_notice(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The controller waits until the node has seen its removal, however busy the disk is."""
+    monkeypatch.setattr("walrusmq.broker.cluster.removal.NOTIFY_TIMEOUT_MS", PATIENCE_S * 1000)
+    monkeypatch.setattr("walrusmq.broker.cluster.applied_everywhere.TIMEOUT_MS", PATIENCE_S * 1000)
 
 
 async def test_the_controller_finishes_a_removal_that_its_predecessor_started(tmp_path: Path) -> None:
@@ -36,6 +43,7 @@ async def test_the_controller_finishes_a_removal_that_its_predecessor_started(tm
             await Wire.to(three)
 
 
+@pytest.mark.usefixtures("patient_notice")
 async def test_a_node_that_is_asked_to_remove_itself_answers_before_it_closes(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as (one, _, three), await Wire.to(three) as wire:
         answer = await wire.ask(UnregisterBrokerRequest(broker_id=3), 0)
@@ -60,6 +68,7 @@ async def test_a_node_that_missed_its_removal_finds_out_by_asking(
         assert isinstance(three.failure, RemovedFromCluster)
 
 
+@pytest.mark.usefixtures("patient_notice")
 async def test_a_removal_has_the_same_outcome_on_every_node(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as (one, two, three):
         unknown = [await node.cluster.remove_node(9) for node in (one, two, three)]

@@ -127,7 +127,7 @@ def test_early_snapshots_do_not_push_out_the_history():
 async def test_a_late_snapshot_is_reported(tmp_path, monkeypatch):
     monkeypatch.setattr(snapshots, "MIN_LATE_MS", 0)
     bucket = MemoryBucket()
-    async with old_node(tmp_path, bucket=bucket) as node:
+    async with old_node(tmp_path, bucket=bucket, monitor_check_ms=20) as node:
         await next_snapshot(node)
         bucket.is_full, warnings = True, node.monitoring.readiness.warnings
         await until(lambda: "keep a recent snapshot of the metadata: there has been none for" in "".join(warnings()))

@@ -10,14 +10,21 @@ import pytest
 from support.embedded import Wire, create_topic, running_node
 from support.embedded_clusters import put
 from support.group_members import commit, committed, fetch_error, loaded, make_coordinator
-from support.waiting import until
+from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.coordination.records import partition_for
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.node import Node
+from walrusmq.broker.partitions import rollovers
 from walrusmq.runtime.files import OsFiles
 
 QUICK: dict[str, Any] = {"monitor_check_ms": 20}
+
+
+@pytest.fixture(autouse=True)
+def no_late_offers_by_chance(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A node that answers too late counts as refusing, and gets no more partitions."""
+    monkeypatch.setattr(rollovers, "OFFER_TIMEOUT_MS", PATIENCE_S * 1000)
 
 
 def led(node: Node) -> list[int]:

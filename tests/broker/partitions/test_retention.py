@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from support.chains import sealed_of
 from support.embedded import Wire, create_topic, produce, running_node
-from support.embedded_clusters import leading, roll, three_nodes
+from support.embedded_clusters import known_to_all, leading, roll, three_nodes
 from support.reading import only_partition, read_compacted
 from support.segment_stores import a_partition, a_store, append
 from support.waiting import until
@@ -59,6 +59,7 @@ async def spread(folder):
     """Three nodes. Each holds one sealed segment with one record, in their order, and the last one leads."""
     async with three_nodes(folder) as nodes:
         await create(nodes[0])
+        await known_to_all(nodes, "t")
         first = leading(nodes, "t")
         holders = [first, *(node for node in nodes if node is not first)]
         for holder, following in zip(holders, [*holders[1:], holders[-1]], strict=True):

@@ -7,11 +7,12 @@ from pathlib import Path
 
 import pytest
 from support.embedded import Wire, create_topic, running_node
-from support.embedded_clusters import leading, put, roll, three_nodes
-from support.waiting import until
+from support.embedded_clusters import known_to_all, leading, put, roll, three_nodes
+from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.metadata.commands import MoveLogStart, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.node import Node
+from walrusmq.broker.partitions import rollovers
 from walrusmq.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderEpochRequest,
     OffsetForLeaderPartition,
@@ -45,6 +46,7 @@ class FullDisk(OsFiles):
 async def test_epochs_end_when_the_leader_changes_and_each_node_keeps_only_its_segments(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
         await create_topic(wire, "t")
+        await known_to_all(nodes, "t")
         first = leading(nodes, "t").node_id
         second, third = first % 3 + 1, (first + 1) % 3 + 1
         await put(nodes, "t", b"in segment 1")
@@ -58,8 +60,10 @@ async def test_epochs_end_when_the_leader_changes_and_each_node_keeps_only_its_s
 
 
 async def test_a_node_with_a_full_disk_is_skipped(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(rollovers, "OFFER_TIMEOUT_MS", PATIENCE_S * 1000)  # or a slow node is skipped too
     async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
         await create_topic(wire, "t")
+        await known_to_all(nodes, "t")
         leader = leading(nodes, "t")
         full = nodes[leader.node_id % 3]
         monkeypatch.setattr(full.store, "files", FullDisk())
@@ -86,6 +90,7 @@ async def test_retention_applies_to_a_partition_that_is_idle_since_its_leader_ch
 async def test_a_restarted_node_removes_segments_that_were_deleted_while_it_was_down(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as nodes, await Wire.to(nodes[0]) as wire:
         topic_id = await create_topic(wire, "t")
+        await known_to_all(nodes, "t")
         for leader in (3, 1):
             if leading(nodes, "t").node_id != leader:
                 await roll(nodes, "t", leader)

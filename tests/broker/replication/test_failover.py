@@ -119,6 +119,7 @@ async def test_a_wiped_member_is_filled_from_the_others(tmp_path: Path) -> None:
         wipe_topics(nodes, 3)
         await nodes.start(1, 2, 3)
         await until(lambda: all(node.image.topics_by_name["t"].partitions[0].open.id > 1 for node in nodes.values()))
+        await until(lambda: 3 in nodes.partition().sealed[0].holders)
         assert nodes.log_path(3).read_bytes() == nodes.log_path(1).read_bytes()
         assert await nodes.read() == {0: b"first"}
 

@@ -66,6 +66,7 @@ async def test_a_cluster_comes_back_with_its_records_settings_and_offsets(tmp_pa
         await configure(old, "", **{"log.retention.bytes": "123456789"})
         await configure(old, "1", **{"log.retention.bytes": "5"})
         await next_snapshot(old)
+        await old.object_store.snapshots._taking.acquire()  # an interrupted write would go on after the kill
     shutil.rmtree(tmp_path / "old")
     before = {path: path.read_bytes() for path in (tmp_path / "bucket").rglob("*") if path.is_file()}
 
