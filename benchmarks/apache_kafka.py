@@ -22,6 +22,17 @@ offsets.topic.replication.factor=1
 transaction.state.log.replication.factor=1
 transaction.state.log.min.isr=1
 """
+#: The heap and the collector that Kafka's own start script chooses.
+JAVA_OPTIONS = (
+    "-Xms1G",
+    "-Xmx1G",
+    "-XX:+UseG1GC",
+    "-XX:MaxGCPauseMillis=20",
+    "-XX:InitiatingHeapOccupancyPercent=35",
+    "-XX:MaxInlineLevel=15",
+)
+#: Otherwise the files of deleted topics would fill the page cache for a minute.
+DELETE_AT_ONCE = "log.segment.delete.delay.ms=0\n"
 CLUSTER_ID = "d2FscnVzbXEtdGVzdHMtMQ"
 
 

@@ -1,152 +1,215 @@
-"""Compare WalrusMQ with Apache Kafka: ``python -m benchmarks.compare``. It needs Linux, Java and Maven.
+"""Compare WalrusMQ with Apache Kafka: ``python -m benchmarks.compare``. It needs Linux, Java, Maven and openssl.
 
-The brokers share one core and take turns, so a noisy moment hits both. The clients have another core. A ratio is
-WalrusMQ's value divided by Kafka's in the same round. Run nothing else on the machine.
+It prints the tables of docs/performance.md, which explains them. Run nothing else on the machine. A row that fails says
+so, and the exit status is then 1.
 """
 
 from __future__ import annotations
 
 import argparse
 import contextlib
+import itertools
 import os
 import re
-import statistics
+import signal
 import sys
-import tempfile
 import time
+import traceback
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 
-from benchmarks.apache_kafka import KafkaUnavailable, class_path, prepare_kafka
-from benchmarks.figures import BENCHMARKS
-from benchmarks.report import UNITS, machine, number
-from benchmarks.starting import free_addresses, idle_figure, started
-from benchmarks.target import Target, serve_command
-from benchmarks.throughput import Figure
+from benchmarks.apache_kafka import KafkaUnavailable, class_path
+from benchmarks.compared_loads import DEFAULTS, SAME_DURABILITY, THREE_COPIES, Load
+from benchmarks.failover import VICTIMS, pauses_s
+from benchmarks.idle import idle_cluster_percent, idle_percent
+from benchmarks.kafka_cluster import kafka_cluster
+from benchmarks.local_cluster import NODES, local_cluster
+from benchmarks.process import compiler_cpu_s, cpu_s
+from benchmarks.report import UNITS, machine
+from benchmarks.side_by_side import PAUSE_S, Round, as_one, new_brokers, one_round, pin_threads, row, single_nodes
+from benchmarks.starting import idle_figure
+from benchmarks.target import Target
 
-#: The heap and the collector that Kafka's own start script chooses.
-JAVA_OPTIONS = (
-    "-Xms1G",
-    "-Xmx1G",
-    "-XX:+UseG1GC",
-    "-XX:MaxGCPauseMillis=20",
-    "-XX:InitiatingHeapOccupancyPercent=35",
-    "-XX:MaxInlineLevel=15",
+ROOT = Path(__file__).parents[1]
+BEGIN, END = "<!-- python -m benchmarks.compare --write -->\n", "<!-- end of its output -->\n"
+#: The README has the rows that start like this.
+HEADLINES = (
+    "| load |",
+    "| --- |",
+    "| start |",
+    "| 64 connections, 1 partition | requests/s |",
+    "| 32 connections, both sync | requests/s |",
+    "| three copies, large batches |",
 )
-#: Otherwise the files of deleted topics would fill the page cache for a minute.
-KAFKA_PROPERTIES = "log.segment.delete.delay.ms=0\n"
-#: Time for a broker to delete its topic before the other's turn.
-PAUSE_S = 0.3
 #: A start takes long, and varies little.
 MAX_START_ROUNDS = 3
-
-PER_BYTE, PER_REQUEST = ("broker_cpu_s_per_gb",), ("requests_per_s", "p99_us")
-#: The benchmarks to compare, each with the scale that makes it last a few seconds, and the values to show.
-LOADS = {
-    "produce 1000 B, 1 MB batches, acks=all": (1.0, PER_BYTE),
-    "produce 100 B, 16 KB batches, acks=all": (0.1, PER_BYTE),
-    "consume 1000 B": (1.0, PER_BYTE),
-    "one-record requests, 8 connections": (0.4, PER_REQUEST),
-    "one-record requests, 32 connections": (0.4, PER_REQUEST),
-    "one-record requests, 32 connections, synced": (0.4, PER_REQUEST),
-}
-
-#: The figures of one round: WalrusMQ's, then Kafka's.
-Round = Sequence[Figure]
-#: A command that starts a broker, its address, and its folder.
-Launch = tuple[list[str], str, Path]
+#: The time between a broker's first answer and the look at its memory.
+AFTER_START_S = 2.0
+IDLE_S = 10.0
+WARM_UP_ROUND_S = 30.0
+#: The longest error in a table. Standard error has all of it.
+MAX_ERROR_CHARACTERS = 100
+#: The helpers that start a node raise SystemExit.
+FAILURES = (Exception, SystemExit)
 
 
-@contextlib.contextmanager
-def new_brokers(fsync: str, cpu: int, properties: str = "") -> Iterator[tuple[Launch, Launch]]:
-    """How to start WalrusMQ and Kafka, each on a new data folder."""
-    with tempfile.TemporaryDirectory() as our_folder, tempfile.TemporaryDirectory() as kafka_folder:
-        our_address, kafka_address, controller = free_addresses(3)
-        ours = serve_command(Path(our_folder), {"listen": our_address, "fsync": fsync})
-        kafka = prepare_kafka(
-            Path(kafka_folder), kafka_address, controller, JAVA_OPTIONS, KAFKA_PROPERTIES + properties
+class Comparison:
+    """One run. It prints each line as soon as it is known, and a failure costs only the rows that depend on it."""
+
+    def __init__(self, options: argparse.Namespace, kafka_version: str) -> None:
+        self._options = options
+        self._kafka_version = kafka_version
+        self._cpus = sorted(os.sched_getaffinity(0))
+        self._notes: list[str] = []
+        self.lines: list[str] = []
+        self.has_failed = False
+
+    def run(self) -> None:
+        """Measure everything."""
+        options, cpus = self._options, self._cpus
+        self._say(f"{machine()}, {len(cpus)} cores, {time.strftime('%Y-%m-%d')}. Rounds for each row: {options.runs}.")
+        if options.scale < 1 or not options.warm_up:
+            self._say(f"**This is a trial at scale {options.scale}. Java is cold, so the figures say little.**")
+        os.sched_setaffinity(0, {cpus[-1]})
+        self._table("The default settings: WalrusMQ syncs, Kafka doesn't")
+        self.rows("start", ["first_answer_ms", "idle_mb"], self._start, min(options.runs, MAX_START_ROUNDS))
+        with self._reporting("one node"):
+            self._one_node()
+        os.sched_setaffinity(0, cpus)
+        self._three_nodes()
+        self._say("", *self._notes)
+
+    def _start(self, index: int) -> Round:
+        with new_brokers({}, self._cpus[0]) as launches:
+            return one_round(index, [partial(idle_figure, *launch, AFTER_START_S) for launch in launches])
+
+    def _one_node(self) -> None:
+        fsync = self._options.fsync
+        with single_nodes(fsync, self._cpus[0]) as (default, ours, kafka):
+            assert kafka.pid is not None
+            pin_threads(kafka.pid, self._cpus)  # on one busy core, Java's compiler would need minutes
+            seconds = self._warm_up(kafka, DEFAULTS + SAME_DURABILITY)
+            pin_threads(kafka.pid, self._cpus[:1])
+            with self._watching_compiler("one node", [kafka.pid], seconds):
+                self._loads(DEFAULTS, default, kafka)
+                self._table("The same durability: `fsync=never`" if fsync == "never" else f"With `fsync={fsync}`")
+                self._loads(SAME_DURABILITY, ours, kafka)
+
+    def _three_nodes(self) -> None:
+        fsync, idle_s = self._options.fsync, IDLE_S * self._options.scale
+        self._table(f"Three nodes: copies with `fsync={fsync}`, the rest with the default settings")
+        kafka_idle: list[float] = []
+        with self._reporting("three nodes of Kafka"), kafka_cluster() as nodes:
+            with self._reporting("three copies"), local_cluster(settings={"fsync": fsync}) as ours:
+                kafka = as_one(nodes)
+                seconds = self._warm_up(kafka, THREE_COPIES)
+                with self._watching_compiler("three nodes", [node.pid for node in nodes], seconds):
+                    self._loads(THREE_COPIES, as_one(ours), kafka)
+                del kafka  # an idle cluster has no clients
+            kafka_idle.append(idle_percent(nodes, idle_s))
+
+        def idle(index: int) -> Round:
+            return [{"broker_core_percent": percent} for percent in (idle_cluster_percent(idle_s), *kafka_idle)]
+
+        self.rows("three idle nodes", ["broker_core_percent"], idle, 1)
+        self.rows("a leader is killed", ["ack_pause_ms"], _killed_leader, self._options.runs)
+
+    def _warm_up(self, kafka: Target, loads: Sequence[Load]) -> float:
+        """Let Java compile its hot code. Returns how many seconds of load it had."""
+        began_s, seconds = time.monotonic(), self._options.warm_up * WARM_UP_ROUND_S * self._options.scale
+        for load in itertools.takewhile(lambda _: time.monotonic() < began_s + seconds, itertools.cycle(loads)):
+            try:
+                load.measure(kafka, self._options.scale)
+            except Exception as error:  # a cold Kafka may time out; the row fails if that happens again
+                print(f"In the warm-up, {load.name!r} failed: {error!r}", file=sys.stderr)
+                time.sleep(PAUSE_S)
+        return time.monotonic() - began_s
+
+    @contextlib.contextmanager
+    def _watching_compiler(self, name: str, pids: Sequence[int], warm_up_s: float) -> Iterator[None]:
+        """Add a note that shows how warm Java was meanwhile."""
+        compiler_s, all_s = sum(map(compiler_cpu_s, pids)), sum(map(cpu_s, pids))
+        yield
+        share = (sum(map(compiler_cpu_s, pids)) - compiler_s) / (sum(map(cpu_s, pids)) - all_s)
+        self._notes.append(
+            f"On {name}, Kafka had {warm_up_s:.0f} s of warm-up. Java's compiler then took {share:.0%} of its CPU."
         )
-        pin = ["taskset", "-c", str(cpu)]
-        yield ([*pin, *ours], our_address, Path(our_folder)), ([*pin, *kafka], kafka_address, Path(kafka_folder))
+
+    def _loads(self, loads: Sequence[Load], ours: Target, kafka: Target) -> None:
+        for load in loads:
+            turns = [partial(load.measure, target, self._options.scale) for target in (ours, kafka)]
+            self.rows(load.name, load.keys, partial(one_round, measures=turns), self._options.runs)
+
+    def rows(self, name: str, keys: Sequence[str], measure: Callable[[int], Round], count: int) -> None:
+        """Measure ``count`` rounds, and print a row for each key."""
+        with self._reporting(name, UNITS[keys[0]]):
+            rounds = [measure(index) for index in range(count)]
+            self._say(*(row(name, key, rounds) for key in keys))
+
+    @contextlib.contextmanager
+    def _reporting(self, name: str, unit: str = "") -> Iterator[None]:
+        """Turn a failure into a row."""
+        try:
+            yield
+        except FAILURES as error:
+            traceback.print_exc()
+            self.has_failed = True
+            reason = " ".join(f"{type(error).__name__}: {error}".replace("|", " ").split())
+            self._say(f"| {name} | {unit} | **failed** | | {reason[:MAX_ERROR_CHARACTERS]} |")
+
+    def _table(self, title: str) -> None:
+        columns = f"| load | unit | WalrusMQ | Kafka {self._kafka_version} | ratio |"
+        self._say("", f"### {title}", "", columns, "| --- | --- | ---: | ---: | ---: |")
+
+    def _say(self, *lines: str) -> None:
+        self.lines += lines
+        print(*lines, sep="\n", flush=True)
 
 
-def one_round(index: int, measures: Sequence[Callable[[], Figure]]) -> Round:
-    """Measure both brokers. In every other round, Kafka goes first."""
-    step = -1 if index % 2 else 1
-    figures = []
-    for measure in measures[::step]:
-        figures.append(measure())
-        time.sleep(PAUSE_S)
-    return figures[::step]
+def _killed_leader(index: int) -> Round:
+    with local_cluster() as nodes:
+        led_s, _ = pauses_s(nodes, VICTIMS["a node"], signal.SIGKILL, NODES, NODES)
+    return [{"ack_pause_ms": led_s * 1000}]
 
 
-def row(name: str, key: str, rounds: Sequence[Round]) -> str:
-    """One line of the table: each broker's value and their ratio, as medians with their ranges."""
-    ours, kafkas = ([_value(figure, key) for figure in figures] for figures in zip(*rounds, strict=True))
-    ratios = [our / kafka for our, kafka in zip(ours, kafkas, strict=True)]
-    cells = [
-        f"{number(statistics.median(values))} ({number(min(values))} to {number(max(values))})"
-        for values in (ours, kafkas, ratios)
-    ]
-    return f"| {name} | {UNITS[key]} | {' | '.join(cells)} |"
+def write_pages(root: Path, lines: Sequence[str]) -> None:
+    """Put a run into docs/performance.md, and its headlines into the README."""
+    headlines = list(dict.fromkeys(line for line in lines if line.startswith(HEADLINES)))
+    for page, part in ((root / "docs" / "performance.md", lines), (root / "README.md", headlines)):
+        before, rest = page.read_text("utf-8").split(BEGIN)
+        page.write_text("\n".join([before + BEGIN, *part, "", END + rest.split(END)[1]]), "utf-8")
 
 
-def _value(figure: Figure, key: str) -> float:
-    value = figure[key]
-    assert value is not None, "both process ids are known"
-    return value
-
-
-def compare_starts(options: argparse.Namespace, cpu: int) -> Iterator[str]:
-    """The rows for the start and the idle process."""
-    rounds = []
-    for index in range(min(options.runs, MAX_START_ROUNDS)):
-        with new_brokers(options.fsync, cpu) as launches:
-            rounds.append(one_round(index, [partial(idle_figure, *launch) for launch in launches]))
-    yield from (row("start", key, rounds) for key in ("first_answer_ms", "idle_mb"))
-
-
-def compare_loads(options: argparse.Namespace, cpu: int) -> Iterator[str]:
-    """The rows for `LOADS`."""
-    measures = {benchmark.name: benchmark.measure for benchmark in BENCHMARKS}
-    rounds: dict[str, list[Round]] = {name: [] for name in LOADS}
-    with new_brokers(options.fsync, cpu) as launches, contextlib.ExitStack() as running:
-        targets = [Target(launch[1], running.enter_context(started(*launch))[0].pid) for launch in launches]
-        for index in range(options.warm_up + options.runs):
-            for name, (scale, _) in LOADS.items():
-                turns = [partial(measures[name], target, scale * options.scale) for target in targets]
-                rounds[name].append(one_round(index, turns))
-    yield from (row(name, key, rounds[name][options.warm_up :]) for name, (_, keys) in LOADS.items() for key in keys)
-
-
-def main(arguments: list[str]) -> None:
+def main(arguments: list[str]) -> int:
     parser = argparse.ArgumentParser(prog="python -m benchmarks.compare", description=__doc__)
-    parser.add_argument("--runs", type=int, default=5, help="rounds; the median is reported (default 5)")
-    parser.add_argument("--warm-up", type=int, default=3, help="rounds for Java to compile its hot code (default 3)")
+    parser.add_argument("--runs", type=int, default=3, help="rounds; the median is reported (default 3)")
+    parser.add_argument(
+        "--warm-up",
+        type=int,
+        default=3,
+        help=f"rounds of {WARM_UP_ROUND_S:.0f} s for Java to compile its hot code (default 3)",
+    )
     parser.add_argument("--scale", type=float, default=1.0, help="shortens each run, e.g. 0.1 for a first look")
     parser.add_argument(
         "--fsync",
         choices=["never", "interval", "batch"],
         default="never",
-        help="WalrusMQ's setting (default never, as in Kafka)",
+        help="WalrusMQ's setting after the first table (default never, as in Kafka)",
     )
+    parser.add_argument("--write", action="store_true", help="also update docs/performance.md and the README")
     options = parser.parse_args(arguments)
     if options.runs < 1 or options.warm_up < 0 or not options.scale >= 0.001:
         parser.error("--runs must be at least 1, --warm-up at least 0, and --scale at least 0.001")
     try:
-        version = re.findall(r"kafka_[0-9.]+-([0-9.]+)\.jar", class_path())[0]
+        comparison = Comparison(options, re.findall(r"kafka_[0-9.]+-([0-9.]+)\.jar", class_path())[0])
     except KafkaUnavailable as error:
         sys.exit(str(error))
-    cpus = sorted(os.sched_getaffinity(0))
-    os.sched_setaffinity(0, {cpus[-1]})
-    print(f"{machine()}, {time.strftime('%Y-%m-%d')}. Of {len(cpus)} CPUs, brokers use {cpus[0]}, clients {cpus[-1]}.")
-    print(f"WalrusMQ has fsync={options.fsync}; Kafka doesn't sync. Synced rows have flush.messages=1 on both.")
-    print(f"Median and range of {options.runs} rounds ({min(options.runs, MAX_START_ROUNDS)} for the start).\n")
-    print(f"| figure | unit | WalrusMQ | Kafka {version} | ratio |\n|---|---|---|---|---|", flush=True)
-    for compare in (compare_starts, compare_loads):
-        print("\n".join(compare(options, cpus[0])), flush=True)
+    comparison.run()
+    if options.write:
+        write_pages(ROOT, comparison.lines)
+    return int(comparison.has_failed)
 
 
 if __name__ == "__main__":
-    main(sys.argv[1:])
+    sys.exit(main(sys.argv[1:]))

@@ -47,10 +47,15 @@ def cpu_percent(nodes: Sequence[LocalNode], seconds: float) -> float:
 def idle_cluster_percent(seconds: float = SECONDS, *, is_used: bool = True) -> float:
     """Start three nodes, and return the percent of one core that they use together while idle."""
     with local_cluster() as nodes:
-        if is_used:
-            asyncio.run(use(nodes[0].target.bootstrap))
-        time.sleep(seconds * SETTLING_SHARE)
-        return cpu_percent(nodes, seconds)
+        return idle_percent(nodes, seconds, is_used=is_used)
+
+
+def idle_percent(nodes: Sequence[LocalNode], seconds: float, *, is_used: bool = True) -> float:
+    """The same for nodes that already run."""
+    if is_used:
+        asyncio.run(use(nodes[0].target.bootstrap))
+    time.sleep(seconds * SETTLING_SHARE)
+    return cpu_percent(nodes, seconds)
 
 
 def main(arguments: Sequence[str] | None = None) -> None:

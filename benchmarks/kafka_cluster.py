@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import socket
 import subprocess
 import tempfile
 import time
@@ -12,12 +11,10 @@ from pathlib import Path
 
 from confluent_kafka import KafkaException
 
-from benchmarks.apache_kafka import prepare_kafka
+from benchmarks.apache_kafka import DELETE_AT_ONCE, JAVA_OPTIONS, prepare_kafka
 from benchmarks.local_cluster import NODES, LocalNode
-from benchmarks.target import PATIENCE_S, Target, spawn
-
-JAVA_OPTIONS = ("-Xmx1G", "-Xms1G", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20")
-"""Those of kafka-server-start.sh."""
+from benchmarks.starting import free_addresses
+from benchmarks.target import PATIENCE_S, logged, spawn
 
 
 class KafkaNode(LocalNode):
@@ -27,7 +24,7 @@ class KafkaNode(LocalNode):
         super().__init__(folder, {"listen": address})
         voters = ",".join(f"{number}@{each}" for number, each in enumerate(controllers, 1))
         more = f"node.id={node_id}\ncontroller.quorum.voters={voters}\n"
-        more += f"default.replication.factor={NODES}\nmin.insync.replicas=2\n"
+        more += f"default.replication.factor={NODES}\nmin.insync.replicas=2\n{DELETE_AT_ONCE}"
         command = prepare_kafka(folder, address, controllers[node_id - 1], JAVA_OPTIONS, more)
         self._process: subprocess.Popen[bytes] = spawn(command, folder)
 
@@ -39,23 +36,21 @@ class KafkaNode(LocalNode):
 @contextlib.contextmanager
 def kafka_cluster() -> Iterator[list[LocalNode]]:
     """Start a cluster, and wait until it has all its brokers. Raises KafkaUnavailable."""
-    with contextlib.ExitStack() as ports:
-        sockets = [ports.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(2 * NODES)]
-        addresses = [f"127.0.0.1:{each.getsockname()[1]}" for each in sockets]
+    addresses = free_addresses(2 * NODES)
     with tempfile.TemporaryDirectory() as name, contextlib.ExitStack() as running:
         nodes: list[LocalNode] = []
         for number in range(1, NODES + 1):
             nodes.append(KafkaNode(Path(name) / f"node{number}", number, addresses[number - 1], addresses[NODES:]))
             running.callback(nodes[-1].stop)
-        _wait_for_brokers(nodes[0].target)
+        _wait_for_brokers(nodes)
         yield nodes
 
 
-def _wait_for_brokers(target: Target) -> None:
-    until_s = time.monotonic() + 4 * PATIENCE_S
+def _wait_for_brokers(nodes: list[LocalNode]) -> None:
+    target, until_s = nodes[0].target, time.monotonic() + 4 * PATIENCE_S
     while time.monotonic() < until_s:
         with contextlib.suppress(KafkaException):  # it isn't listening yet
             if len(target.admin.list_topics(timeout=1).brokers) == NODES:
                 return
         time.sleep(0.2)
-    raise RuntimeError("Kafka's nodes haven't all started")
+    raise RuntimeError(f"Kafka's nodes haven't all started: {[logged(node.folder)[-500:] for node in nodes]}")

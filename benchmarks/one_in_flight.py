@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from benchmarks.process import Meter
 from benchmarks.target import Target
-from benchmarks.throughput import Figure
+from benchmarks.throughput import TIMEOUT_S, Figure
 
 CONNECT_TIMEOUT_S = 10.0
 SIZE_BYTES = 4
@@ -96,12 +96,12 @@ async def _repeat(target: Target, requests: list[Request], connections: int, sec
     for client in clients:
         connecting = loop.create_connection(lambda client=client: client, host, int(port))  # type: ignore[misc]
         await asyncio.wait_for(connecting, CONNECT_TIMEOUT_S)
-    meter = Meter(target.pid)
+    meter = Meter(target.pid, *target.other_pids)
     meter.start()
     for client in clients:
         client.begin()
         loop.call_later(seconds, client.stop)
-    await asyncio.gather(*(client.finished for client in clients))
+    await asyncio.wait_for(asyncio.gather(*(client.finished for client in clients)), seconds + TIMEOUT_S)
     usage = meter.stop()
     for client in clients:
         client.close()

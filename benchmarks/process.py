@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import time
 from dataclasses import dataclass
@@ -20,6 +21,17 @@ def cpu_s(pid: int) -> float:
     return own + ended_children + sum(cpu_s(int(child)) for child in children.split())
 
 
+def compiler_cpu_s(pid: int) -> float:
+    """The part of a JVM's `cpu_s` that went into compiling hot code."""
+    ticks = 0
+    for path in Path(f"/proc/{pid}/task").glob("*/stat"):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # the thread has ended
+            name, fields = path.read_text().rsplit(")", 1)
+            if "CompilerThre" in name:  # Linux keeps 15 characters of "C2 CompilerThread0"
+                ticks += sum(map(int, fields.split()[11:13]))
+    return ticks / TICKS_PER_S
+
+
 def resident_mb(pid: int) -> float:
     """Resident memory in megabytes (1e6 bytes)."""
     pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
@@ -36,10 +48,10 @@ class Usage:
 
 
 class Meter:
-    """Measures the usage between ``start`` and ``stop``."""
+    """Measures the usage between ``start`` and ``stop``. The broker's CPU includes that of its other nodes."""
 
-    def __init__(self, broker_pid: int | None) -> None:
-        self._pid = broker_pid
+    def __init__(self, broker_pid: int | None, *other_pids: int) -> None:
+        self._pids = [broker_pid, *other_pids] if broker_pid else []
         self._began_s = 0.0
         self._client_s = 0.0
         self._broker_s = 0.0
@@ -47,12 +59,12 @@ class Meter:
     def start(self) -> None:
         """Start or restart the measurement."""
         self._began_s, self._client_s = time.perf_counter(), time.process_time()
-        self._broker_s = cpu_s(self._pid) if self._pid else 0.0
+        self._broker_s = sum(map(cpu_s, self._pids))
 
     def stop(self) -> Usage:
         """What was used since ``start``."""
         return Usage(
             wall_s=time.perf_counter() - self._began_s,
             client_s=time.process_time() - self._client_s,
-            broker_s=cpu_s(self._pid) - self._broker_s if self._pid else None,
+            broker_s=sum(map(cpu_s, self._pids)) - self._broker_s if self._pids else None,
         )

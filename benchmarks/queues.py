@@ -19,9 +19,9 @@ from functools import partial
 from typing import NamedTuple
 
 from benchmarks.apache_kafka import POM, KafkaUnavailable, class_path
-from benchmarks.compare import Round, new_brokers, one_round, row
 from benchmarks.process import Meter
 from benchmarks.report import machine
+from benchmarks.side_by_side import Round, new_brokers, one_round, row
 from benchmarks.starting import started
 from benchmarks.target import PATIENCE_S, Target
 from benchmarks.throughput import Figure
@@ -136,7 +136,10 @@ def main(arguments: list[str]) -> None:
     os.sched_setaffinity(0, {cpus[-1]})
     loads = {name: load._replace(records=round(load.records * options.scale)) for name, load in LOADS.items()}
     rounds: dict[str, list[Round]] = {name: [] for name in loads}
-    with new_brokers(options.fsync, cpus[0], KAFKA_PROPERTIES) as launches, contextlib.ExitStack() as running:
+    with (
+        new_brokers({"fsync": options.fsync}, cpus[0], KAFKA_PROPERTIES) as launches,
+        contextlib.ExitStack() as running,
+    ):
         targets = [Target(launch[1], running.enter_context(started(*launch))[0].pid) for launch in launches]
         topics: dict[tuple[int, int], list[str]] = {load[:2]: [] for load in loads.values()}
         for contents, names in topics.items():
@@ -152,7 +155,7 @@ def main(arguments: list[str]) -> None:
         for index in range(options.runs):
             for name, pair in turns.items():
                 rounds[name].append(one_round(index, [partial(each, 2 * options.scale) for each in pair]))
-    print(f"{machine()}. WalrusMQ has fsync={options.fsync}. Median and range of {options.runs} rounds.\n")
+    print(f"{machine()}. WalrusMQ has fsync={options.fsync}. Medians of {options.runs} rounds.\n")
     print("| figure | unit | WalrusMQ | Kafka | ratio |\n|---|---|---|---|---|")
     print("\n".join(row(name, key, rounds[name]) for name in loads for key in KEYS))
 

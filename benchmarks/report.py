@@ -20,6 +20,8 @@ UNITS = {
     "p99_us": "µs p99",
     "broker_cpu_us_per_request": "broker CPU µs/request",
     "broker_cpu_us_per_record": "broker CPU µs/record",
+    "commits_per_s": "commits/s",
+    "broker_cpu_us_per_commit": "broker CPU µs/commit",
     "first_answer_ms": "ms to the first answer",
     "commands_per_s": "commands/s",
     "nodes_cpu_us_per_command": "CPU µs/command on all nodes",

@@ -42,15 +42,15 @@ def start_figure(partitions: int) -> Figure:
         return idle_figure(command, address, folder)
 
 
-def idle_figure(command: list[str], address: str, folder: Path) -> Figure:
+def idle_figure(command: list[str], address: str, folder: Path, idle_s: float = IDLE_S) -> Figure:
     """Start a broker, and leave it idle for a while."""
     with started(command, address, folder) as (process, response_s):
         used_s = cpu_s(process.pid)
-        time.sleep(IDLE_S)
+        time.sleep(idle_s)
         return {
             "first_answer_ms": response_s * 1000,
             "idle_mb": resident_mb(process.pid),
-            "idle_cpu_percent": (cpu_s(process.pid) - used_s) / IDLE_S * 100,
+            "idle_cpu_percent": (cpu_s(process.pid) - used_s) / idle_s * 100,
         }
 
 

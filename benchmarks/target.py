@@ -21,7 +21,7 @@ PATIENCE_S = 30.0
 POLL_S = 0.002
 LOG_NAME = "broker.log"
 #: Only this many partitions of a large topic are measured.
-MAX_ASKED_PARTITIONS = 4
+MAX_ASKED_PARTITIONS = 64
 
 
 @dataclass(slots=True)
@@ -30,6 +30,10 @@ class Target:
 
     bootstrap: str
     pid: int | None
+    other_pids: Sequence[int] = ()
+    """Further nodes. Their CPU counts too, and each gets a copy of every topic."""
+    tls: Mapping[str, str] = field(default_factory=dict)
+    """The settings with which librdkafka reaches its TLS listener, if it has one."""
     admin: AdminClient = field(init=False)
     _numbers: Iterator[int] = field(init=False)
 
@@ -39,9 +43,9 @@ class Target:
 
     @contextlib.contextmanager
     def topic(self, partitions: int = 1, configs: Mapping[str, str] | None = None) -> Iterator[str]:
-        """Create a topic with one replica, wait until it is usable, and delete it afterwards."""
+        """Create a topic with a copy on each node, wait until it is usable, and delete it afterwards."""
         name = f"benchmark-{time.time_ns():x}-{next(self._numbers)}"
-        new = NewTopic(name, partitions, 1, config=dict(configs or {}))
+        new = NewTopic(name, partitions, 1 + len(self.other_pids), config=dict(configs or {}))
         self.admin.create_topics([new], request_timeout=PATIENCE_S)[name].result(PATIENCE_S)
         self._wait_led(name, partitions)
         try:

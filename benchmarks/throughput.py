@@ -40,7 +40,7 @@ def produce(target: Target, topic: str, record_bytes: int, volume_bytes: float, 
     value = (b'{"user":12345,"kind":"abcdefg"} ' * (record_bytes // 32 + 1))[:record_bytes]
     count = int(volume_bytes / record_bytes)
     producer.list_topics(topic, timeout=TIMEOUT_S)
-    meter = Meter(target.pid)
+    meter = Meter(target.pid, *target.other_pids)
     meter.start()
     for _ in range(count):
         while True:
@@ -63,7 +63,7 @@ def consume(
         {"bootstrap.servers": target.bootstrap, "group.id": "benchmark", "enable.auto.commit": False, **settings}
     )
     consumer.assign([TopicPartition(topic, 0, 0)])
-    meter = Meter(target.pid)
+    meter = Meter(target.pid, *target.other_pids)
     meter.start()
     got = received_bytes = 0
     deadline = time.monotonic() + TIMEOUT_S

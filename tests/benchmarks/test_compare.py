@@ -1,18 +1,79 @@
 """The comparison with Apache Kafka pairs the right values, and gives every row."""
 
+import argparse
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from benchmarks import compare
 from benchmarks.apache_kafka import KafkaUnavailable, class_path
-from benchmarks.compare import LOADS, one_round, row
+from benchmarks.compare import BEGIN, END, Comparison, write_pages
+from benchmarks.compared_loads import DEFAULTS, SAME_DURABILITY, THREE_COPIES, Load
+from benchmarks.side_by_side import one_round, row
+
+ROOT = Path(__file__).parents[2]
 
 
 def test_a_ratio_compares_values_of_the_same_round():
     rounds = [({"idle_mb": ours}, {"idle_mb": kafkas}) for ours, kafkas in ((1, 10), (2, 4), (6, 8))]
-    assert row("start", "idle_mb", rounds) == "| start | MB idle | 2 (1 to 6) | 8 (4 to 10) | 0.5 (0.1 to 0.75) |"
+    assert row("start", "idle_mb", rounds) == "| start | MB idle | 2 | 8 | 0.50 (0.10 to 0.75) |"
+
+
+def test_a_rate_says_if_the_client_was_its_limit():
+    rounds = [[{"requests_per_s": 200, "p50_us": 1, "client_busy": busy} for busy in (0.99, 0.5)]]
+    assert "| 200 (the client's limit) | 200 |" in row("small", "requests_per_s", rounds)
+    assert "limit" not in row("small", "p50_us", rounds)
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="asks for its cores")
+@pytest.mark.parametrize("kind", [RuntimeError, SystemExit])
+def test_a_row_that_fails_says_so_and_the_next_one_is_measured(kind):
+    def fail(index):
+        raise kind("no |\nanswer")
+
+    comparison = Comparison(argparse.Namespace(), "4")
+    comparison.rows("first", ["idle_mb"], fail, 1)
+    comparison.rows("second", ["idle_mb"], lambda index: [{"idle_mb": 5}], 1)
+    assert comparison.has_failed
+    assert comparison.lines == [
+        f"| first | MB idle | **failed** | | {kind.__name__}: no answer |",
+        "| second | MB idle | 5 | not measured |  |",
+    ]
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="asks for its cores")
+def test_the_warm_up_repeats_the_loads_until_its_time_is_over_even_if_one_fails(monkeypatch, capsys):
+    served = []
+
+    def serve(name, target, scale):
+        served.append(name)
+        if name == "cold":
+            raise TimeoutError
+
+    clock = SimpleNamespace(monotonic=lambda: len(served) * compare.WARM_UP_ROUND_S, sleep=lambda seconds: None)
+    monkeypatch.setattr(compare, "time", clock)
+    comparison = Comparison(argparse.Namespace(warm_up=3, scale=1), "4")
+    seconds = comparison._warm_up(None, [Load(name, partial(serve, name), ()) for name in ("warm", "cold")])
+    assert (served, seconds) == (["warm", "cold", "warm"], 3 * compare.WARM_UP_ROUND_S)
+    assert "'cold' failed" in capsys.readouterr().err
+
+
+def test_a_run_replaces_the_tables_of_the_page_and_the_readme_and_nothing_else(tmp_path):
+    (tmp_path / "docs").mkdir()
+    head, start = ["| load | unit |", "| --- | --- |"], "| start | MB idle |"
+    lines = ["a machine", "", *head, start, "", *head, "| consume | broker CPU s/GB |"]
+    expected = {"docs/performance.md": lines, "README.md": [*head, start]}
+    for name in expected:
+        (tmp_path / name).write_bytes((ROOT / name).read_bytes())
+    write_pages(tmp_path, lines)
+    for name, part in expected.items():
+        old = (ROOT / name).read_text("utf-8")
+        new = old[: old.index(BEGIN)] + BEGIN + "\n" + "\n".join(part) + "\n\n" + old[old.index(END) :]
+        assert (tmp_path / name).read_text("utf-8") == new
 
 
 def test_the_brokers_take_turns_at_going_first_and_keep_their_columns():
@@ -31,7 +92,7 @@ def test_a_small_comparison_gives_every_row():
     except KafkaUnavailable as error:
         pytest.skip(str(error))
     command = [sys.executable, "-m", "benchmarks.compare", "--runs", "1", "--warm-up", "1", "--scale", "0.02"]
-    table = subprocess.check_output(command, cwd=Path(__file__).parents[2], text=True)
-    assert {line.split(" | ")[0] for line in table.splitlines() if " to " in line} == {
-        f"| {name}" for name in ("start", *LOADS)
-    }
+    table = subprocess.check_output(command, cwd=ROOT, text=True)
+    names = {load.name for load in DEFAULTS + SAME_DURABILITY + THREE_COPIES} | {"start", "three idle nodes"}
+    assert {line.split(" | ")[0][2:] for line in table.splitlines() if line.endswith(") |")} == names
+    assert "| a leader is killed |" in table

@@ -1,0 +1,136 @@
+"""The loads of ``benchmarks.compare``. At scale 1, each lasts about a second."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import time
+from collections.abc import Iterator, Mapping
+from typing import Any, NamedTuple
+
+from confluent_kafka import Producer
+
+from benchmarks.figures import ACKS_ALL, MB, Measure
+from benchmarks.one_in_flight import repeat
+from benchmarks.process import Meter
+from benchmarks.requests import VALUE_BYTES, produce_one
+from benchmarks.target import PATIENCE_S, Target
+from benchmarks.throughput import Figure, consume, produce
+
+TURN_S = 1.0
+#: With its defaults, librdkafka pauses for a second whenever its queue is full.
+EAGER = {"fetch.queue.backoff.ms": 1}
+
+PER_GB = ("broker_cpu_s_per_gb",)
+PER_REQUEST = ("requests_per_s", "broker_cpu_us_per_request")
+
+
+class Load(NamedTuple):
+    """What a row is called, how it is measured, and the values to show."""
+
+    name: str
+    measure: Measure
+    keys: tuple[str, ...]
+
+
+class Bulk(NamedTuple):
+    """What librdkafka sends in one turn."""
+
+    record_bytes: int
+    batch_bytes: int
+    volume_bytes: int
+
+    def send(self, target: Target, topic: str, scale: float, settings: Mapping[str, Any]) -> Figure:
+        batches = {"acks": "all", "batch.size": self.batch_bytes, "batch.num.messages": self.batch_bytes}
+        return produce(target, topic, self.record_bytes, self.volume_bytes * scale, {**batches, **settings})
+
+
+LARGE, SMALL = Bulk(1000, MB, 300 * MB), Bulk(100, 16_384, 50 * MB)
+
+
+@contextlib.contextmanager
+def _used_topic(
+    target: Target, partitions: int = 1, configs: Mapping[str, str] | None = None
+) -> Iterator[tuple[Target, str]]:
+    """Yield the leader and the name of a new topic. Each partition has taken records, so its files and copies exist."""
+    with target.topic(partitions, configs) as topic:
+        known = target.admin.list_topics(topic, PATIENCE_S)
+        node = known.brokers[known.topics[topic].partitions[0].leader]
+        leader = dataclasses.replace(target, bootstrap=f"{node.host}:{node.port}")
+        repeat(leader, [produce_one(topic, index, ACKS_ALL) for index in range(partitions)], partitions, 0)
+        yield leader, topic
+
+
+def _requests(connections: int, partitions: int, configs: Mapping[str, str] | None = None) -> Measure:
+    def measure(target: Target, scale: float) -> Figure:
+        with _used_topic(target, partitions, configs) as (leader, topic):
+            requests = [produce_one(topic, index, ACKS_ALL) for index in range(partitions)]
+            return repeat(leader, requests, connections, TURN_S * scale)
+
+    return measure
+
+
+def _produce(bulk: Bulk, *, tls: bool = False) -> Measure:
+    def measure(target: Target, scale: float) -> Figure:
+        with _used_topic(target) as (leader, topic):
+            return bulk.send(leader, topic, scale, target.tls if tls else {})
+
+    return measure
+
+
+def _consume(*, tls: bool = False) -> Measure:
+    def measure(target: Target, scale: float) -> Figure:
+        with target.topic() as topic:
+            LARGE.send(target, topic, scale, {})
+            count = int(LARGE.volume_bytes * scale / LARGE.record_bytes)
+            return consume(target, topic, count, {**EAGER, **(target.tls if tls else {})})
+
+    return measure
+
+
+def _transactions(target: Target, scale: float) -> Figure:
+    with _used_topic(target) as (_, topic):
+        producer = Producer({"bootstrap.servers": target.bootstrap, "transactional.id": topic, "linger.ms": 0})
+        producer.init_transactions(PATIENCE_S)
+        producer.list_topics(topic, PATIENCE_S)
+
+        def commit_one() -> None:
+            producer.begin_transaction()
+            producer.produce(topic, bytes(VALUE_BYTES), partition=0)
+            producer.commit_transaction(PATIENCE_S)
+
+        commit_one()  # this one waits for the connections
+        meter, commits, until_s = Meter(target.pid), 0, time.monotonic() + TURN_S * scale
+        meter.start()
+        while not commits or time.monotonic() < until_s:
+            commit_one()
+            commits += 1
+        usage = meter.stop()
+    assert usage.broker_s is not None
+    return {
+        "commits_per_s": commits / usage.wall_s,
+        "broker_cpu_us_per_commit": usage.broker_s / commits * 1e6,
+        "client_busy": usage.client_s / usage.wall_s,
+    }
+
+
+DEFAULTS = (
+    Load("64 connections, 1 partition", _requests(64, 1), PER_REQUEST),
+    Load("64 connections, 64 partitions", _requests(64, 64), PER_REQUEST),
+)
+SAME_DURABILITY = (
+    Load("32 connections, both sync", _requests(32, 4, {"flush.messages": "1"}), PER_REQUEST),
+    Load("32 connections", _requests(32, 4), PER_REQUEST),
+    Load("produce large batches", _produce(LARGE), PER_GB),
+    Load("produce small batches", _produce(SMALL), PER_GB),
+    Load("consume", _consume(), PER_GB),
+    Load("TLS, produce large batches", _produce(LARGE, tls=True), PER_GB),
+    Load("TLS, produce small batches", _produce(SMALL, tls=True), PER_GB),
+    Load("TLS, consume", _consume(tls=True), PER_GB),
+    Load("transactions", _transactions, ("commits_per_s", "broker_cpu_us_per_commit")),
+)
+THREE_COPIES = (
+    Load("three copies, large batches", _produce(LARGE), PER_GB),
+    Load("three copies, small batches", _produce(SMALL), PER_GB),
+    Load("three copies, 32 connections", _requests(32, 1), PER_REQUEST),
+)
