@@ -40,7 +40,7 @@ HEADLINES = (
     "| start |",
     "| 64 connections, 1 partition | requests/s |",
     "| 32 connections, both sync | requests/s |",
-    "| three copies, large batches |",
+    "| produce large batches |",
 )
 #: A start takes long, and varies little.
 MAX_START_ROUNDS = 3
