@@ -128,6 +128,9 @@ class PeerNames:
                 name = await self._name_of(address.host, [await self._look_up(_reverse, address.host)])
         if self._transport.connected_at(node_id) != address:  # the name may have gone with the peer
             return
+        member = self._parts.proposer.log.core.configuration.member(node_id)
+        if name is None and member is not None and member.host != address.host:
+            return  # a lookup may only have been slow, and the address in the log is still the old one
         self._doubted.discard(node_id)  # not earlier: a connection that breaks meanwhile is dialed again
         if name is None:
             self.names.pop(node_id, None)

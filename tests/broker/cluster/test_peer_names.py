@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 import socket
 import sys
 from pathlib import Path
@@ -16,6 +17,7 @@ from support.waiting import until
 from walrusmq.broker.cluster import peer_names
 from walrusmq.broker.cluster.membership import controller_in
 from walrusmq.protocol.errors import ErrorCode
+from walrusmq.runtime.address import Address
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs several loopback addresses")
 
@@ -63,6 +65,32 @@ async def test_a_stranger_at_the_old_address_is_left_alone_and_the_peer_is_found
         async with running_node(tmp_path / "1", internal_listen=f"{NEW}:{port}"):
             await restarting
     assert (is_up.is_set(), dialed) == (True, [])
+
+
+@pytest.mark.parametrize("has_name", [True, False], ids=["named", "from a folder without names"])
+async def test_a_failed_lookup_sends_nobody_to_the_old_address_of_a_peer_that_has_moved(
+    tmp_path: Path, dns: dict[str, str], monkeypatch: pytest.MonkeyPatch, has_name: bool
+) -> None:
+    """For a moment, the peer is connected at its new address while the log has the old one."""
+    port = free_port()
+    second = {"internal_listen": f"127.0.0.1:{free_port()}", "join": f"first.test:{port}"}
+    async with (
+        running_node(tmp_path / "1", internal_listen=f"{OLD}:{port}"),
+        running_node(tmp_path / "2", **second) as node,
+    ):
+        many = await node.cluster._ensure_multi_node()
+        names = many.peers._names
+        await until(lambda: 1 in names.names and many._proposer.log.core.configuration.member(1))
+        with monkeypatch.context() as patch:
+            patch.setattr(many.peers.transport, "connected_at", lambda _: Address(NEW, port))
+            patch.delitem(dns, "first.test")
+            if not has_name:
+                patch.setattr(peer_names, "FIRST_START_S", math.inf)
+                names._doubted.add(1)
+                del names.names[1]
+            await names._learn(1)
+            assert names.is_named(1)
+            assert controller_in(await many._answer_join(many.peers.own_request())) != Address(OLD, port)
 
 
 async def test_a_controller_that_isnt_ready_sends_nobody_to_its_address_in_the_log(
