@@ -206,7 +206,7 @@ async def test_the_open_segment_moves_to_the_assigned_nodes_and_off_a_leaving_on
 
 
 async def test_a_node_that_has_just_joined_takes_its_turn_in_the_rotation(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path, replica_rejoin_ms=600_000) as nodes:
+    async with copied_topic(tmp_path, replica_rejoin_ms=600_000, monitor_check_ms=50) as nodes:
         await nodes.create(3, 1, 2, walrus_segment_entries="1")
         await nodes.start(4)
         await until(lambda: nodes[3].image.is_live(4) and nodes[3].cluster.has_stream(4))
