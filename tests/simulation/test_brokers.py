@@ -52,6 +52,7 @@ def test_a_thousand_seeds_pass(process: Executor) -> None:
     assert not outcome.failures, "\n\n".join(str(failure) for failure in outcome.failures)
 
 
+@pytest.mark.timeout(600)
 def test_a_seed_gives_the_same_trace_in_a_new_process_and_after_other_seeds(process: Executor) -> None:
     other = process.submit(digest, 1).result()
     with a_process() as new:

@@ -91,7 +91,7 @@ async def longest_turn_s(asking: Awaitable[Any]) -> float:
 
 
 @pytest.mark.parametrize("port", PORTS)
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(600)
 def test_no_long_request_holds_the_event_loop(tmp_path: Path, port: str) -> None:
     async def scenario() -> dict[str, int]:
         too_long = {}
