@@ -92,6 +92,7 @@ def test_a_start_line_that_can_not_be_read_is_refused(line: str) -> None:
     "line",
     ["kafka-acls.sh --add --deny-principal User:eve", "sed -i 's/-t/--add-scram x -t/' /etc/kafka/docker/launch"],
 )
+@pytest.mark.skipif(sys.platform != "linux", reason="finds the script in /proc")
 def test_a_script_whose_protection_would_be_lost_is_refused_with_its_line(tmp_path: Path, line: str) -> None:
     (tmp_path / "rules.sh").write_text(f"# kafka-acls\nsleep 5\n{line}\n")
     start = f"{sys.executable} -m walrusmq.cli.kafka_tools kafka-server-start /missing; : {tmp_path}/rules.sh"
@@ -99,6 +100,7 @@ def test_a_script_whose_protection_would_be_lost_is_refused_with_its_line(tmp_pa
     assert f"line 3 of {tmp_path}/rules.sh " in done.stderr
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="finds the script in /proc")
 def test_a_script_is_searched_although_the_server_has_replaced_its_shell(tmp_path: Path) -> None:
     server = f"exec {sys.executable} -m walrusmq.cli.kafka_tools kafka-server-start /missing"
     (tmp_path / "start.sh").write_text(f"(while kill -0 $$; do sleep 0.1; done; : kafka-acls) >&- 2>&- &\n{server}\n")

@@ -147,6 +147,8 @@ async def test_the_time_that_a_client_waits_for_an_answer_does_not_count_as_idle
 async def test_a_disconnect_during_a_long_poll_is_noticed(
     tmp_path: Path, resets: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    if not resets and not hasattr(socket, "TCP_INFO"):
+        pytest.skip("only TCP_INFO shows a close that lies behind unread requests")
     monkeypatch.setattr(listener, "HANG_UP_AFTER_S", 0.1)
     monkeypatch.setattr(listener, "IDLE_CHECK_S", 0.05)
 
