@@ -99,6 +99,13 @@ def no_stuck_stops_by_chance() -> Iterator[None]:
 
 
 @pytest.fixture
+def unsliced(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Work isn't cut into time slices. Otherwise the machine's speed decides how much of it shares a turn."""
+    monkeypatch.setattr("walrusmq.runtime.time_slicer.FIRST_S", math.inf)
+    monkeypatch.setattr("walrusmq.runtime.time_slicer.SLICE_S", math.inf)
+
+
+@pytest.fixture
 def unknown_host(monkeypatch: pytest.MonkeyPatch) -> str:
     """A name that this process fails to resolve, without asking a name server."""
     name, resolve = "no-such-host.invalid", socket.getaddrinfo

@@ -137,7 +137,8 @@ async def test_no_offset_of_a_synced_end_is_used_again_though_its_headers_are_un
 
 async def test_a_log_that_is_shorter_than_the_journal_says_keeps_what_the_journal_has(single):
     await single.crash()
-    node = Node(settings(single.folder), files=single.disk)
+    # the records look years old, and a rollover would take the log out of the journal
+    node = Node(settings(single.folder, log_roll_ms=10**15, log_retention_ms=-1), files=single.disk)
     await node.start()
     async with await Wire.to(node) as wire:
         request = produce("t", batch_of(b"other"))

@@ -198,6 +198,7 @@ async def test_a_leader_whose_sync_fails_keeps_what_its_followers_have(tmp_path:
         assert await nodes.put(b"second", producer=Producer(7, 0, 0)) == 1
 
 
+@pytest.mark.usefixtures("unsliced")
 async def test_hundreds_of_idle_partitions_fail_over_in_few_commands_and_without_files(tmp_path: Path) -> None:
     async with copied_topic(tmp_path) as nodes:
         await nodes.create(partitions=300)
