@@ -106,6 +106,12 @@ def unsliced(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
+def no_late_reports(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The overview and the metrics wait for each node's report. They would leave out a node that answers late."""
+    monkeypatch.setattr("walrusmq.broker.overview.cluster_activity.TIMEOUT_MS", PATIENCE_S * 1000)
+
+
+@pytest.fixture
 def unknown_host(monkeypatch: pytest.MonkeyPatch) -> str:
     """A name that this process fails to resolve, without asking a name server."""
     name, resolve = "no-such-host.invalid", socket.getaddrinfo

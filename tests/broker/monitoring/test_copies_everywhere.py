@@ -13,7 +13,6 @@ from support.live_events import get, watching
 from support.waiting import PATIENCE_S, until
 
 from walrusmq import Admin
-from walrusmq.broker.overview import cluster_activity
 from walrusmq.cli import main
 from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
@@ -56,8 +55,8 @@ async def lose_node_3(nodes):
     await until(lambda: not nodes[0].image.is_live(3))
 
 
-async def test_a_topic_counts_once_and_each_disk_counts_its_copies(tmp_path, monkeypatch):
-    monkeypatch.setattr(cluster_activity, "TIMEOUT_MS", PATIENCE_S * 1000)  # a late node would be left out
+@pytest.mark.usefixtures("no_late_reports")
+async def test_a_topic_counts_once_and_each_disk_counts_its_copies(tmp_path):
     async with three_nodes(tmp_path, lease_ms=30_000) as nodes:
         await filled(nodes)
         pages = [await scraped(node) for node in nodes]
@@ -77,9 +76,8 @@ async def test_a_topic_counts_once_and_each_disk_counts_its_copies(tmp_path, mon
             assert folder.topics[0].partitions[0].partition_size == 2 * BATCH_BYTES
 
 
-async def test_a_lost_node_shows_in_metrics_and_commands(tmp_path, capsys, monkeypatch):
-    monkeypatch.setattr(cluster_activity, "TIMEOUT_MS", PATIENCE_S * 1000)  # a late node would be left out
-
+@pytest.mark.usefixtures("no_late_reports")
+async def test_a_lost_node_shows_in_metrics_and_commands(tmp_path, capsys):
     async def run(*words):
         code = await asyncio.to_thread(main, [*words, "-b", nodes[0].bootstrap_servers])
         return code, *capsys.readouterr()

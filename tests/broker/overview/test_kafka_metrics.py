@@ -12,11 +12,11 @@ from prometheus_client.parser import text_string_to_metric_families
 from support.embedded import Wire, create_topic, running_node
 from support.embedded_clusters import leading, put, roll, three_nodes
 from support.live_events import get
-from support.waiting import PATIENCE_S, until
+from support.waiting import until
 
 from walrusmq import Admin, Producer
 from walrusmq.broker.node import Node
-from walrusmq.broker.overview import cluster_activity, own_activity
+from walrusmq.broker.overview import own_activity
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.metrics.kafka_names import KAFKA_CATALOGUE
 
@@ -37,10 +37,8 @@ async def scrape(node: Node) -> tuple[str, Samples]:
     return page, samples
 
 
-async def test_every_node_reports_the_offsets_leaders_and_lag_of_the_whole_cluster(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(cluster_activity, "TIMEOUT_MS", PATIENCE_S * 1000)  # a late node would be left out
+@pytest.mark.usefixtures("no_late_reports")
+async def test_every_node_reports_the_offsets_leaders_and_lag_of_the_whole_cluster(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as nodes:
         async with await Wire.to(nodes[0]) as wire:
             await create_topic(wire, "orders", 3, retention_bytes="5000000")

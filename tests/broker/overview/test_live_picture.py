@@ -13,16 +13,14 @@ from support.sealed_copies import create
 from support.waiting import PATIENCE_S, until
 from support.wire_sharer import ACCEPT, GROUP, Sharer, share_group
 
-from walrusmq.broker.overview import cluster_activity, live_picture
+from walrusmq.broker.overview import live_picture
 from walrusmq.broker.overview.cluster_activity import ClusterActivity
 
 pytestmark = pytest.mark.slow
 
 
-async def test_any_node_shows_the_end_offsets_of_all_partitions(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(cluster_activity, "TIMEOUT_MS", PATIENCE_S * 1000)  # a late node would be left out
+@pytest.mark.usefixtures("no_late_reports")
+async def test_any_node_shows_the_end_offsets_of_all_partitions(tmp_path: Path) -> None:
     async with three_nodes(tmp_path) as nodes:
         async with await Wire.to(nodes[0]) as wire:
             await create_topic(wire, "orders", 3)

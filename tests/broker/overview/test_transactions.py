@@ -9,11 +9,10 @@ from prometheus_client.parser import text_string_to_metric_families
 from support.embedded import Wire, create_topic
 from support.embedded_clusters import leading, roll, three_nodes
 from support.live_events import get, watching
-from support.waiting import PATIENCE_S
 
 from walrusmq import Admin, Producer
 from walrusmq.broker.node import Node
-from walrusmq.broker.overview import cluster_activity, own_activity, problems
+from walrusmq.broker.overview import own_activity, problems
 
 
 async def samples(node: Node, path: str = "/metrics/kafka") -> dict[tuple[str, ...], float]:
@@ -24,12 +23,12 @@ async def samples(node: Node, path: str = "/metrics/kafka") -> dict[tuple[str, .
     }
 
 
+@pytest.mark.usefixtures("no_late_reports")
 async def test_markers_are_no_lag_and_an_open_transaction_is_shown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(own_activity, "LONG_TRANSACTION_MS", 0)
     monkeypatch.setattr(problems, "BEHIND_S", 0)
-    monkeypatch.setattr(cluster_activity, "TIMEOUT_MS", PATIENCE_S * 1000)  # a late node would be left out
     async with three_nodes(tmp_path) as nodes:
         async with await Wire.to(nodes[0]) as wire:
             await create_topic(wire, "orders", 1)
