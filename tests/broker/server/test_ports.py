@@ -117,9 +117,20 @@ async def test_handshakes_are_limited_in_time_and_number_and_end_with_the_node(t
             assert await wire.is_closed_by_peer()
 
 
+async def test_small_records_are_read_although_most_of_their_request_is_missing(tmp_path, made):
+    """The kernel delays its acknowledgement of what isn't read, and the client may wait for that to send more."""
+    async with node_with_tls(tmp_path, made) as node, await tls_wire(node.addresses["SSL"], trusting(made)) as wire:
+        frame = wire.frame(produce("t", batch_of(bytes(16_000))), 9)
+        before = node.metrics.bytes_received
+        for end in (100, 200, 300):
+            wire.writer.write(frame[end - 100 : end])
+            await until(lambda end=end: node.metrics.bytes_received == before + end)
+
+
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop], ids=["asyncio", "uvloop"])
-def test_a_request_is_answered_wherever_the_network_splits_its_records(tmp_path, made, new_loop):
-    """The node asks the kernel not to wake it for less than is missing. Asking for a byte too many would hang."""
+def test_a_request_is_answered_wherever_the_network_splits_its_records(tmp_path, made, new_loop, monkeypatch):
+    """The node asks the kernel not to wake it for less than is missing. Asking for a byte too many would delay it."""
+    monkeypatch.setattr("walrusmq.runtime.tls.connection.LOW_WATER_S", 10 * PATIENCE_S)
     chance, incoming, outgoing = random.Random(2), ssl.MemoryBIO(), ssl.MemoryBIO()
     session = trusting(made).wrap_bio(incoming, outgoing, server_hostname="localhost")
 

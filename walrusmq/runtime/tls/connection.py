@@ -28,6 +28,9 @@ MAX_HANDSHAKE_BYTES = 1 << 17
 MAX_RECORDS_PER_TURN = 1024
 #: Waiting for less than this isn't worth two system calls.
 MIN_LOW_WATER_BYTES = 1024
+#: After this long, what has arrived is read anyway. Linux acknowledges small packets that aren't read only after 40 ms,
+#: and a peer that has filled its congestion window with them sends nothing more until then.
+LOW_WATER_S = 0.002
 
 _HANDSHAKE_RECORD = 0x16
 _ALERT_RECORD = 0x15
@@ -77,7 +80,7 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
         """How much the peer has sent during the handshake."""
         self.has_failed = False
         self.expected_bytes = 0
-        """How much the protocol needs before it can go on. The event loop isn't woken for less."""
+        """How much the protocol needs before it can go on. The event loop isn't woken at once for less."""
         # the wrapper in Python would add a third to the time for a small record
         self._read: Callable[[int, memoryview], int] = cast(Any, getattr(self.session, "_sslobj", self.session)).read
         self._loop = asyncio.get_running_loop()
@@ -88,6 +91,7 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
         #: At most this much of an incomplete record is inside OpenSSL.
         self._partial_bytes = 0
         self._low_water = 1
+        self._low_water_timer: asyncio.TimerHandle | None = None
         #: The records of this turn, and whether there may be more.
         self._records = 0
         self._has_more = False
@@ -107,6 +111,8 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
 
     def connection_lost(self, error: Exception | None) -> None:
         protocol, self._protocol, self._held = self._protocol, None, _NOTHING
+        if self._low_water_timer is not None:
+            self._low_water_timer.cancel()
         if protocol is None:
             self._owner.abandoned(self)
         else:
@@ -203,13 +209,23 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
         if self._outgoing.pending:
             self._flush()
         missing = self.expected_bytes - self._partial_bytes
-        low_water = missing if missing >= MIN_LOW_WATER_BYTES else 1
+        self._wait_for(missing if missing >= MIN_LOW_WATER_BYTES else 1)
+
+    def _wait_for(self, low_water: int) -> None:
+        """Have the kernel wake the loop once this many bytes have arrived. Several waits in a row share one timer."""
         if low_water != self._low_water:
             self._low_water = low_water
             set_low_water(self._socket.get_extra_info("socket"), low_water)
+            if self._low_water_timer is None and low_water > 1:
+                self._low_water_timer = self._loop.call_later(LOW_WATER_S, self._stop_waiting)
+
+    def _stop_waiting(self) -> None:
+        self._low_water_timer = None
+        if not self._socket.is_closing():
+            self._wait_for(1)
 
     def _decrypt(self, buffer: memoryview) -> int:
-        """Fill the buffer as far as possible, and return how far. librdkafka sends records of 256 bytes."""
+        """Fill the buffer as far as possible, and return how far. librdkafka sends 16 KB in about 90 records."""
         incoming, read, held, records = self._incoming, self._read, self._held, self._records
         room, have, pending = len(buffer), 0, incoming.pending
         try:
