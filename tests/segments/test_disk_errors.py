@@ -110,7 +110,8 @@ async def test_appends_are_refused_until_a_partial_write_can_be_truncated(tmp_pa
     disk = CrashDisk(tmp_path)
     store = a_store(tmp_path, disk)
     partition = a_partition(store)
-    await append_durably(partition, "a")
+    for _ in range(2):  # after the first sync, the commit thread still writes the list of expected files
+        await append_durably(partition, "a")
     disk.fail("pwrite", errno.EIO)
     disk.fail("ftruncate", errno.EIO, times=3)
     writes = disk.calls.count("pwrite")
@@ -118,7 +119,7 @@ async def test_appends_are_refused_until_a_partial_write_can_be_truncated(tmp_pa
         with pytest.raises(KafkaStorageError):
             append(partition, "b")
     assert disk.calls.count("pwrite") == writes + 1
-    assert (await append_durably(partition, "b")).base_offset == 1
+    assert (await append_durably(partition, "b")).base_offset == 2
     await store.stop()
 
 
