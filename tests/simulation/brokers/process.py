@@ -183,8 +183,10 @@ class Process(asyncio.AbstractEventLoop):
 
     def report_lost_errors(self) -> None:
         """Report the failed tasks that nobody has asked about, as asyncio does when it drops them."""
+        # `gather` asks only when the last of its tasks has ended
+        gathered = {child for task in self.tasks for child in getattr(task._fut_waiter, "_children", ())}
         for task in self.tasks:
-            if task.done() and task._log_traceback:
+            if task.done() and task._log_traceback and task not in gathered:
                 self.call_exception_handler({"message": f"{task.get_name()} failed", "exception": task.exception()})
 
     async def create_connection(self, protocol_factory: Any, host: Any = None, port: Any = None, **_: Any) -> Any:
