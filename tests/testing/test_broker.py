@@ -246,3 +246,9 @@ def test_a_cancelled_start_leaves_nothing_behind(tmp_path: Path, monkeypatch: py
     with nothing_left_behind(tmp_path, monkeypatch):
         monkeypatch.setattr(Node, "_open_logs", hang)  # by then, its logs and its internal port are open
         asyncio.run(scenario())
+
+
+def test_a_data_folder_is_ignored_with_a_warning(tmp_path, caplog):
+    with Broker(data_dir=tmp_path / "kept"):
+        assert "data_dir is ignored" in caplog.text
+    assert not (tmp_path / "kept").exists()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import socket
 from collections.abc import Callable, Coroutine, Mapping
 from concurrent.futures import Future
@@ -20,6 +21,8 @@ from walrusmq.testing.faults import FaultPlan
 from walrusmq.testing.security import OWN_LISTENER, Security
 
 __tracebackhide__ = True
+
+logger = logging.getLogger("walrusmq.testing")
 
 T = TypeVar("T")
 
@@ -51,6 +54,8 @@ class Host:
     def __init__(self, settings: Mapping[str, object]) -> None:
         """``settings`` have dotted names."""
         self.settings = {**DEFAULTS, **settings}
+        if "data.dir" in settings:
+            logger.warning("data_dir is ignored: a test broker has a temporary folder. `walrusmq serve` keeps its data")
         if "schema.registry" in settings:
             self.settings.setdefault("schema.registry.listen", ANY_PORT)
         self.clock = Clock()
