@@ -43,7 +43,7 @@ from walrusmq.broker.server.encryption import Encryption
 from walrusmq.broker.server.handling import Route
 from walrusmq.broker.settings.listeners import GATEWAY
 from walrusmq.consensus.metadata_log import MetadataLog
-from walrusmq.consensus.raft.config import RaftConfig
+from walrusmq.consensus.raft.config import IDLE_HEARTBEAT_S, RaftConfig
 from walrusmq.consensus.raft.configuration import Configuration, Member
 from walrusmq.consensus.sync_mark import MARK_FILE
 from walrusmq.protocol.messages.describe_cluster import Entrance
@@ -73,6 +73,8 @@ MAX_STOP_S = 2.7
 STOP_GRACE_S = 1.0
 #: How long a stop waits until rollovers are recorded; the next start finishes the others.
 ROLLOVERS_GRACE_S = 0.4
+#: A shorter lease has no time to spare, so heartbeats don't slow down in an idle cluster.
+MIN_IDLE_LEASE_MS = 3_000
 #: How long a shutdown tries to notify the other nodes, which needs a majority.
 LEAVE_TIMEOUT_S = 0.8
 
@@ -113,7 +115,7 @@ class Node:
         self.gateway_address: tuple[str, int] | None = None
         #: Whether `stop` has returned while the disk still blocks the shutdown.
         self.is_stuck = False
-        self.deadlines = Deadlines()
+        self.deadlines = Deadlines(when_needed=self._watch_deadlines)
         self._folder = DataFolder(settings.data_dir, self.files)
         self.disk = DiskHealth(
             self.files, str(self._folder.path), (TOPICS_FOLDER, "metadata"), lambda: settings.disk_timeout_ms / 1000
@@ -291,7 +293,6 @@ class Node:
         if settings.schema_registry and settings.schema_registry_listen is not None:
             await self.registry.open(settings.schema_registry_listen)
         self.partitions.start_background_work(self._opened)
-        self._expire_deadlines()
         self.monitoring.loop_lag.start()
         self._opened.callback(self.monitoring.loop_lag.stop)
         for listener in self._ports.listeners:
@@ -461,7 +462,11 @@ class Node:
             apply=self.image.begin_entry,
             take_snapshot=self.image.snapshot_in_steps,
             restore=self.image.load_in_steps,
-            config=RaftConfig(node_id=self.me.node_id, founders=founders),
+            config=RaftConfig(
+                node_id=self.me.node_id,
+                founders=founders,
+                idle_heartbeat_s=IDLE_HEARTBEAT_S if self.settings.lease_ms >= MIN_IDLE_LEASE_MS else 0.0,
+            ),
             peers=self.cluster,
             on_failure=self.lifecycle.fail,
             on_change=self.cluster.on_change,
@@ -516,6 +521,12 @@ class Node:
         """How much longer the stop waits for clients."""
         return max(0.0, self._answer_until_s - asyncio.get_running_loop().time())
 
+    def _watch_deadlines(self) -> None:
+        if self._deadline_timer is None:
+            self._deadline_timer = asyncio.get_running_loop().call_later(DEADLINE_GRAIN_S, self._expire_deadlines)
+
     def _expire_deadlines(self) -> None:
+        self._deadline_timer = None
         self.deadlines.expire(self.clock.monotonic())
-        self._deadline_timer = asyncio.get_running_loop().call_later(DEADLINE_GRAIN_S, self._expire_deadlines)
+        if self.deadlines.has_waits:
+            self._watch_deadlines()

@@ -57,6 +57,8 @@ PROPOSAL_TIMEOUT_S = 30.0
 RETRY_DISK_S = 0.25
 """How long until a failed disk is retried while other nodes wait for it."""
 EXPIRY_EVERY_S = 0.05
+MIN_WAIT_S = 0.002
+"""A timer may fire a little early. The next one then mustn't spin."""
 MAX_INBOX_MESSAGES = 10_000
 """The limit on queued messages from other members. Raft resends what is dropped."""
 
@@ -298,6 +300,12 @@ class MetadataLog:
             self._transfer(among, now_s)
         self._wake.set()
 
+    def hurry(self) -> None:
+        """If this node leads, send heartbeats as often as in a busy group for a while."""
+        if self.core.leadership is not None:
+            self.core.leadership.hurry()
+            self._wake.set()
+
     def add_empty_entry(self) -> int | None:
         """If this node leads, send the members an entry to sync, even while its own disk hangs. Returns the index."""
         if (leadership := self.core.leadership) is None or leadership.is_handed_over:
@@ -316,6 +324,7 @@ class MetadataLog:
             return True
         met: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._conditions[met] = condition
+        self._wake.set()  # an idle group must tick again
         try:
             await asyncio.wait([met], timeout=timeout_s)
         finally:
@@ -382,7 +391,8 @@ class MetadataLog:
             self._timer.cancel()
             self._timer = None
         if not self.is_alone:
-            wait_s = self._config.heartbeat_s / 2
+            until_s = None if self._conditions else self.core.idle_until_s
+            wait_s = self._config.heartbeat_s / 2 if until_s is None else max(until_s - self._monotonic(), MIN_WAIT_S)
             self._timer = asyncio.get_running_loop().call_later(wait_s, self._wake.set)
 
     def _turn(self) -> None:

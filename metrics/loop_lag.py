@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 
 TICK_SECONDS = 0.25
 """Four wake-ups a second cost an idle node next to nothing, and are likely to find a stall of a few milliseconds."""
@@ -13,9 +14,11 @@ WINDOW_SECONDS = 60.0
 class LoopLag:
     """A repeating timer that records how late it runs."""
 
-    __slots__ = ("_due", "_loop", "_previous_max", "_timer", "_window_end", "_window_max", "last_seconds")
+    __slots__ = ("_due", "_loop", "_pause_s", "_previous_max", "_timer", "_window_end", "_window_max", "last_seconds")
 
-    def __init__(self) -> None:
+    def __init__(self, pause_s: Callable[[float], float] = lambda interval_s: interval_s) -> None:
+        """``pause_s`` may adjust the interval, so that the timer fires together with others."""
+        self._pause_s = pause_s
         self.last_seconds = 0.0
         """The lag of the last tick."""
         self._window_max = 0.0
@@ -60,5 +63,5 @@ class LoopLag:
 
     def _schedule(self, now: float) -> None:
         assert self._loop is not None
-        self._due = now + TICK_SECONDS
+        self._due = now + self._pause_s(TICK_SECONDS)
         self._timer = self._loop.call_at(self._due, self._tick)

@@ -108,6 +108,8 @@ class Controller:
             raise InvalidRequest(f"node {peer.node_id} can't send a heartbeat for node {request.node_id}")
         response: asyncio.Future[NodeHeartbeatResponse] = asyncio.get_running_loop().create_future()
         self.sick_nodes.heard(request.node_id, request.disk_problem)
+        if request.disk_problem:
+            self._proposer.log.hurry()
         refusal = self._watch.heard(request.node_id, request.incarnation, self._clock.monotonic(), response)
         answer = await response if refusal is None else self._refused(refusal)
         if request.disk_problem and not request.is_aside and request.node_id != self._me.node_id:

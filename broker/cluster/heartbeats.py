@@ -1,10 +1,11 @@
-"""Keeps this node's session alive, by sending the controller a heartbeat every 100 ms.
+"""Keeps this node's session alive, by sending the controller heartbeats.
 
 ``liveness`` decides when a silent node is dead.
 """
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Callable
 from math import inf
@@ -20,7 +21,7 @@ from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest, NodeHeartbeatResponse
-from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.tasks import Tasks, in_step
 
 logger = logging.getLogger("walrusmq.cluster")
 
@@ -32,7 +33,11 @@ SESSION_ENDED = (ErrorCode.STALE_BROKER_EPOCH, ErrorCode.BROKER_ID_NOT_REGISTERE
 
 
 class Heartbeats:
-    """Sends heartbeats on schedule, without waiting for earlier responses."""
+    """Sends heartbeats on schedule, without waiting for earlier responses.
+
+    They come every `HEARTBEAT_S`, unless the last one has renewed the lease and there is nothing new to say. Longer
+    pauses don't delay the verdict on a silent node, since the controller counts from the last heartbeat.
+    """
 
     def __init__(
         self,
@@ -54,9 +59,14 @@ class Heartbeats:
         self._live_until = live_until
         self._is_started = False
         self._beats_without_controller = 0
-        self._schedule = Tasks(logger)
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_resting = False
+        """Whether the timer is set for the longer pause."""
+        self._renewed: tuple[int, int] | None = None
+        """The controller and the incarnation of the last heartbeat, if it has renewed the lease."""
         self._outstanding = Tasks(logger)
         registration.when_session_changes = self._update_lease  # until then, it is endless
+        parts.disk.on_fault = self.look
 
     def start(self) -> None:
         """Start sending, unless already started."""
@@ -65,18 +75,42 @@ class Heartbeats:
             session = self._registration.session
             if session.incarnation >= 0:  # the node was alone until now, and so its own controller
                 session.answered(session.beat(self._clock.monotonic()))
-            self._schedule.every(lambda: HEARTBEAT_S, self._send, "sending a heartbeat")
+            self._beat_in(HEARTBEAT_S)
+
+    def look(self) -> None:
+        """End a long pause at once, unless all is still well."""
+        if self._is_resting and not self._is_calm():
+            self._beat_in(0.0)
 
     async def stop(self) -> None:
         """Stop sending."""
-        await self._schedule.end()
+        self._is_resting = False
+        if self._timer is not None:
+            self._timer.cancel()
         await self._outstanding.end()
 
     def _update_lease(self) -> None:
         if self._me.incarnation >= 0:
             self._live_until(inf if self._proposer.log.is_alone else self._registration.session.valid_until_s)
 
-    async def _send(self) -> None:
+    def _is_calm(self) -> bool:
+        log = self._proposer.log
+        is_renewed = self._renewed == (log.leader, self._registration.session.incarnation)
+        return is_renewed and not (log.is_alone or self._aside.problem or self._lifecycle.is_aside)
+
+    def _beat_in(self, pause_s: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._is_resting = pause_s > HEARTBEAT_S
+        self._timer = asyncio.get_running_loop().call_later(pause_s, self._beat)
+
+    def _beat(self) -> None:
+        rest_s = self._proposer.log.core.config.idle_heartbeat_s
+        may_rest = rest_s > HEARTBEAT_S and self._is_calm() and len(self._outstanding) <= 1  # it awaits a round
+        self._beat_in(in_step(rest_s) if may_rest else HEARTBEAT_S)
+        self._send()
+
+    def _send(self) -> None:
         self._aside.look()
         self._update_lease()
         session, controller = self._registration.session, self._proposer.log.leader
@@ -99,7 +133,9 @@ class Heartbeats:
             response: NodeHeartbeatResponse = await self._send_request(controller, request, CALL_TIMEOUT_MS)
         except TransportError as error:
             logger.debug("a heartbeat to node %d wasn't answered: %s", controller, error)
+            self._note(None)
             return
+        self._note((controller, heartbeat.incarnation) if response.error_code == ErrorCode.NONE else None)
         self._aside.answered(response)
         session = self._registration.session
         if response.error_code == ErrorCode.NONE:
@@ -107,3 +143,7 @@ class Heartbeats:
             self._update_lease()
         elif response.error_code in SESSION_ENDED and heartbeat.incarnation == session.incarnation >= 0:
             self._registration.renew()
+
+    def _note(self, renewed: tuple[int, int] | None) -> None:
+        self._renewed = renewed
+        self.look()

@@ -103,6 +103,8 @@ class Joins:
         core = self._proposer.log.core
         assert core.leadership is not None, "only the leader tracks the other nodes"
         since_s = self._clock.monotonic() - core.config.election_min_s
+        if core.leadership.idle_until_s is not None:  # all have answered the last heartbeat, and weren't asked since
+            since_s -= core.config.idle_heartbeat_s
         heard = {node.id for node in self._image.live_nodes if core.leadership.heard_s(node.id) > since_s}
         return heard | {self._me.node_id}
 

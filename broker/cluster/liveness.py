@@ -13,7 +13,7 @@ from enum import Enum, auto
 from typing import Any, NamedTuple
 
 MAX_WAITING = 4096
-"""The limit on heartbeats waiting for a Raft round. Nodes send ten a second, and a round is faster than that."""
+"""The limit on heartbeats waiting for a Raft round. A node sends at most five between two rounds."""
 NEVER_S = float("-inf")
 
 

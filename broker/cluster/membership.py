@@ -30,6 +30,7 @@ from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse
 from walrusmq.runtime.address import Address, HostPort
 from walrusmq.runtime.backoff import Backoff
+from walrusmq.runtime.tasks import in_step
 
 logger = logging.getLogger("walrusmq.cluster")
 
@@ -199,7 +200,7 @@ class Membership:
         """Run until a controller says that this node isn't a member, or its id is live elsewhere."""
         leaderless, wait = 0, 1
         for look in count(1):
-            await asyncio.sleep(CHECK_EVERY_S)
+            await asyncio.sleep(in_step(CHECK_EVERY_S))
             leaderless = leaderless + 1 if self._proposer.log.leader == NOBODY else 0
             if not leaderless:
                 wait = 1

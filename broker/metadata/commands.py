@@ -37,6 +37,8 @@ SHARED_HAND_OVERS_LEVEL = 5
 """A request that forwards batches may have several partitions."""
 SNAPSHOTS_LEVEL = 5
 """From this level on, the coordinators' topics have snapshots, and the deadlines of silent members."""
+IDLE_LEVEL = 5
+"""From this level on, all nodes know that an idle controller sends fewer heartbeats."""
 REGISTRY_LEVEL = 5
 """From this level on, nodes pass requests for the schema registry on to each other."""
 AUTO_COPIES = 0

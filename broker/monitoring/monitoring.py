@@ -32,6 +32,7 @@ from walrusmq.metrics.catalogue import (
 from walrusmq.runtime.address import HostPort
 from walrusmq.runtime.background import import_in_thread
 from walrusmq.runtime.sockets import naming_setting
+from walrusmq.runtime.tasks import in_step
 
 if TYPE_CHECKING:
     from walrusmq.broker.gateway.listener import Gateway
@@ -89,7 +90,7 @@ class Monitoring:
             self.catching_up, store_problems,
         )  # fmt: skip
         services.own_problems = partial(self.readiness.for_doctor, partitions.rollovers)
-        self.loop_lag = LoopLag()
+        self.loop_lag = LoopLag(in_step)
         metrics = services.metrics
         node_metrics.provide_node_metrics(metrics, services.image, services.store, listener, self.loop_lag)
         node_metrics.provide_disk_metrics(metrics, services.disk)

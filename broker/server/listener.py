@@ -17,7 +17,7 @@ from walrusmq.metrics.counters import Metrics
 from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.sockets import has_closed
-from walrusmq.runtime.tasks import end_task
+from walrusmq.runtime.tasks import end_task, in_step
 from walrusmq.runtime.time_slicer import FIRST_S, TimeSlicer
 
 if TYPE_CHECKING:
@@ -293,7 +293,7 @@ class Listener:
     async def _close_idle_connections(self) -> None:
         idle_s = self.limits.idle_ms / 1000
         while True:
-            await asyncio.sleep(min(IDLE_CHECK_S, idle_s / 4))
+            await asyncio.sleep(in_step(min(IDLE_CHECK_S, idle_s / 4)))
             now_s = self.clock.monotonic()
             for connection in list(self.connections):
                 quiet_s = now_s - connection.last_request_at

@@ -10,6 +10,8 @@ MAX_SNAPSHOT_BYTES = 1 << 30
 """The largest snapshot. 20,000 partitions take a few MB."""
 MAX_APPLIED_AT_ONCE = 500
 """The limit on committed entries in one Ready, so that others get their turn."""
+IDLE_HEARTBEAT_S = 0.5
+"""Well below the shortest election time of an idle group, which is halfway between the usual two."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -20,6 +22,8 @@ class RaftConfig:
     founders: Configuration
     """The members if neither log nor snapshot names any: the node itself if it starts a group, else nobody."""
     heartbeat_s: float = 0.1
+    idle_heartbeat_s: float = 0.0
+    """The longer time between heartbeats while nothing happens and all members answer. With 0, there is none."""
     election_min_s: float = 0.6
     election_max_s: float = 1.2
     message_bytes: int = 1 << 20

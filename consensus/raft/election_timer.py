@@ -23,9 +23,11 @@ class ElectionTimer:
         self._turns_end_s = float("-inf")
         self.due_s = 0.0
 
-    def restart(self, now_s: float) -> None:
-        """Wait for a whole election time."""
+    def restart(self, now_s: float, *, is_idle: bool = False) -> None:
+        """Wait for a whole election time. An idle leader's next heartbeat comes later, so it gets a longer one."""
         minimum, maximum = self._config.election_min_s, self._config.election_max_s
+        if is_idle:
+            minimum = (minimum + maximum) / 2
         self.due_s = now_s + minimum + (maximum - minimum) * self._random.random()
         self._turns_end_s = float("-inf")
 

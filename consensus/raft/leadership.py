@@ -22,6 +22,9 @@ from walrusmq.consensus.raft.types import (
     TimeoutNow,
 )
 
+IDLE_AFTER_S = 1.0
+"""A group is idle once it has had no new entry and no missed heartbeat for this long."""
+
 
 class Leader(Protocol):
     """What a leadership needs from its Raft node."""
@@ -52,7 +55,12 @@ class Leadership:
         self.first_index = first_index
         self.rounds = Rounds()
         self._progress: dict[int, PeerProgress] = {}
-        self._next_beat_s = now_s
+        self._beat_s = float("-inf")
+        self._beat_index = -1
+        """The log's last index at the last heartbeat, or -1 after `hurry`."""
+        self._busy_s = now_s
+        self.is_idle = False
+        """Whether the last heartbeat has told the members that the next one may come later."""
         self._uncommitted_bytes = 0
         self._target = NOBODY
         self._target_until_s = 0.0
@@ -133,8 +141,26 @@ class Leadership:
             is_silent = now_s - progress.sent_s >= self._node.config.election_max_s
             if progress.stage is Stage.SNAPSHOT and is_silent:
                 self._send_piece(to, progress, now_s)
-        if now_s >= self._next_beat_s:
+        if now_s >= (self.idle_until_s or self._beat_s + self._node.config.heartbeat_s):
             self._begin_round(now_s)
+
+    @property
+    def idle_until_s(self) -> float | None:
+        """When the next heartbeat is due, if the group is idle."""
+        return self._beat_s + self._node.config.idle_heartbeat_s if self.is_idle and self._is_settled() else None
+
+    def hurry(self) -> None:
+        """Count the group as busy, since somebody waits for a round."""
+        self._beat_index = -1
+
+    def _is_settled(self) -> bool:
+        """Whether all members have answered the last heartbeat, and have the log, which hasn't grown since."""
+        last_index, latest = self._node.log.last_index, self.rounds.latest
+        if self._target != NOBODY or not self._beat_index == self._node.commit == last_index:
+            return False
+        return all(
+            each.confirmed_round == latest and each.match_index == last_index for each in self._progress.values()
+        )
 
     def append_answered(self, response: AppendResponse, now_s: float) -> None:
         """Handle the response to an AppendRequest of this term."""
@@ -239,7 +265,7 @@ class Leadership:
         node.send(
             AppendRequest(
                 sender=node.node_id, to=to, term=node.term, prev_index=prev_index, prev_term=prev_term, commit=commit,
-                round=self.rounds.latest, entries=entries,
+                round=self.rounds.latest, entries=entries, is_idle=self.is_idle,
             )
         )  # fmt: skip
 
@@ -279,7 +305,10 @@ class Leadership:
                 self._send_beat(to, progress)
 
     def _begin_round(self, now_s: float) -> None:
-        self._next_beat_s = now_s + self._node.config.heartbeat_s
+        if not self._is_settled():
+            self._busy_s = now_s
+        self.is_idle = self._node.config.idle_heartbeat_s > 0 and now_s >= self._busy_s + IDLE_AFTER_S
+        self._beat_s, self._beat_index = now_s, self._node.log.last_index
         self.rounds.begin(now_s)
         for to, progress in self._progress.items():
             self._send_beat(to, progress)
@@ -304,6 +333,8 @@ class Leadership:
     def _hears_majority(self, now_s: float) -> bool:
         voters = self._node.configuration.voters
         since_s = now_s - self._node.config.election_max_s
+        if self.is_idle:  # the members weren't asked during the pause
+            since_s -= self._node.config.idle_heartbeat_s
         heard = sum(voter == self._node.node_id or self.heard_s(voter) > since_s for voter in voters)
         return heard > len(voters) // 2
 

@@ -187,8 +187,15 @@ class RaftNode:
         if self._configurations[0][0] < snapshot.last_index:
             self._configurations[0] = snapshot.last_index, self._configurations[0][1]
 
+    @property
+    def idle_until_s(self) -> float | None:
+        """Until when this node needs no `tick`, unless something else is called. None if it needs them all."""
+        if self._leadership is not None:
+            return self._leadership.idle_until_s
+        return None if self.leader == NOBODY else self._timer.due_s
+
     def tick(self, now_s: float) -> None:
-        """Report the time. Call this a few times in each heartbeat interval."""
+        """Report the time. Call this a few times in each heartbeat interval, but see `idle_until_s`."""
         if self._leadership is not None:
             self._leadership.tick(now_s)
         elif now_s >= self._timer.due_s:
@@ -226,7 +233,7 @@ class RaftNode:
             case VoteResponse():
                 self._vote_came(message, now_s)
             case AppendRequest():
-                self._heard_leader(message.sender, now_s)
+                self._heard_leader(message.sender, now_s, is_idle=message.is_idle)
                 self._append(message)
             case SnapshotPiece():
                 self._heard_leader(message.sender, now_s)
@@ -459,14 +466,14 @@ class RaftNode:
         if isinstance(message, AppendRequest | SnapshotPiece):
             self.send(self._append_response(message.sender, False, 0, message.round))
 
-    def _heard_leader(self, leader: int, now_s: float) -> None:
+    def _heard_leader(self, leader: int, now_s: float, *, is_idle: bool = False) -> None:
         if self._leadership is not None:
             raise RaftViolation(f"nodes {self.node_id} and {leader} both lead in term {self.term}")
         if self.role is not Role.FOLLOWER:
             self.follow(self.term, leader, now_s)
         self.leader = leader
         self._leader_heard_s = now_s
-        self._timer.restart(now_s)
+        self._timer.restart(now_s, is_idle=is_idle)
 
     def _append(self, request: AppendRequest) -> None:
         prev = request.prev_index

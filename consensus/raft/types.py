@@ -103,6 +103,8 @@ class AppendRequest:
     commit: int
     round: int
     entries: tuple[Entry, ...] = ()
+    is_idle: bool = False
+    """Whether the next heartbeat may take ``idle_heartbeat_s``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

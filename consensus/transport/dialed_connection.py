@@ -274,7 +274,12 @@ class DialedConnection(FramedConnection):
         self._counters.raft_messages_sent += len(messages)
         self._write_request(Kind.BATCH, api, body, None)
 
-    def check(self, now_ms: float) -> None:
+    @property
+    def is_late(self) -> bool:
+        """Whether `check` has found the peer slow to respond."""
+        return self._keepalive.is_late
+
+    def check(self, now_ms: float, *, may_rest: bool = False) -> None:
         """Check whether the peer is alive. Call this regularly after the hello."""
         if self._peer is None or self.is_closing:
             return
@@ -282,7 +287,7 @@ class DialedConnection(FramedConnection):
         if unsent_bytes < self._unsent_bytes:
             self._keepalive.heard()
         self._unsent_bytes = unsent_bytes
-        match self._keepalive.check(now_ms, is_waiting=len(self._exchange) > 0):
+        match self._keepalive.check(now_ms, is_waiting=len(self._exchange) > 0, may_rest=may_rest):
             case Verdict.DEAD:
                 self.loss = "silent"
                 logger.warning("closed the connection to node %d, which has stopped responding", self._peer.node_id)

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from enum import Enum
 
+RESTING_PINGS = 4
+"""A resting connection gets one of this many pings."""
+
 
 class Verdict(Enum):
     """What to do with a connection."""
@@ -14,7 +17,7 @@ class Verdict(Enum):
 
 
 class Keepalive:
-    """Tracks one connection, which is checked every ``check_ms``.
+    """Tracks one connection, which is checked every ``check_ms`` while a response is late, and else less often.
 
     Time during which this node's loop was stalled doesn't count, because that silence says nothing about the peer.
     """
@@ -30,20 +33,31 @@ class Keepalive:
         self._waited_ms = 0.0
         self._is_pinged = False
 
+    @property
+    def is_late(self) -> bool:
+        """Whether a response is due, and half of the allowed silence has passed."""
+        return self._waited_ms >= self._silence_ms / 2
+
     def heard(self) -> None:
         """The peer has sent something, or has received some of our bytes."""
         self._idle_ms = self._waited_ms = 0.0
         self._is_pinged = False
 
-    def check(self, now_ms: float, *, is_waiting: bool) -> Verdict:
-        """Judge the peer. ``is_waiting``: a response is due. PING is returned once per silent period."""
-        passed_ms = min(now_ms - self._checked_ms, 2 * self._check_ms)
+    def check(self, now_ms: float, *, is_waiting: bool, may_rest: bool = False) -> Verdict:
+        """Judge the peer. PING is returned once per silent period.
+
+        ``is_waiting``: a response is due. ``may_rest``: another connection shows whether the peer is alive.
+        """
+        passed_ms = min(now_ms - self._checked_ms, self._idle_ping_ms / 2)
         self._checked_ms = now_ms
         self._idle_ms += passed_ms
+        if not self._waited_ms or self.is_late:  # the wait may have just begun, or the checks come quickly now
+            passed_ms = min(passed_ms, 2 * self._check_ms)
         self._waited_ms = self._waited_ms + passed_ms if is_waiting else 0.0
         if self._waited_ms >= self._silence_ms:
             return Verdict.DEAD
-        is_due = self._waited_ms >= self._silence_ms / 2 or self._idle_ms >= self._idle_ping_ms
+        ping_ms = self._idle_ping_ms * (RESTING_PINGS if may_rest else 1)
+        is_due = self.is_late or self._idle_ms >= ping_ms
         if is_due and not self._is_pinged:
             self._is_pinged = True
             return Verdict.PING

@@ -72,9 +72,10 @@ class TransportTimes:
     control_silence_ms: int = 1_000
     replication_silence_ms: int = 2_000
     bulk_silence_ms: int = 10_000
-    #: An idle connection gets a ping after this time.
+    #: An idle connection gets a ping after this time. While all peers are connected, only control connections do: the
+    #: others rest a few times as long.
     idle_ping_ms: int = 1_000
-    #: How often all of this is checked.
+    #: How often all of this is checked while a response is late. See `idle_check_ms` for other times.
     check_ms: int = 50
     #: An accepted connection is closed after being silent this long. The other side pings more often.
     accepted_idle_ms: int = 10_000
@@ -87,6 +88,11 @@ class TransportTimes:
     def __post_init__(self) -> None:
         assert self.idle_ping_ms < self.id_taken_ms, "a live node must be heard in time"
         assert self.idle_ping_ms < self.accepted_idle_ms, "a live node must be heard in time"
+
+    @property
+    def idle_check_ms(self) -> float:
+        """How often connections are checked while no response is late."""
+        return max(self.check_ms, self.idle_ping_ms / 4)
 
     def silence_ms(self, purpose: Purpose) -> int:
         """How long a connection may be silent while a response is due."""

@@ -35,7 +35,7 @@ from walrusmq.protocol.schema import schema_of
 from walrusmq.runtime.address import Address
 from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.clock import perf_counter
-from walrusmq.runtime.tasks import Tasks
+from walrusmq.runtime.tasks import Tasks, in_step
 from walrusmq.runtime.tls.credentials import Credentials
 from walrusmq.runtime.tls.handshakes import TlsDialer
 
@@ -98,7 +98,7 @@ class Transport:
         Raises OSError, SecretNeeded.
         """
         address = Address(*await self._acceptor.start(*self._listen, listening))
-        self._ticker.every(lambda: self._times.check_ms / 1000, self._check, "checking the connections to other nodes")
+        self._ticker.every(self._check_pause_s, self._check, "checking the connections to other nodes")
         return address
 
     async def stop(self) -> None:
@@ -323,10 +323,15 @@ class Transport:
     def _now_ms(self) -> float:
         return self._monotonic() * 1000
 
+    def _check_pause_s(self) -> float:
+        if any(connection.is_late for connection in self._dialed):
+            return self._times.check_ms / 1000
+        return in_step(self._times.idle_check_ms / 1000)
+
     async def _check(self) -> None:
-        now_ms = self._now_ms()
+        now_ms, are_all_up = self._now_ms(), len(self._up) == len(self._links)
         for connection in list(self._dialed):
-            connection.check(now_ms)
+            connection.check(now_ms, may_rest=are_all_up and connection.purpose is not Purpose.CONTROL)
         self._acceptor.check()
 
 

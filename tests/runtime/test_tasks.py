@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from unittest.mock import patch
 
 import pytest
 from support.waiting import PATIENCE_S, until
 
-from walrusmq.runtime.tasks import SharedWork, Tasks
+from walrusmq.runtime.tasks import SharedWork, Tasks, in_step
 
 
 class Work:
@@ -89,3 +90,22 @@ async def test_periodic_work_is_repeated_after_a_failure_until_it_is_ended(caplo
     await tasks.end()
     assert len(tasks) == 0
     assert caplog.messages[:3] == ["the check failed; retrying at the next interval"] * 3
+
+
+@pytest.mark.parametrize("interval_s", [0.01, 0.25, 1.0])
+@pytest.mark.parametrize("share", [0.001, 0.3, 0.5, 0.999])
+def test_a_repeating_timer_drifts_to_multiples_of_its_interval_in_small_steps(interval_s, share):
+    async def pause_at(now_s):
+        with patch.object(asyncio.get_running_loop(), "time", lambda: now_s):
+            return in_step(interval_s)
+
+    async def drift():
+        now_s = (1000 + share) * interval_s
+        for _ in range(30):
+            pause_s = await pause_at(now_s)
+            assert pause_s == pytest.approx(interval_s, rel=0.11)
+            now_s += pause_s
+        return now_s / interval_s
+
+    intervals = asyncio.run(drift())
+    assert intervals == pytest.approx(round(intervals), abs=1e-6)

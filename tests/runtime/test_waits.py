@@ -168,3 +168,16 @@ async def test_groups_that_come_and_go_leave_nothing_behind(monkeypatch: pytest.
     bench.alarms._time_is_up()
     assert bench.rung == ["stays"]
     bench.alarms.stop()
+
+
+def test_deadlines_ask_to_be_watched_only_while_they_have_waits():
+    asked = []
+    deadlines = Deadlines(when_needed=lambda: asked.append(deadlines.has_waits))
+    assert not asked
+    deadlines.add("first", 1.0, lambda: None)
+    deadlines.expire(2.0)
+    assert not deadlines.has_waits
+    deadlines.remove("second", deadlines.add("second", 3.0, lambda: None))
+    deadlines.expire(2.5)
+    assert not deadlines.has_waits
+    assert asked == [True, True]

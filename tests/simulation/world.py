@@ -27,7 +27,7 @@ from simulation.trace import Trace
 from simulation.violations import Violation
 
 from walrusmq.consensus.group_storage import FIRST_TERM
-from walrusmq.consensus.raft.config import RaftConfig
+from walrusmq.consensus.raft.config import IDLE_HEARTBEAT_S, RaftConfig
 from walrusmq.consensus.raft.configuration import Configuration, Member
 from walrusmq.consensus.raft.node import RaftNode
 from walrusmq.consensus.raft.types import HardState, Role
@@ -277,6 +277,7 @@ class World:
         config = RaftConfig(
             node_id=node.node_id,
             founders=self._founders if is_founder else Configuration(),
+            idle_heartbeat_s=IDLE_HEARTBEAT_S,
             message_bytes=self.plan.message_bytes,
             piece_bytes=PIECE_BYTES,
         )

@@ -19,6 +19,7 @@ from typing import NamedTuple
 from walrusmq.runtime.background import Background
 from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.files import Files
+from walrusmq.runtime.tasks import in_step
 from walrusmq.runtime.watched_files import NOT_THE_DISKS_FAULT, Call, WatchedFiles
 from walrusmq.runtime.whole_files import UNFINISHED, write_exactly
 
@@ -50,6 +51,7 @@ class DiskHealth:
         self.files = WatchedFiles(files)
         self.folder = folder
         self.fault: DiskFault | None = None
+        self.on_fault: Callable[[], None] = lambda: None
         self.on_recovery: Callable[[], None] = lambda: None
         self.on_unreadable: Callable[[str, str], None] = lambda path, reason: None
         self.is_log_failing: Callable[[], bool] = lambda: False
@@ -101,7 +103,7 @@ class DiskHealth:
         self._look_later()
 
     def _look_later(self) -> None:
-        self._timer = asyncio.get_running_loop().call_later(LOOK_S, self._look_and_go_on)
+        self._timer = asyncio.get_running_loop().call_later(in_step(LOOK_S), self._look_and_go_on)
 
     async def stop(self) -> None:
         """Stop looking, and wait for the probe."""
@@ -145,6 +147,7 @@ class DiskHealth:
                 self.on_recovery()
             else:
                 logger.error("%s", self.problem)
+                self.on_fault()
 
     def _hung_call(self) -> DiskFault | None:
         for each in self.files.under_way.copy().values():

@@ -10,6 +10,19 @@ from typing import Any, TypeVar
 
 T = TypeVar("T")
 
+MAX_SHIFT_S = 0.02
+"""How much `in_step` changes a pause, at most."""
+
+
+def in_step(interval_s: float) -> float:
+    """The next pause of a timer that repeats: about ``interval_s``, but shifted towards a multiple of it on the clock.
+
+    So such timers soon fire together. In an idle process, waking up costs more than what they do.
+    """
+    late_s = (asyncio.get_running_loop().time() + interval_s / 2) % interval_s - interval_s / 2
+    shift_s = min(MAX_SHIFT_S, interval_s / 10)
+    return interval_s - max(-shift_s, min(late_s, shift_s))
+
 
 async def end_task(task: asyncio.Task[Any] | None) -> None:
     """Cancel a task, if there is one, and wait for it. Raises any error other than the cancellation."""

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
+from walrusmq.runtime.tasks import in_step
+
 SLACK_S = 0.005
 """The work may be this far ahead, because shorter sleeps take longer than they should."""
 MAX_SLEEP_S = 0.5
@@ -27,7 +29,8 @@ class Throttle:
             self._count()
             self._owed_bytes += size_bytes
             while self._owed_bytes > (rate := self._count()) * SLACK_S:
-                await asyncio.sleep(min(self._owed_bytes / rate, MAX_SLEEP_S) if rate else MAX_SLEEP_S)
+                longest_s = in_step(MAX_SLEEP_S)
+                await asyncio.sleep(min(self._owed_bytes / rate, longest_s) if rate else longest_s)
                 self._count()
 
     def _count(self) -> int:

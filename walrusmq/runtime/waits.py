@@ -55,12 +55,19 @@ class Deferred:
 
 
 class Deadlines:
-    """Waits, bucketed by deadline. The node calls ``expire`` once every `DEADLINE_GRAIN_S`."""
+    """Waits, bucketed by deadline. The node calls ``expire`` once every `DEADLINE_GRAIN_S` while there are any."""
 
-    __slots__ = ("_buckets",)
+    __slots__ = ("_buckets", "_when_needed")
 
-    def __init__(self) -> None:
+    def __init__(self, when_needed: Callable[[], None] = lambda: None) -> None:
+        """``when_needed`` is called for a wait that may be the only one."""
         self._buckets: dict[int, dict[object, Callable[[], None]]] = {}
+        self._when_needed = when_needed
+
+    @property
+    def has_waits(self) -> bool:
+        """Whether any deadline is pending."""
+        return bool(self._buckets)
 
     def add(self, owner: object, at_s: float, expired: Callable[[], None]) -> int:
         """Call ``expired`` once ``at_s`` (monotonic seconds) has passed; returns the bucket for ``remove``."""
@@ -68,6 +75,7 @@ class Deadlines:
         waits = self._buckets.get(bucket)
         if waits is None:
             waits = self._buckets[bucket] = {}
+            self._when_needed()
         waits[owner] = expired
         return bucket
 

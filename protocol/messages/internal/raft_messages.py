@@ -47,6 +47,7 @@ class RaftAppendRequest:
     commit: int = field(Int64, "0+")
     round: int = field(Int64, "0+")
     entries: list[RaftEntry] = field(Array(RaftEntry), "0+")
+    is_idle: bool = field(Bool, "0+", tag=0)
 
 
 @struct

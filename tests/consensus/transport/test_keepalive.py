@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from walrusmq.consensus.transport.keepalive import Keepalive, Verdict
+import pytest
+
+from walrusmq.consensus.transport.keepalive import RESTING_PINGS, Keepalive, Verdict
+from walrusmq.consensus.transport.limits import TransportTimes
 
 SILENCE_MS = 1_000
 IDLE_PING_MS = 5_000
@@ -64,3 +67,20 @@ def test_a_stalled_event_loop_does_not_count_as_peer_silence() -> None:
     watched = Watched()
     watched.now_ms += 60_000
     assert watched.keepalive.check(watched.now_ms, is_waiting=True) is Verdict.FINE
+
+
+def test_a_resting_connection_is_pinged_less_often() -> None:
+    keepalive = Keepalive(SILENCE_MS, IDLE_PING_MS, CHECK_MS, 0.0)
+    times_ms = range(CHECK_MS, 10 * IDLE_PING_MS, CHECK_MS)
+    pinged_ms = next(ms for ms in times_ms if keepalive.check(ms, is_waiting=False, may_rest=True) is Verdict.PING)
+    assert pinged_ms == RESTING_PINGS * IDLE_PING_MS
+
+
+@pytest.mark.parametrize("asked_ms", range(0, 250, 25))
+def test_few_checks_find_a_silent_peer_at_about_the_same_time(asked_ms: int) -> None:
+    times = TransportTimes()
+    keepalive = Keepalive(times.control_silence_ms, times.idle_ping_ms, times.check_ms, 0.0)
+    now_ms = times.idle_check_ms
+    while keepalive.check(now_ms, is_waiting=True) is not Verdict.DEAD:
+        now_ms += times.check_ms if keepalive.is_late else times.idle_check_ms
+    assert abs(now_ms - asked_ms - times.control_silence_ms) <= 3 * times.check_ms
