@@ -146,8 +146,9 @@ class Leadership:
 
     @property
     def idle_until_s(self) -> float | None:
-        """When the next heartbeat is due, if the group is idle."""
-        return self._beat_s + self._node.config.idle_heartbeat_s if self.is_idle and self._is_settled() else None
+        """When the next heartbeat is due, if the group is idle: at a multiple of the pause, with the other timers."""
+        pause_s = self._node.config.idle_heartbeat_s
+        return (self._beat_s // pause_s + 1) * pause_s if self.is_idle and self._is_settled() else None
 
     def hurry(self) -> None:
         """Count the group as busy, since somebody waits for a round."""
