@@ -106,7 +106,10 @@ class Configuration:
 
     def member(self, node_id: int) -> Member | None:
         """The member of this id."""
-        return next((member for member in self.members if member.node_id == node_id), None)
+        for member in self.members:
+            if member.node_id == node_id:
+                return member
+        return None
 
     def changed(self, change: Change) -> Configuration:
         """The configuration after a change. Raises ChangeRefused if it is impossible or changes nothing."""

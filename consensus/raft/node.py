@@ -96,8 +96,7 @@ class RaftNode:
 
     def is_member(self, node_id: int) -> bool:
         """Whether a node is a member, or was one before an uncommitted change."""
-        known = (self.configuration, self.configuration_at(self.commit))
-        return any(members.member(node_id) is not None for members in known)
+        return (self.configuration.member(node_id) or self.configuration_at(self.commit).member(node_id)) is not None
 
     def configuration_at(self, index: int) -> Configuration:
         """The members after this entry, for a snapshot."""

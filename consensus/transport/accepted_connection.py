@@ -15,7 +15,7 @@ from walrusmq.consensus.transport.hello import AcceptorHello, HelloIdentity, Pee
 from walrusmq.consensus.transport.limits import TransportLimits
 from walrusmq.consensus.transport.raft_messages import from_wire
 from walrusmq.consensus.transport.receiver import Receiver
-from walrusmq.protocol.codec import codec
+from walrusmq.protocol.codec import Decode, codec
 from walrusmq.protocol.errors import ErrorCode, KafkaError, MalformedMessage
 from walrusmq.protocol.messages.internal import (
     HELLO_KEY,
@@ -32,6 +32,7 @@ from walrusmq.runtime.tls import channel_binding
 logger = logging.getLogger("walrusmq.transport")
 
 MAX_ERROR_CHARACTERS = 1000
+STREAM_API = INTERNAL_API_BY_KEY[STREAM_KEY]
 STREAM_BUFFER_BYTES = 1 << 22
 """The stream keeps a buffer that has grown to this size, since the next frame will need it too."""
 
@@ -69,6 +70,10 @@ class AcceptedConnection(FramedConnection):
         self._limits = limits
         self._tasks: set[asyncio.Task[None]] = set()
         self._urgent_tasks: set[asyncio.Task[None]] = set()
+        self._decode_batches: Decode[Any] | None = None
+        """Set on a stream connection, where nearly each frame is a StreamBatches request."""
+        self._all_stored = b""
+        """The body of the usual answer to one."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -81,7 +86,7 @@ class AcceptedConnection(FramedConnection):
         super().buffer_updated(count)
 
     def may_go_on(self) -> bool:
-        return not self._is_write_paused and (self._is_for_control or not self._is_full(is_urgent=False))
+        return not self._is_write_paused and (len(self._tasks) < self._limits.requests_in_work or self._is_for_control)
 
     def _is_full(self, *, is_urgent: bool) -> bool:
         if is_urgent:
@@ -93,10 +98,19 @@ class AcceptedConnection(FramedConnection):
         return self.peer is not None and self.peer.purpose is Purpose.CONTROL
 
     def frame_received(self, frame: memoryview) -> None:
-        if self.peer is None:
+        peer = self.peer
+        if peer is None:
             self._greet(frame)
+            return
+        start = read_request(frame)
+        api_key, api_version, correlation_id, body = start
+        if api_key == STREAM_KEY and api_version == peer.version and self._decode_batches is not None:
+            request, end = self._decode_batches(frame, body)
+            if end != len(frame):
+                raise MalformedMessage(f"{len(frame) - end} bytes follow a {STREAM_API.name} request")
+            self._receiver.streamed(request, peer, partial(self._answer_batches, correlation_id))
         else:
-            self._serve(frame, self.peer)
+            self._serve(frame, start, peer)
 
     def malformed(self, error: MalformedMessage) -> None:
         self._acceptor.refused(self, "bad_request" if self.peer else "bad_hello", str(error))
@@ -116,11 +130,21 @@ class AcceptedConnection(FramedConnection):
             self.peer = self._hello.peer
             self.limit_frames(self._limits.frame_bytes(self.peer.purpose))
             if self.peer.purpose is Purpose.STREAM:
-                self._reader.kept_bytes = STREAM_BUFFER_BYTES
+                self._expect_batches(self.peer.version)
             self._acceptor.greeted(self, self.peer)
 
-    def _serve(self, frame: memoryview, peer: Peer) -> None:
-        start = read_request(frame)
+    def _expect_batches(self, version: int) -> None:
+        self._reader.kept_bytes = STREAM_BUFFER_BYTES
+        self._decode_batches = codec(STREAM_API.request, version).decode
+        self._all_stored = codec(STREAM_API.response, version).encode(STREAM_API.response())
+
+    def _answer_batches(self, correlation_id: int, answer: Any) -> None:
+        if answer.error_code or answer.refused:
+            self._answer(STREAM_API, correlation_id, answer)
+        else:
+            self.write(response_frame(correlation_id, self._all_stored))
+
+    def _serve(self, frame: memoryview, start: RequestStart, peer: Peer) -> None:
         api = INTERNAL_API_BY_KEY.get(start.api_key)
         if api is None or api.key in (HELLO_KEY, HELLO_PROOF_KEY) or peer.purpose not in api.purposes:
             raise MalformedMessage(f"API {start.api_key} isn't served on a {peer.purpose.name.lower()} connection")
@@ -129,9 +153,7 @@ class AcceptedConnection(FramedConnection):
         request, end = codec(api.request, peer.version).decode(frame, start.body)
         if end != len(frame):
             raise MalformedMessage(f"{len(frame) - end} bytes follow a {api.name} request")
-        if api.key == STREAM_KEY:
-            self._receiver.streamed(request, peer, partial(self._answer, api, start.correlation_id))
-        elif api.key == PING_KEY:
+        if api.key == PING_KEY:
             self._answer(api, start.correlation_id, api.response())
         elif api.key == RAFT_MESSAGES_KEY:
             self._take_raft_messages(request, api, start, peer)

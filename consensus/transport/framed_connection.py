@@ -34,6 +34,7 @@ class FramedConnection(asyncio.BufferedProtocol):
         self._transport: asyncio.Transport | None = None
         self._frames: Iterator[memoryview] | None = None
         self._is_write_paused = False
+        self._is_read_paused = False
 
     def frame_received(self, frame: memoryview) -> None:
         """Handle a frame. It is only valid until this returns. Raises MalformedMessage."""
@@ -91,7 +92,8 @@ class FramedConnection(asyncio.BufferedProtocol):
                 frame = next(frames, None)
                 if frame is None:
                     self._frames = None
-                    self._read(True)
+                    if self._is_read_paused:
+                        self._read(True)
                     return
                 self.frame_received(frame)
                 if self.is_closing:
@@ -107,8 +109,9 @@ class FramedConnection(asyncio.BufferedProtocol):
             self._read(False)
 
     def _read(self, should_read: bool) -> None:
-        if self._transport is None or self.is_closing or self._transport.is_reading() == should_read:
+        if self._transport is None or self.is_closing or self._is_read_paused != should_read:
             return
+        self._is_read_paused = not should_read
         if should_read:
             self._transport.resume_reading()
         else:

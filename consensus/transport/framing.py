@@ -25,6 +25,9 @@ PREFIX_BYTES = 4
 
 _SIZE = Struct(">i")
 _API_KEY = Struct(">h")
+_PLAIN_REQUEST_HEADER = Struct(">hhi3s")
+_NO_CLIENT_ID_NO_TAGS = b"\xff\xff\0"
+_PLAIN_RESPONSE_HEADER = Struct(">ib")
 _REQUEST_START = Struct(">ihhihb")
 _RESPONSE_START = Struct(">iib")
 MIN_FRAME_BYTES = _RESPONSE_START.size - PREFIX_BYTES
@@ -33,6 +36,8 @@ MAX_CORRELATION_ID = 0x7FFF_FFFF
 
 _decode_request_header = codec(RequestHeader, 2).decode
 _decode_response_header = codec(ResponseHeader, 1).decode
+_new_tuple = tuple.__new__
+"""Makes a `RequestStart` at half the cost of its own constructor."""
 
 
 class RequestStart(NamedTuple):
@@ -61,6 +66,10 @@ def response_frame(correlation_id: int, body: bytes) -> bytes:
 
 def read_request(frame: Any) -> RequestStart:
     """The header of a request in ``frame``, whole but without its size. Raises MalformedMessage."""
+    if len(frame) >= REQUEST_HEADER_BYTES:
+        api_key, api_version, correlation_id, rest = _PLAIN_REQUEST_HEADER.unpack_from(frame)
+        if rest == _NO_CLIENT_ID_NO_TAGS and api_key >= FIRST_INTERNAL_KEY:  # as `request_start` writes it
+            return _new_tuple(RequestStart, (api_key, api_version, correlation_id, REQUEST_HEADER_BYTES))
     (api_key,) = _API_KEY.unpack_from(frame)
     if 0 <= api_key < FIRST_INTERNAL_KEY:
         raise MalformedMessage(f"API {api_key} is for clients, which must connect to the address in listen")
@@ -70,6 +79,10 @@ def read_request(frame: Any) -> RequestStart:
 
 def read_response(frame: Any) -> tuple[int, int]:
     """The correlation id of an answer, and where its body starts. Raises MalformedMessage."""
+    if len(frame) >= MIN_FRAME_BYTES:
+        correlation_id, tags = _PLAIN_RESPONSE_HEADER.unpack_from(frame)
+        if not tags:
+            return correlation_id, MIN_FRAME_BYTES
     header, end = _decode_response_header(frame)
     return header.correlation_id, end
 
@@ -84,7 +97,7 @@ class FrameReader:
 
     def __init__(self, max_frame_bytes: int) -> None:
         self.max_frame_bytes = max_frame_bytes
-        self._buffer = bytearray(FIRST_BUFFER_BYTES)
+        self._buffer = memoryview(bytearray(FIRST_BUFFER_BYTES))
         self.kept_bytes = KEPT_BUFFER_BYTES
         self._have = 0
         self._is_first = True
@@ -100,8 +113,8 @@ class FrameReader:
         return len(self._buffer)
 
     def space(self) -> memoryview:
-        """A non-empty buffer for the next bytes. Release it before iterating over ``received``."""
-        return memoryview(self._buffer)[self._have :]
+        """A non-empty buffer for the next bytes."""
+        return self._buffer[self._have :]
 
     def received(self, count: int) -> Iterator[memoryview]:
         """Each whole frame, without its size; it is valid until the next one is asked for.
@@ -109,25 +122,27 @@ class FrameReader:
         Iterate to the end, unless the connection ends. Raises MalformedMessage for an invalid size. ``max_frame_bytes``
         may be changed between two frames.
         """
-        self._have += count
-        position = 0
-        with memoryview(self._buffer) as view:
-            while self._have - position >= PREFIX_BYTES:
-                end = position + PREFIX_BYTES + self._size_at(position)
-                if end > self._have:
-                    break
-                with view[position + PREFIX_BYTES : end] as frame:
-                    yield frame
-                self._is_first = False
-                position = end
-        self._make_room(position)
+        have = self._have = self._have + count
+        buffer, position = self._buffer, 0
+        while have - position >= PREFIX_BYTES:
+            end = position + PREFIX_BYTES + self._size_at(position)
+            if end > have:
+                break
+            with buffer[position + PREFIX_BYTES : end] as frame:
+                yield frame
+            self._is_first = False
+            position = end
+        if position == have and len(buffer) <= self.kept_bytes:
+            self._have = 0
+        else:
+            self._make_room(position)
 
     def _size_at(self, position: int) -> int:
         (size,) = _SIZE.unpack_from(self._buffer, position)
         if MIN_FRAME_BYTES <= size <= self.max_frame_bytes:
             return int(size)
         foreign = foreign_protocol(bytes(self._buffer[position : self._have][:8])) if self._is_first else None
-        if self._is_first and self._buffer[position : position + 2] in _TLS_RECORDS:
+        if self._is_first and bytes(self._buffer[position : position + 2]) in _TLS_RECORDS:
             raise MalformedMessage(
                 "this looks like a TLS handshake, but this node doesn't use TLS between nodes: set the same "
                 "security.inter.broker.protocol on all"
@@ -148,7 +163,7 @@ class FrameReader:
         elif need > size and rest * 2 > size:
             size = min(need, 2 * size)
         if size != len(self._buffer):
-            larger = bytearray(size)
+            larger = memoryview(bytearray(size))
             larger[:rest] = self._buffer[used : self._have]
             self._buffer = larger
         elif used:
