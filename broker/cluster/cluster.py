@@ -19,7 +19,6 @@ from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.raft.types import NOBODY, Message
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.protocol.errors import error_for
-from walrusmq.protocol.messages.internal import Purpose
 from walrusmq.runtime.address import Address, HostPort, is_loopback
 from walrusmq.runtime.sockets import bound_socket, naming_setting
 
@@ -28,6 +27,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.cluster.node_status import Described
     from walrusmq.broker.cluster.peer_handlers import AnswerHere, PeerHandler, StreamHandler
     from walrusmq.broker.cluster.removal import Outcome
+    from walrusmq.consensus.transport.dialed_connection import DialedConnection
     from walrusmq.protocol.messages.internal.describe_members import DescribeMembersResponse
 
 logger = logging.getLogger("walrusmq.cluster")
@@ -261,12 +261,11 @@ class Cluster:
 
     def has_stream(self, node_id: int) -> bool:
         """Whether batches can be sent to that node now."""
-        return self._multi_node is not None and self._multi_node.peers.transport.is_up(node_id, Purpose.STREAM)
+        return self.stream_to(node_id) is not None
 
-    def stream(self, node_id: int, request: Any) -> asyncio.Future[Any]:
-        """Send batches to a follower. The future may fail with ConnectionLost. Raises NotSent."""
-        assert self._multi_node is not None, "the caller has checked `has_stream`"
-        return self._multi_node.peers.transport.stream(node_id, request)
+    def stream_to(self, node_id: int) -> DialedConnection | None:
+        """See `Transport.stream_to`."""
+        return None if self._multi_node is None else self._multi_node.peers.transport.stream_to(node_id)
 
     async def others_have_applied(self) -> None:
         """Wait for the other live nodes to catch up, so that a client sees its change on any of them.

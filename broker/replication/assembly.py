@@ -61,9 +61,8 @@ class ReplicationServices:
         self._has_opened = has_opened = asyncio.Event()
         self._rejoins = Rejoins(lambda: parts.settings.replica_rejoin_ms / 1000)
         self.stream = Stream(
-            parts, store.appends, cluster.stream, cluster.has_stream, on_lost=self._lost,
-            on_failed_sync=self._report_loss,
-        )  # fmt: skip
+            parts, store.appends, cluster.stream_to, on_lost=self._lost, on_failed_sync=self._report_loss
+        )
         self._followers = Followers(parts, store, led.log_config, has_opened)
         self._handler = CloseHandler(parts, store, CopyReads(store, cluster.call), led.log_config, has_opened)
         requests = CloseRequests(parts, cluster.call, self._handler, lambda: self.stream.max_lag_ms)

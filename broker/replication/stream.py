@@ -11,12 +11,12 @@ import asyncio
 import logging
 from collections.abc import Callable
 from functools import partial
-from typing import Any
 
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.replication.progress import FollowerProgress, Frame
+from walrusmq.consensus.transport.dialed_connection import DialedConnection
 from walrusmq.consensus.transport.errors import TransportError
-from walrusmq.protocol.messages.internal.stream_batches import Chunk, StreamBatchesRequest
+from walrusmq.protocol.messages.internal.stream_batches import Chunk, StreamBatchesRequest, StreamBatchesResponse
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.segments.leader.append_queue import AppendQueue
 from walrusmq.segments.leader.partition import Mark, Partition
@@ -133,9 +133,8 @@ class Stream:
     """
 
     def __init__(
-        self, parts: NodeParts, appends: AppendQueue, send: Callable[[int, Any], asyncio.Future[Any]],
-        is_connected: Callable[[int], bool], *, on_lost: Callable[[Partition, int], None],
-        on_failed_sync: Callable[[], None],
+        self, parts: NodeParts, appends: AppendQueue, connection_to: Callable[[int], DialedConnection | None], *,
+        on_lost: Callable[[Partition, int], None], on_failed_sync: Callable[[], None],
     ) -> None:  # fmt: skip
         """``on_lost`` gets a partition and the follower that it has lost."""
         self.on_failed_sync = on_failed_sync
@@ -143,8 +142,7 @@ class Stream:
         self._image = parts.image
         self._metrics = parts.metrics
         self._appends = appends
-        self._send = send
-        self._is_connected = is_connected
+        self._connection_to = connection_to
         self._on_lost = on_lost
         self._followers: dict[int, Follower] = {}
         self._loop = asyncio.get_running_loop()
@@ -203,7 +201,8 @@ class Stream:
     def _send_to(self, follower: Follower) -> None:
         progress = follower.progress
         while progress.may_send:
-            if not self._is_connected(follower.node_id):
+            connection = self._connection_to(follower.node_id)
+            if connection is None:
                 if follower.unconnected_s is None:
                     follower.unconnected_s = self._awake_s
                 return
@@ -218,21 +217,24 @@ class Stream:
             ]  # fmt: skip
             request = StreamBatchesRequest(applied_index=self._image.applied_index, chunks=chunks)
             try:
-                self._send(follower.node_id, request).add_done_callback(partial(self._answered, follower, frame))
+                connection.stream(request, partial(self._answered, follower, frame))
             except TransportError as error:
                 self._give_up(follower, str(error))
             self._metrics.replicated_bytes += frame.size_bytes
             for run in frame.runs:
                 run.batches.clear()
 
-    def _answered(self, follower: Follower, frame: Frame[ReplicatedSegment, Mark], answer: asyncio.Future[Any]) -> None:
-        error = answer.exception()
+    def _answered(
+        self,
+        follower: Follower,
+        frame: Frame[ReplicatedSegment, Mark],
+        response: StreamBatchesResponse | TransportError,
+    ) -> None:
         if not follower.progress.answered(frame):
             return
-        if error is not None:
-            self._give_up(follower, str(error), [run.segment for run in frame.runs])
+        if isinstance(response, TransportError):
+            self._give_up(follower, str(response), [run.segment for run in frame.runs])
             return
-        response = answer.result()
         if response.error_code or response.refused:
             refused = [
                 run.segment for at, run in enumerate(frame.runs) if response.error_code or at in response.refused

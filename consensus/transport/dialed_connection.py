@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from enum import Enum
-from typing import Any, NamedTuple
+from collections.abc import Callable
+from dataclasses import dataclass
+from enum import StrEnum
+from functools import cache, partial
+from typing import Any
 
 from walrusmq.consensus.raft.types import Message
 from walrusmq.consensus.transport.counters import TransportCounters
@@ -51,7 +54,7 @@ BATCH_START_BYTES = REQUEST_HEADER_BYTES + 8
 """The bytes before the first message of a batch."""
 
 
-class Kind(Enum):
+class Kind(StrEnum):
     """Kinds of unanswered requests. Each has its own limit, so that none holds up another."""
 
     REQUEST = "request"
@@ -60,12 +63,17 @@ class Kind(Enum):
     PING = "ping"
 
 
-class Call(NamedTuple):
-    """A sent request, and the future for its response if somebody waits."""
+Answered = Callable[[Any], None]
+"""Is called once, with a request's response or with ConnectionLost."""
+
+
+@dataclass(slots=True)
+class Call:
+    """A sent request, and whom to tell of its outcome if somebody waits."""
 
     kind: Kind
     response_codec: Codec[Any]
-    answer: asyncio.Future[Any] | None
+    answered: Answered | None
 
 
 class DialedConnection(FramedConnection):
@@ -123,13 +131,18 @@ class DialedConnection(FramedConnection):
         correlation_id, body = read_response(frame)
         call = self._exchange.answered(correlation_id)
         self._outstanding[call.kind] -= 1
-        response, end = call.response_codec.decode(frame, body)
-        if end != len(frame):
-            raise MalformedMessage(f"{len(frame) - end} bytes follow the answer to request {correlation_id}")
+        try:
+            response, end = call.response_codec.decode(frame, body)
+            if end != len(frame):
+                raise MalformedMessage(f"{len(frame) - end} bytes follow the answer to request {correlation_id}")
+        except MalformedMessage:
+            if call.answered is not None:  # `ended` tells only those that are still outstanding
+                call.answered(ConnectionLost(f"the connection to {self.peer_address} was malformed"))
+            raise
         if call.kind is Kind.BATCH:
             self._flush()
-        if call.answer is not None and not call.answer.done():
-            call.answer.set_result(response)
+        if call.answered is not None:
+            call.answered(response)
 
     def _greet(self, frame: memoryview) -> None:
         try:
@@ -160,14 +173,14 @@ class DialedConnection(FramedConnection):
         self._counters.connections_dialed -= 1
         if not self.greeted.done():
             self.greeted.set_exception(TransportError(NO_HELLO + _because(error)))
-        for call in self._exchange.end():
-            if call.answer is not None and not call.answer.done():
-                call.answer.set_exception(ConnectionLost(f"the connection to {self.peer_address} was {self.loss}"))
         self._drop_queued()
         if self._peer is not None:
             self._counters.connections_lost[self.loss] += 1
         if not self.lost.done():
             self.lost.set_result(None)
+        for call in self._exchange.end():
+            if call.answered is not None:
+                call.answered(ConnectionLost(f"the connection to {self.peer_address} was {self.loss}"))
 
     def _drop_queued(self) -> None:
         self._counters.raft_messages_dropped["not_connected"] += len(self._outbox)
@@ -201,22 +214,26 @@ class DialedConnection(FramedConnection):
         if self._is_full(kind):
             raise TooMuchOutstanding(f"{self.peer_address} has not answered {self._outstanding[kind]} requests")
         response: asyncio.Future[Any] = self.loop.create_future()
-        self._write_request(kind, api, body, response)
+        self._write_request(kind, api, body, partial(_settle, response))
         return response
 
-    def stream(self, request: Any) -> asyncio.Future[Any]:
-        """Like `call`, for StreamBatches. Large parts aren't copied, and the caller limits what is outstanding."""
+    def stream(self, request: Any, answered: Answered) -> None:
+        """Like `call`, for StreamBatches. Large parts aren't copied, and the caller limits what is outstanding.
+
+        ``answered`` is called in the turn in which the response arrives: a future would cost another. It is never
+        called before this returns, nor if this raises.
+        """
         if self._peer is None or self.is_closing:
             raise PeerUnreachable(f"the connection to {self.peer_address} is closed")
-        api, version = INTERNAL_API_BY_KEY[STREAM_KEY], self._peer.version
+        version, kind = self._peer.version, Kind.REQUEST
+        request_codec, response_codec = _stream_codecs(version)
         parts: list[Any] = [b""]
-        codec(api.request, version).encode_parts(request, parts)
+        request_codec.encode_parts(request, parts)
         size_bytes = sum(map(len, parts))
-        if size_bytes + REQUEST_HEADER_BYTES > self._max_frame_bytes or self._is_full(Kind.REQUEST):
+        if size_bytes + REQUEST_HEADER_BYTES > self._max_frame_bytes or self._is_full(kind):
             raise TooMuchOutstanding(f"{self.peer_address} can't take {size_bytes} more bytes")
-        response: asyncio.Future[Any] = self.loop.create_future()
-        correlation_id = self._exchange.begin(Call(Kind.REQUEST, codec(api.response, version), response))
-        self._outstanding[Kind.REQUEST] += 1
+        correlation_id = self._exchange.begin(Call(kind, response_codec, answered))
+        self._outstanding[kind] += 1
         parts[0] = request_start(STREAM_KEY, version, correlation_id, size_bytes)
         begin = 0
         for at in range(len(parts)) if size_bytes >= UNCOPIED_BYTES else ():
@@ -225,15 +242,14 @@ class DialedConnection(FramedConnection):
                 self.write(parts[at])
                 begin = at + 1
         self.write(b"".join(parts[begin:]))
-        return response
 
     def _is_full(self, kind: Kind) -> bool:
         return self._outstanding[kind] >= self._max_outstanding[kind]
 
-    def _write_request(self, kind: Kind, api: InternalApi, body: bytes, answer: asyncio.Future[Any] | None) -> None:
+    def _write_request(self, kind: Kind, api: InternalApi, body: bytes, answered: Answered | None) -> None:
         assert self._peer is not None
         version = self._peer.version
-        correlation_id = self._exchange.begin(Call(kind, codec(api.response, version), answer))
+        correlation_id = self._exchange.begin(Call(kind, codec(api.response, version), answered))
         self._outstanding[kind] += 1
         self.write(request_frame(api.key, version, correlation_id, body))
 
@@ -300,6 +316,22 @@ class DialedConnection(FramedConnection):
             assert self._peer is not None
             api = INTERNAL_API_BY_KEY[PING_KEY]
             self._write_request(Kind.PING, api, codec(api.request, self._peer.version).encode(PingRequest()), None)
+
+
+def _settle(waiting: asyncio.Future[Any], outcome: Any) -> None:
+    """An `Answered` for a future, which may have been cancelled."""
+    if waiting.done():
+        return
+    if isinstance(outcome, ConnectionLost):
+        waiting.set_exception(outcome)
+    else:
+        waiting.set_result(outcome)
+
+
+@cache
+def _stream_codecs(version: int) -> tuple[Codec[Any], Codec[Any]]:
+    api = INTERNAL_API_BY_KEY[STREAM_KEY]
+    return codec(api.request, version), codec(api.response, version)
 
 
 def _because(error: Exception | None) -> str:

@@ -245,12 +245,9 @@ class Transport:
             raise PeerUnreachable(f"there is no connection to node {node_id} now")
         return await _call(connection, request, timeout_ms)
 
-    def stream(self, node_id: int, request: Any) -> asyncio.Future[Any]:
-        """Send a StreamBatches request. Its future may fail with ConnectionLost. Raises NotSent."""
-        connection = self._connection(node_id, Purpose.STREAM)
-        if connection is None:
-            raise PeerUnreachable(f"there is no connection to node {node_id} now")
-        return connection.stream(request)
+    def stream_to(self, node_id: int) -> DialedConnection | None:
+        """The connection that takes batches for a node, if it is up. Use it only in this turn."""
+        return self._connection(node_id, Purpose.STREAM)
 
     async def ask(self, address: Address, request: Any, timeout_ms: float) -> Any:
         """Send a single request to an address, to join a cluster or to look for other nodes.

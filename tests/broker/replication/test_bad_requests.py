@@ -65,7 +65,9 @@ def numbered(offset: int, value: bytes = b"forged") -> bytes:
 
 async def stream(nodes: Nodes, sender: int, *chunks: Chunk, applied_index: int = 0) -> Any:
     request = StreamBatchesRequest(applied_index=applied_index, chunks=list(chunks))
-    return await asyncio.wait_for(nodes[sender].cluster.stream(FOLLOWER, request), PATIENCE_S)
+    answer = asyncio.get_running_loop().create_future()
+    nodes[sender].cluster.stream_to(FOLLOWER).stream(request, answer.set_result)
+    return await asyncio.wait_for(answer, PATIENCE_S)
 
 
 async def ask(nodes: Nodes, sender: int, request: Any) -> Any:
