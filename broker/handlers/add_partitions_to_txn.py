@@ -19,9 +19,13 @@ from walrusmq.protocol.messages.add_partitions_to_txn import (
     AddPartitionsToTxnTopicResult,
     AddPartitionsToTxnTransaction,
 )
+from walrusmq.runtime.time_slicer import Steps
 
 FIRST_VERSION_WITH_FENCED = 2
 FIRST_VERSION_WITH_SEVERAL = 4
+
+Code = Callable[[str, int], int]
+"""Gives the error code for a topic's name and a partition's index."""
 
 
 @handles(AddPartitionsToTxnRequest, needs=in_handler("WRITE on the transactional id and each topic, or CLUSTER_ACTION"))
@@ -45,25 +49,26 @@ async def add_partitions_to_txn(request: AddPartitionsToTxnRequest, context: Con
 
 
 async def _add(requested: AddPartitionsToTxnTransaction, context: Context) -> list[AddPartitionsToTxnTopicResult]:
-    added = await _by_topic(requested.topics, context)
+    added: dict[str, set[int]] = {}
+    code = await context.slicer.run(_check(requested, added, context)) or await _ask(requested, added, context)
+    return await context.slicer.run(_results(requested.topics, code))
+
+
+def _check(
+    requested: AddPartitionsToTxnTransaction, added: dict[str, set[int]], context: Context
+) -> Steps[Code | None]:
+    """Gather the partitions in ``added``. Returns the codes if any of them is forbidden or unknown."""
+    needs_rights = context.api_version < FIRST_VERSION_WITH_SEVERAL
+    if needs_rights and context.access.refusal(WRITE, TRANSACTIONAL_ID, requested.transactional_id):
+        return lambda *_: ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+    for topic in requested.topics:
+        if topic.partitions:
+            added.setdefault(topic.name, set()).update(topic.partitions)
+        yield
 
     def exists(name: str, index: int) -> bool:
         topic = context.node.image.topics_by_name.get(name)
         return topic is not None and 0 <= index < len(topic.partitions)
-
-    async def results(code: Callable[[str, int], int]) -> list[AddPartitionsToTxnTopicResult]:
-        return [
-            AddPartitionsToTxnTopicResult(
-                name=topic.name,
-                results_by_partition=[
-                    AddPartitionsToTxnPartitionResult(
-                        partition_index=index, partition_error_code=code(topic.name, index)
-                    )
-                    async for index in context.slicer.each(topic.partitions)
-                ],
-            )
-            async for topic in context.slicer.each(requested.topics)
-        ]
 
     def why_not(name: str, index: int) -> int:
         if name in hidden:
@@ -71,29 +76,38 @@ async def _add(requested: AddPartitionsToTxnTransaction, context: Context) -> li
         return ErrorCode.OPERATION_NOT_ATTEMPTED if exists(name, index) else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
     hidden: set[str] = set()
-    if context.api_version < FIRST_VERSION_WITH_SEVERAL:
-        if context.access.refusal(WRITE, TRANSACTIONAL_ID, requested.transactional_id):
-            return await results(lambda *_: ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
-        hidden = {name async for name in context.slicer.each(added) if context.access.refusal(WRITE, TOPIC, name)}
-    async for name, indexes in context.slicer.each(added.items()):
-        if hidden or not (exists(name, min(indexes)) and exists(name, max(indexes))):
-            return await results(why_not)
+    do_all_exist = True
+    for name, indexes in added.items():
+        if needs_rights and context.access.refusal(WRITE, TOPIC, name):
+            hidden.add(name)
+        do_all_exist = do_all_exist and exists(name, min(indexes)) and exists(name, max(indexes))
+        yield
+    return None if do_all_exist and not hidden else why_not
+
+
+async def _ask(requested: AddPartitionsToTxnTransaction, added: dict[str, set[int]], context: Context) -> Code:
     key, producer = requested.transactional_id, Identity(requested.producer_id, requested.producer_epoch)
     try:
         coordinator = await coordinator_for(key, context)
         if requested.verify_only:
             known = await coordinator.verified(key, producer)
-            return await results(lambda *each: 0 if known.includes(*each) else ErrorCode.TRANSACTION_ABORTABLE)
+            return lambda *each: 0 if known.includes(*each) else ErrorCode.TRANSACTION_ABORTABLE
         await coordinator.add(key, producer, added, client_of(context))
         refusal = ErrorCode.NONE
     except KafkaError as error:
         refusal = code_of(error, context, FIRST_VERSION_WITH_FENCED)
-    return await results(lambda *_: refusal)
+    return lambda *_: refusal
 
 
-async def _by_topic(topics: Sequence[AddPartitionsToTxnTopic], context: Context) -> dict[str, set[int]]:
-    added: dict[str, set[int]] = {}
-    async for topic in context.slicer.each(topics):
-        if topic.partitions:
-            added.setdefault(topic.name, set()).update(topic.partitions)
-    return added
+def _results(topics: Sequence[AddPartitionsToTxnTopic], code: Code) -> Steps[list[AddPartitionsToTxnTopicResult]]:
+    results = []
+    for topic in topics:
+        parts: list[AddPartitionsToTxnPartitionResult] = []
+        results.append(AddPartitionsToTxnTopicResult(name=topic.name, results_by_partition=parts))
+        for index in topic.partitions:
+            parts.append(
+                AddPartitionsToTxnPartitionResult(partition_index=index, partition_error_code=code(topic.name, index))
+            )
+            yield
+        yield
+    return results
