@@ -28,7 +28,6 @@ from walrusmq.protocol.errors import CoordinatorLoadInProgress, CoordinatorNotAv
 from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.backoff import Backoff
-from walrusmq.runtime.eager import enter_task
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.waits import Alarms, Deadlines, Deferred
 from walrusmq.segments.segment import OpenSegment
@@ -174,7 +173,6 @@ class Shards(Generic[S]):
         """Wait briefly if a key's shard is still loading, as it is right after it has moved here."""
         if not self.is_loading_key(key):
             return
-        await enter_task()
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(LOAD_WAIT_S):
                 while self.is_loading_key(key):

@@ -19,7 +19,6 @@ from walrusmq.protocol.messages.add_partitions_to_txn import (
     AddPartitionsToTxnTopicResult,
     AddPartitionsToTxnTransaction,
 )
-from walrusmq.runtime.eager import eager
 from walrusmq.runtime.time_slicer import Steps
 
 FIRST_VERSION_WITH_FENCED = 2
@@ -30,7 +29,6 @@ Code = Callable[[str, int], int]
 
 
 @handles(AddPartitionsToTxnRequest, needs=in_handler("WRITE on the transactional id and each topic, or CLUSTER_ACTION"))
-@eager
 async def add_partitions_to_txn(request: AddPartitionsToTxnRequest, context: Context) -> AddPartitionsToTxnResponse:
     """Add all partitions of a transaction, or none."""
     if context.api_version >= FIRST_VERSION_WITH_SEVERAL:

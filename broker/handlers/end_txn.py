@@ -10,14 +10,12 @@ from walrusmq.broker.server.handling import CLOSE_CONNECTION, handles
 from walrusmq.broker.transactions.transaction import Identity
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.end_txn import EndTxnRequest, EndTxnResponse
-from walrusmq.runtime.eager import eager
 
 FIRST_VERSION_WITH_FENCED = 2
 FIRST_VERSION_WITH_NEW_EPOCH = 5
 
 
 @handles(EndTxnRequest, needs=on_transactional_id(WRITE))
-@eager
 async def end_txn(request: EndTxnRequest, context: Context) -> EndTxnResponse | object:
     """Answer once the decision is stored, and normally once the markers are too."""
     key, producer = request.transactional_id, Identity(request.producer_id, request.producer_epoch)

@@ -37,7 +37,6 @@ from walrusmq.protocol.errors import (
     TransactionAbortable,
     TransactionalIdNotFound,
 )
-from walrusmq.runtime.eager import enter_task
 from walrusmq.runtime.fair_share import Shares
 from walrusmq.runtime.tasks import SharedWork, Tasks
 from walrusmq.runtime.time_slicer import Steps, batches
@@ -367,7 +366,6 @@ class TransactionCoordinator:
         try:
             return (await ask(partial(rule, None))).identity
         except NeedsProducerId:
-            await enter_task()
             return (await ask(partial(rule, await self._new_producer_id()))).identity
 
     async def _ask(

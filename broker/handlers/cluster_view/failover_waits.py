@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterable
 
 from walrusmq.broker.metadata.commands import RolloverReason, RolloverSegment
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
-from walrusmq.runtime.eager import enter_task
 from walrusmq.runtime.time_slicer import TimeSlicer
 
 MAX_WAIT_S = 0.8
@@ -69,7 +68,6 @@ class FailoverWaits:
     async def wait_for(self, partition: PartitionImage | None) -> None:
         """Like `wait`, for one partition or none."""
         if partition is not None and self._needs_leader(partition):
-            await enter_task()
             await self.wait([partition])
 
     def _follow(self, index: int, command: object, result: object) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import copy
 import errno
 from collections.abc import AsyncIterator
@@ -104,31 +103,6 @@ async def test_records_and_offsets_are_committed_or_aborted_together(tmp_path: P
         assert await log_of(wire) == await log_of(wire, 1) == [b"1", "commit", b"2", "abort"]
         assert producer.epoch == (0 if protocol == 1 else 2)
         assert node.services.transactions().counts == {"committed": 1, "aborted": 1}
-
-
-@pytest.mark.parametrize("cause", ["load", "failover", "producer id"])
-async def test_a_commit_can_wait_with_a_timeout_although_it_starts_without_a_task(tmp_path, monkeypatch, cause):
-    monkeypatch.setattr(rules, "MAX_EPOCH", 0)
-    async with node_with_topic(tmp_path) as (node, wire):
-        producer, coordinator, waits = await started(wire), node.services.transactions(), []
-        assert await producer.write("t", b"a") == 0
-
-        async def wait(*_):
-            async with asyncio.timeout(PATIENCE_S):
-                await asyncio.sleep(0)
-            waits.append(cause)
-            return 7
-
-        if cause == "load":
-            monkeypatch.setattr(coordinator.shards, "is_loading_key", lambda _: not waits)
-            monkeypatch.setattr(coordinator.shards._one_loaded, "wait", wait)
-        elif cause == "failover":
-            monkeypatch.setattr(node.services.failovers, "_needs_leader", lambda _: True)
-            monkeypatch.setattr(node.services.failovers, "wait", wait)
-        else:
-            monkeypatch.setattr(coordinator, "_new_producer_id", wait)
-        assert await producer.commit() == 0
-        assert waits
 
 
 @both_protocols
