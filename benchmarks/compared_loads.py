@@ -13,13 +13,15 @@ from confluent_kafka import Producer
 from benchmarks.figures import ACKS_ALL, MB, Measure
 from benchmarks.one_in_flight import repeat
 from benchmarks.process import Meter
-from benchmarks.requests import VALUE_BYTES, produce_one
+from benchmarks.requests import VALUE_BYTES, produce_one, produce_to_each
 from benchmarks.target import PATIENCE_S, Target
 from benchmarks.throughput import Figure, consume, produce
 
 TURN_S = 1.0
 #: With its defaults, librdkafka pauses for a second whenever its queue is full.
 EAGER = {"fetch.queue.backoff.ms": 1}
+#: So many records fill a small batch, and the Java client has so many batches in flight.
+SMALL_BATCH_RECORDS, IN_FLIGHT = 148, 5
 
 PER_GB = ("broker_cpu_s_per_gb",)
 PER_REQUEST = ("requests_per_s", "broker_cpu_us_per_request")
@@ -78,6 +80,15 @@ def _produce(bulk: Bulk, *, tls: bool = False) -> Measure:
     return measure
 
 
+def _raw_small_batches(target: Target, scale: float) -> Figure:
+    with _used_topic(target) as (leader, topic):
+        request = produce_to_each(topic, [0], ACKS_ALL, SMALL_BATCH_RECORDS)
+        figure = repeat(leader, [request], IN_FLIGHT, TURN_S * scale)
+    cpu_us = figure["broker_cpu_us_per_request"]
+    assert cpu_us is not None
+    return {"broker_cpu_s_per_gb": cpu_us * 1000 / (SMALL_BATCH_RECORDS * VALUE_BYTES)}
+
+
 def _consume(*, tls: bool = False) -> Measure:
     def measure(target: Target, scale: float) -> Figure:
         with target.topic() as topic:
@@ -123,6 +134,7 @@ SAME_DURABILITY = (
     Load("32 connections", _requests(32, 4), PER_REQUEST),
     Load("produce large batches", _produce(LARGE), PER_GB),
     Load("produce small batches", _produce(SMALL), PER_GB),
+    Load("produce small batches, raw client", _raw_small_batches, PER_GB),
     Load("consume", _consume(), PER_GB),
     Load("TLS, produce large batches", _produce(LARGE, tls=True), PER_GB),
     Load("TLS, produce small batches", _produce(SMALL, tls=True), PER_GB),
@@ -132,5 +144,6 @@ SAME_DURABILITY = (
 THREE_COPIES = (
     Load("three copies, large batches", _produce(LARGE), PER_GB),
     Load("three copies, small batches", _produce(SMALL), PER_GB),
+    Load("three copies, small batches, raw client", _raw_small_batches, PER_GB),
     Load("three copies, 32 connections", _requests(32, 1), PER_REQUEST),
 )

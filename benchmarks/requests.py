@@ -41,10 +41,10 @@ def produce_one(topic: str, partition: int, acks: int) -> Request:
     return produce_to_each(topic, [partition], acks)
 
 
-def produce_to_each(topic: str, partitions: Iterable[int], acks: int) -> Request:
-    """The same with such a batch for each partition. Only the first one's error code is looked at."""
-    record = Record(0, int(time.time() * 1000), None, bytes(VALUE_BYTES))
-    data = [PartitionProduceData(index=partition, records=encode_batch([record])) for partition in partitions]
+def produce_to_each(topic: str, partitions: Iterable[int], acks: int, record_count: int = 1) -> Request:
+    """The same with a batch of such records for each partition. Only the first one's error code is looked at."""
+    records = [Record(offset, int(time.time() * 1000), None, bytes(VALUE_BYTES)) for offset in range(record_count)]
+    data = [PartitionProduceData(index=partition, records=encode_batch(records)) for partition in partitions]
     topic_data = [TopicProduceData(name=topic, partition_data=data)]
     body = ProduceRequest(acks=acks, timeout_ms=30_000, topic_data=topic_data)
     return Request(encode_request(body, PRODUCE_VERSION, 1, CLIENT_ID), PRODUCE_ERROR_AT + len(topic.encode()))
