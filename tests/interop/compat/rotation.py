@@ -40,6 +40,8 @@ MAX_PAUSE_S = 1.0
 PATIENCE_S = 90.0
 #: kcat reads its input in blocks of 1 KB.
 LINE_BYTES = 64
+#: On learning of a new leader, this consumer fetches there although its fetch at the former one may be under way.
+FETCHES_TWICE = "@platformatic/kafka"
 
 
 def _pipe(client: Client) -> Client:
@@ -87,7 +89,7 @@ class Trial:
                 try:
                     generation = await self._rotate(admin)
                     feeding.cancel()
-                    await self._finish(producer, generation)
+                    await self._finish(admin, producer, generation)
                 finally:
                     feeding.cancel()
                     reading.cancel()
@@ -106,7 +108,7 @@ class Trial:
         self.longest_pause_s = max(later - earlier for earlier, later in pairwise(self._arrivals_s))
         return generation
 
-    async def _finish(self, producer: asyncio.subprocess.Process, generation: float) -> None:
+    async def _finish(self, admin: Admin, producer: asyncio.subprocess.Process, generation: float) -> None:
         assert producer.stdin is not None
         producer.stdin.close()
         await self._until(lambda: producer.returncode == 0, "the producer's end")
@@ -114,7 +116,10 @@ class Trial:
         with suppress(Missing):  # a producer that has changed its node may have sent them out of order
             await self._until(lambda: len(self._seen) == self._sent, "all records", 10)
         require(len(self._seen) == self._sent, f"{self._sent - len(self._seen)} of {self._sent} records are lost")
-        require(self._seen.total() == self._sent, f"{self._seen.total() - self._sent} records came twice")
+        (stored,) = (await admin.find_offsets(self._topic)).values()
+        require(stored == self._sent, f"{stored} records are stored, and {self._sent} were sent")
+        repeated = self._seen.total() - self._sent
+        require(not repeated or self._client == FETCHES_TWICE, f"{repeated} records came twice")
         require(await self._generation() == generation, "the consumer has joined its group again")
 
     async def _catch_up(self) -> None:
