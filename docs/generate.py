@@ -57,8 +57,8 @@ def apis() -> str:
 
 
 def clients() -> str:
-    """A summary of the measured table of clients in tests/README.md."""
-    measured = (DOCS.parent / "tests" / "README.md").read_text().partition("<!-- measured: clients -->")[2]
+    """A summary of the measured table of clients in tests/interop/README.md."""
+    measured = (DOCS.parent / "tests/interop/README.md").read_text().partition("<!-- measured: clients -->")[2]
     lines = measured.partition("<!-- end -->")[0].strip().splitlines()
     (_, _, *features), _, *rows = ([cell.strip() for cell in line.strip("|").split("|")] for line in lines)
 

@@ -15,7 +15,9 @@ from walrusmq.broker.handlers.api_versions import FEATURES
 from walrusmq.protocol.vectors import read_vectors
 
 ROOT = Path(__file__).parents[2]
-PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md"), ROOT / "tests" / "README.md"])
+PAGES = sorted(
+    [*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md"), *ROOT.glob("tests/*.md"), *ROOT.glob("tests/*/*.md")]
+)
 
 
 def anchors(page: Path) -> set[str]:
@@ -54,7 +56,7 @@ def test_every_page_that_a_message_or_a_deployment_file_names_exists() -> None:
 
 
 def test_every_promise_names_its_test() -> None:
-    tables = (ROOT / "tests" / "README.md").read_text().split("| promise | checked by |\n| --- | --- |\n")[1:]
+    tables = (ROOT / "tests" / "promises.md").read_text().split("| promise | checked by |\n| --- | --- |\n")[1:]
     rows = [row for table in tables for row in table.partition("\n\n")[0].splitlines()]
     assert rows
     assert [row for row in rows if "| `tests/" not in row] == []

@@ -1,4 +1,4 @@
-"""Measures every cell of the client table in tests/README.md.
+"""Measures every cell of the client table in tests/interop/README.md.
 
 Each cell runs against one of four nodes: a single node, or one of a three-node cluster. Every client and every feature
 is tested on all four. Soak runs test every cell on every node.

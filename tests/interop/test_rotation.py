@@ -1,4 +1,4 @@
-"""Measures the column *rotation* of the client table in tests/README.md. Only a soak run judges pauses."""
+"""Measures the column *rotation* of the client table in tests/interop/README.md. Only a soak run judges pauses."""
 
 from __future__ import annotations
 

@@ -75,6 +75,6 @@ def test_a_planted_mistake_is_caught_by_the_expected_check(process: Executor, mi
 
 
 def test_the_page_names_every_mistake_and_its_check() -> None:
-    page = (Path(__file__).parents[1] / "README.md").read_text()
+    page = (Path(__file__).parent / "README.md").read_text()
     for mistake in MISTAKES:
         assert f"| {mistake.name} | {mistake.check} |" in page

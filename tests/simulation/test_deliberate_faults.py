@@ -69,7 +69,7 @@ def test_a_deliberate_fault_is_caught_by_the_expected_check(fault: Fault) -> Non
 
 
 def test_the_page_names_every_fault_and_its_check() -> None:
-    page = (Path(__file__).parents[1] / "README.md").read_text()
+    page = (Path(__file__).parent / "README.md").read_text()
     assert [f"| {fault.name} | {fault.check} |" for fault in FAULTS] == [
         line for line in page.partition("| fault |")[2].splitlines()[2:] if line.startswith("| ")
     ][: len(FAULTS)]

@@ -25,4 +25,4 @@ def test_a_plot_fails_only_with_its_planted_mistake(process, mistake):  # noqa: 
     assert process.submit(play_plot, mistake.plot).result() == ("", "")
     check, text = process.submit(play_plot, mistake.plot, mistake.edits).result()
     assert check == mistake.check, text
-    assert f"| {mistake.name} | {check} |" in (Path(__file__).parents[1] / "README.md").read_text()
+    assert f"| {mistake.name} | {check} |" in (Path(__file__).parent / "README.md").read_text()

@@ -1,4 +1,4 @@
-"""Measures the client table in tests/README.md: ``PYTHONPATH=tests python -m interop.compat.table``.
+"""Measures the client table in tests/interop/README.md: ``PYTHONPATH=tests python -m interop.compat.table``.
 
 Runs each client's program against the installed ``walrusmq`` (a cluster with ``--nodes N``) and prints the table. The
 exit status is 1 if any result is worse than the page says. ``--write`` updates the page. A client that can't run here
@@ -21,7 +21,7 @@ from interop.compat.rotation import COLUMN, PIPES, measure_rotation
 from interop.compat.scenarios import FEATURES
 from support.clusters import GATEWAY_ONLY, cluster
 
-PAGE = Path(__file__).parents[2] / "README.md"
+PAGE = Path(__file__).parents[1] / "README.md"
 COLUMNS = (*FEATURES, COLUMN)
 NOT_TRIED = "not tried"
 BLOCK = re.compile(r"(<!-- measured: (clients|remarks) -->\n).*?(<!-- end -->)", re.DOTALL)
