@@ -99,7 +99,7 @@ class NoteHandled(BaseMiddleware[Any, Any]):
         if exc_type is None or issubclass(exc_type, Exception):
             for record in self.msg if isinstance(self.msg, tuple) else [self.msg]:
                 if isinstance(driver := getattr(record, "consumer", None), ConsumerDriver):
-                    driver.note_handled(record, has_handler=self.context.get_local("handler_") is not None)
+                    driver.mark_handled(record, has_handler=self.context.get_local("handler_") is not None)
         return False
 
 
@@ -233,7 +233,7 @@ class ConsumerDriver:
             elif self._has_handler and (offset := self._consumer.position(where)) is not None:
                 self._consumer.seek(where, offset)  # the last record counts, though no next one was asked for
 
-    def note_handled(self, record: Any, *, has_handler: bool) -> None:
+    def mark_handled(self, record: Any, *, has_handler: bool) -> None:
         """Without a handler, the caller has only just got the record. The consumer tracks it from there."""
         self._unhandled[TopicPartition(record.topic, record.partition)].discard(record.offset)
         self._has_handler = has_handler

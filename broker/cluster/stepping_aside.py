@@ -96,7 +96,7 @@ class SteppingAside:
         is_relapse = self._parts.clock.monotonic() < self._returned_s + RELAPSE_S
         if not is_relapse:
             self._rests.reset()
-        self._rest_s = self._rests.take_s() if is_relapse else 0.0
+        self._rest_s = self._rests.advance_s() if is_relapse else 0.0
         logger.error(
             "this node steps aside, and other nodes take over its partitions and clients. It comes back by itself "
             "once the disk works. For now, %s",

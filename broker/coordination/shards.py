@@ -375,7 +375,7 @@ class Shards(Generic[S]):
                     self._snapshot_if_due(tenure)
                     return
             await self._slicer.run(shard.unload())
-            await asyncio.sleep(0 if tenure.is_over else backoff.take_s())
+            await asyncio.sleep(0 if tenure.is_over else backoff.advance_s())
             level = logging.ERROR
 
     async def _read_into(self, shard: S, tenure: _Tenure[S]) -> None:

@@ -136,7 +136,7 @@ class Upstream:
     def report(self, reason: str) -> None:
         """Count and log that requests got no answer."""
         self.failures += 1
-        more = self._lines.take(self._monotonic())
+        more = self._lines.admit(self._monotonic())
         if more is not None:
             logger.warning(
                 "can't forward clients' requests to the client port of node %d: %s%s", self.node_id, reason, more

@@ -20,7 +20,7 @@ from walrusmq.protocol.errors import (
     MalformedMessage,
 )
 from walrusmq.protocol.messages.consumer_protocol import ConsumerProtocolSubscription
-from walrusmq.runtime.fair_share import Shares
+from walrusmq.runtime.fair_share import FairBudget
 
 logger = logging.getLogger("walrusmq.groups")
 
@@ -112,7 +112,7 @@ def topics_of(metadata: bytes) -> list[str] | None:
     return topics
 
 
-class GroupsMemory(Shares):
+class GroupsMemory(FairBudget):
     """The memory used by groups, members and committed offsets, per client address.
 
     Stored state is counted at startup, and never refused.
@@ -142,7 +142,7 @@ class GroupsMemory(Shares):
         raise GroupMaxSizeReached(f"groups and offsets from {owner} hold {held_mb} MB, and there is no room for more")
 
     def give_back(self, owner: str, amount: int) -> None:
-        """As `Shares.give_back`. Re-enables the warning once enough memory is free."""
+        """As `FairBudget.give_back`. Re-enables the warning once enough memory is free."""
         super().give_back(owner, amount)
         if self.used < self.capacity // 4:
             self._has_warned = False
@@ -225,7 +225,7 @@ class PendingMembers:
             if own >= MAX_PENDING_MEMBERS - len(self._pending):
                 raise GroupMaxSizeReached(f"{own} members from {client_host} are about to join the group")
         self._memory.check(client_host, PENDING_BYTES + len(member_id))
-        self._memory.take(client_host, PENDING_BYTES + len(member_id))
+        self._memory.reserve(client_host, PENDING_BYTES + len(member_id))
         self._pending[member_id] = deadline_ms, client_host
 
     def remove(self, member_id: str) -> bool:
@@ -346,7 +346,7 @@ class Roster(Mapping[str, Member]):
         for member_id, member in self._members.items():
             self._memory.give_back(member.client_host, len(member.assignment))
             member.assignment = assignments.get(member_id, b"")
-            self._memory.take(member.client_host, len(member.assignment))
+            self._memory.reserve(member.client_host, len(member.assignment))
 
     def have_any_of(self, protocols: Iterable[str]) -> bool:
         """Whether all members support one of these."""
@@ -376,7 +376,7 @@ class Roster(Mapping[str, Member]):
         return max((member.rebalance_timeout_ms for member in self._members.values()), default=0)
 
     def _count(self, member: Member) -> None:
-        self._memory.take(member.client_host, bytes_of_member(member))
+        self._memory.reserve(member.client_host, bytes_of_member(member))
         self.protocol_counts.update({name for name, _ in member.protocols})
 
     def _uncount(self, member: Member) -> None:

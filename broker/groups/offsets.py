@@ -18,7 +18,7 @@ from walrusmq.protocol.messages.group_records import (
     SilentMembersValue,
 )
 from walrusmq.protocol.primitives import ZERO_UUID
-from walrusmq.runtime.fair_share import Shares
+from walrusmq.runtime.fair_share import FairBudget
 
 NO_EPOCH = -1
 NO_EXPIRY_MS = -1
@@ -57,7 +57,7 @@ class Offsets:
 
     __slots__ = ("_by_group", "_memory")
 
-    def __init__(self, memory: Shares) -> None:
+    def __init__(self, memory: FairBudget) -> None:
         self._memory = memory
         self._by_group: dict[str, dict[str, dict[int, CommittedOffset]]] = {}
 
@@ -92,7 +92,7 @@ class Offsets:
         if present is not None:
             self._memory.give_back(present.owner, bytes_of_offset(present))
         partitions[partition] = committed
-        self._memory.take(committed.owner, bytes_of_offset(committed))
+        self._memory.reserve(committed.owner, bytes_of_offset(committed))
 
     def remove(self, group_id: str, key: TopicPartition) -> None:
         """Apply a stored removal. A missing offset is ignored."""

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from walrusmq.broker.groups.offsets import CommittedOffset, TopicPartition, bytes_of_offset
-from walrusmq.runtime.fair_share import Shares
+from walrusmq.runtime.fair_share import FairBudget
 
 #: The memory that a pending offset needs beyond a committed one.
 PENDING_OFFSET_BYTES = 500
@@ -29,7 +29,7 @@ class PendingOffsets:
 
     __slots__ = ("_by_group", "_by_producer", "_memory")
 
-    def __init__(self, memory: Shares) -> None:
+    def __init__(self, memory: FairBudget) -> None:
         self._memory = memory
         self._by_group: dict[str, dict[TopicPartition, dict[int, _Pending]]] = {}
         """The innermost keys are producer ids, in the order of their records."""
@@ -53,7 +53,7 @@ class PendingOffsets:
             self._take_out(producer_id, group_id, key)
         self._by_group.setdefault(group_id, {}).setdefault(key, {})[producer_id] = _Pending(committed)
         self._by_producer.setdefault(producer_id, set()).add((group_id, key))
-        self._memory.take(committed.owner, bytes_of_pending(committed))
+        self._memory.reserve(committed.owner, bytes_of_pending(committed))
 
     def overtake(self, group_id: str, key: TopicPartition) -> None:
         """Apply a stored commit that is in no transaction."""

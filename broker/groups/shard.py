@@ -306,7 +306,7 @@ class GroupShard:
             return
         owner = _owner_of(committed)
         producer_id = NO_PRODUCER_ID if origin is None or origin.ticket is None else origin.ticket.producer_id
-        self.limits.memory.take(owner, growth_bytes)
+        self.limits.memory.reserve(owner, growth_bytes)
         self._reserved[owner] += growth_bytes
         self._commits_in_flight[group_id] += 1
 

@@ -141,7 +141,7 @@ class Rollovers:
         has_failed, stale_tries = False, 0
         while self._is_wanted(partition, segment_id):
             try:
-                async with self.slots.taken(urgency):
+                async with self.slots.hold(urgency):
                     if not self._is_wanted(partition, segment_id):
                         return
                     sealed = await seal(partition)
@@ -187,7 +187,7 @@ class Rollovers:
 
     def _report_failure(self, partition: Partition, error: KafkaError) -> None:
         """Report that a rollover can't be recorded now, so that producers aren't kept waiting."""
-        if (others := self._warnings.take(asyncio.get_running_loop().time())) is not None:
+        if (others := self._warnings.admit(asyncio.get_running_loop().time())) is not None:
             logger.warning(
                 "%s can't open its next segment, so it refuses records: the end of segment %d at offset %d couldn't "
                 "be recorded (%s); retrying every %d ms%s",

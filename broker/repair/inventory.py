@@ -236,7 +236,7 @@ class Inventory:
         if wait_s is None and not notes.unneeded_since_s and not notes.damage:
             del self._notes[name]
             return
-        wait_s = min(wait_s or notes.backoff.take_s(), LAST_RETRY_S)
+        wait_s = min(wait_s or notes.backoff.advance_s(), LAST_RETRY_S)
         notes.timer = asyncio.get_running_loop().call_later(wait_s, self._looks.add, name, USUAL)
 
     async def _put_in_order(self, name: SegmentName, notes: _Notes) -> float | None:

@@ -33,7 +33,7 @@ class ReadErrors:
 
     def found(self, path: str, reason: str) -> None:
         """A read of this file has failed. That may be said many times."""
-        if not self._mend(path, reason) and (more := self._lines.take(self._parts.clock.monotonic())) is not None:
+        if not self._mend(path, reason) and (more := self._lines.admit(self._parts.clock.monotonic())) is not None:
             logger.error("%s can't be read: %s. Check the disk%s", path, reason, more)
 
     def _mend(self, path: str, reason: str) -> bool:

@@ -259,7 +259,7 @@ class Reconciler:
             now_s = asyncio.get_running_loop().time()
             if now_s > self._failed_s + 2 * self._backoff.next_s:
                 self._backoff.reset()
-            self._failed_s, pause_s = now_s, self._backoff.take_s()
+            self._failed_s, pause_s = now_s, self._backoff.advance_s()
             # nodes that have just started or stopped refuse, and that passes
             level = logging.WARNING if pause_s >= 1 else logging.DEBUG
             logger.log(level, "%s; retrying in %.0f s", self.problem, pause_s)

@@ -140,12 +140,12 @@ class Failover:
                 changed, pause_s = self._changed, self._until_my_turn_s(key, partition, since_s)
                 if pause_s <= 0:
                     is_spare = self._place_in_line(key, partition) and urgency is not Urgency.COORDINATOR
-                    async with self._slots.taken(Urgency.SPARE if is_spare else urgency):
+                    async with self._slots.hold(Urgency.SPARE if is_spare else urgency):
                         problem = await self._try_closing(key, segment_id, since_s)
                     if problem and problem != reported and self._fenced(key, segment_id) is not None:
                         self._warn(key, problem)
                         reported = problem
-                    pause_s = backoff.take_s()
+                    pause_s = backoff.advance_s()
                 if self._fenced(key, segment_id) is not None:
                     await _wait(changed, pause_s)
         finally:
@@ -155,7 +155,7 @@ class Failover:
             logger.info("the failover is over after %.2f s (partitions closed here: %d)", took_s, self._closed)
 
     def _warn(self, key: PartitionKey, problem: str) -> None:
-        if self._warnings.take(self._parts.awake.monotonic()) is not None:
+        if self._warnings.admit(self._parts.awake.monotonic()) is not None:
             others = f" (partitions without a leader: {len(self._closing)})" if len(self._closing) > 1 else ""
             name = self._image.topics[key[0]].name
             logger.warning(

@@ -151,7 +151,7 @@ class MemberChanges:
                 await asyncio.wait(begun, timeout=0 if is_stalled else PATIENCE_S)
                 # Wait for a free slot before starting more. A partition that waits for a slot takes no records, and its
                 # priority wouldn't rise when a producer comes.
-                async with self._rollovers.slots.taken(Urgency.IDLE):
+                async with self._rollovers.slots.hold(Urgency.IDLE):
                     begun.clear()
 
     def _judge(self, partition: PartitionImage, config: LogConfig) -> tuple[Change | None, bool]:

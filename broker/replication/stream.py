@@ -275,7 +275,7 @@ class Stream:
 
     def _lose(self, follower: Follower, segments: list[ReplicatedSegment], why: str) -> None:
         lost = [segment.partition for segment in segments if segment.lose(follower.node_id)]
-        if lost and (others := self._warnings.take(self._loop.time())) is not None:
+        if lost and (others := self._warnings.admit(self._loop.time())) is not None:
             named = f"{lost[0]}{f' and {len(lost) - 1} more' if len(lost) > 1 else ''}"
             logger.warning("node %d no longer follows %s: %s%s", follower.node_id, named, why, others)
         for partition in lost:

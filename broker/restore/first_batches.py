@@ -25,7 +25,7 @@ from walrusmq.protocol.records.batch import RecordBatch, decode_batches, encode_
 from walrusmq.protocol.records.header import pack_place
 from walrusmq.protocol.records.legacy import LOG_OVERHEAD_BYTES
 from walrusmq.protocol.records.markers import NO_NUMBER, Marker, encode_marker, read_marker
-from walrusmq.runtime.fair_share import Shares
+from walrusmq.runtime.fair_share import FairBudget
 from walrusmq.runtime.time_slicer import batches
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ class StoredGroups:
     """What a coordinator would find in one partition of ``__consumer_offsets``."""
 
     def __init__(self) -> None:
-        memory = Shares(sys.maxsize)
+        memory = FairBudget(sys.maxsize)
         self.offsets = Offsets(memory)
         self.pending = PendingOffsets(memory)
         self._others: dict[bytes | None, StateRecord] = {}

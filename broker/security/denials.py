@@ -44,7 +44,7 @@ class Denials:
         key, now_s = hash((principal, host, operation, kind, name)), self._monotonic()
         if key in self._logged_at_s and now_s - self._logged_at_s[key] < REPEAT_S:
             return
-        more = self._lines.take(now_s)
+        more = self._lines.admit(now_s)
         if more is None:
             return
         if len(self._logged_at_s) >= MAX_REMEMBERED:

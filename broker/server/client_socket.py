@@ -123,11 +123,11 @@ class ClientSocket(asyncio.BufferedProtocol):
 
     def report(self, what: str) -> None:
         """Log that the client asked for something that isn't supported. The number of such lines is limited."""
-        more = self._closing_lines.take(self._clock.monotonic())
+        more = self._closing_lines.admit(self._clock.monotonic())
         if more is not None:
             logger.warning("refused a request from %s: %s%s", self.peer, what, more)
 
     def _log_close(self, level: int, done: str, why: str) -> None:
-        more = self._closing_lines.take(self._clock.monotonic())
+        more = self._closing_lines.admit(self._clock.monotonic())
         if more is not None:
             logger.log(level, "%s the connection from %s: %s%s", done, self.peer, why, more)

@@ -536,7 +536,7 @@ class HttpServer:
 
     def refused(self, peer: str, why: str) -> None:
         """Log a refusal, with rate limiting."""
-        more = self._refusal_lines.take(time.monotonic())
+        more = self._refusal_lines.admit(time.monotonic())
         if more is not None:
             logger.info("refused %s on the HTTP port: %s%s", peer, why, more)
 

@@ -130,7 +130,7 @@ class Listener:
 
     def _handshake_failed(self, peer: str, why: str) -> None:
         self.metrics.count_refusal("tls")
-        more = self._refusal_lines.take(self.clock.monotonic())
+        more = self._refusal_lines.admit(self.clock.monotonic())
         if more is not None:
             logger.warning("refused the connection from %s: %s%s", peer, why, more)
 
@@ -258,7 +258,7 @@ class Listener:
             self._turn_away(connection, reason, reported)
             return
         self.metrics.count_refusal(reason)
-        more = self._refusal_lines.take(self.clock.monotonic())
+        more = self._refusal_lines.admit(self.clock.monotonic())
         if more is not None:
             logger.warning(
                 "closed the idle connection from %s to make room for a new one: %s%s", idle.peer, reported, more
@@ -288,7 +288,7 @@ class Listener:
 
     def _turn_away(self, connection: Connection, reason: str, reported: str) -> None:
         self.metrics.count_refusal(reason)
-        more = self._refusal_lines.take(self.clock.monotonic())
+        more = self._refusal_lines.admit(self.clock.monotonic())
         if more is not None:
             logger.warning("refused the connection from %s: %s%s", connection.peer, reported, more)
         connection.abort()

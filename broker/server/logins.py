@@ -28,7 +28,7 @@ from walrusmq.protocol.errors import SaslAuthenticationFailed
 from walrusmq.protocol.scram import Credential, ScramMechanism
 from walrusmq.runtime.background import FairThreads
 from walrusmq.runtime.clock import perf_counter
-from walrusmq.runtime.fair_share import Shares
+from walrusmq.runtime.fair_share import FairBudget
 from walrusmq.runtime.log_budget import LogBudget
 
 if TYPE_CHECKING:
@@ -94,7 +94,7 @@ class Logins:
         self._users = users
         self.metrics = metrics
         self._thread = FairThreads("walrus-logins", 1)
-        self._queued = Shares(MAX_QUEUED)
+        self._queued = FairBudget(MAX_QUEUED)
         self._is_idle = asyncio.Event()
         self._keys: IssuerKeys | None = None
         self._waiting: dict[str, dict[LoginSession, None]] = {}
@@ -188,7 +188,7 @@ class Logins:
 
     def log(self, line: str) -> None:
         """Log a warning about a client that hasn't logged in. The number of such lines is limited."""
-        more = self._lines.take(perf_counter())
+        more = self._lines.admit(perf_counter())
         if more is not None:
             logger.warning("%s%s", line, more)
 
@@ -285,7 +285,7 @@ class Logins:
             if not outcome.done():
                 (outcome.set_exception if isinstance(result, BaseException) else outcome.set_result)(result)
 
-        self._queued.take(host, 1)
+        self._queued.reserve(host, 1)
         self._thread.run((hash(host), 0), lambda: None if outcome.done() else work(), done)
         return await outcome
 

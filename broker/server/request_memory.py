@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from mmap import mmap
 from typing import Protocol, TypeVar
 
-from walrusmq.runtime.fair_share import Shares
+from walrusmq.runtime.fair_share import FairBudget
 from walrusmq.runtime.system import system
 from walrusmq.runtime.time_slicer import Steps
 
@@ -112,7 +112,7 @@ class ShareUsedUp(Exception):
 class HeldElements:
     """The decoded elements of one long request. Each may be one byte on the wire, and hundreds in memory."""
 
-    def __init__(self, shares: Shares, host: str) -> None:
+    def __init__(self, shares: FairBudget, host: str) -> None:
         self._shares = shares
         self._host = host
         self.count = 0
@@ -129,7 +129,7 @@ class HeldElements:
             if not self._shares.has_room(self._host, ELEMENTS_PER_LOT):
                 held = self._shares.held_by(self._host)
                 raise ShareUsedUp(f"unanswered requests from its address already list {held} items: send fewer at once")
-            self._shares.take(self._host, ELEMENTS_PER_LOT)
+            self._shares.reserve(self._host, ELEMENTS_PER_LOT)
             self.count += ELEMENTS_PER_LOT
 
     def release(self) -> None:
@@ -158,7 +158,7 @@ class RequestMemory:
         #: Bytes of requests that wait for their turn, or are served in several turns.
         self.kept_bytes = 0
         self.pool = BufferPool()
-        self.elements = Shares(MAX_HELD_ELEMENTS)
+        self.elements = FairBudget(MAX_HELD_ELEMENTS)
         self._waiting: deque[Waiting] = deque()
 
     @property

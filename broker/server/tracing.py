@@ -122,7 +122,7 @@ class Tracer:
         self._listener.metrics.count_phases(trace.api, phases)
         total_s = now_s - trace.began_at
         own_s = total_s - phases["waiting"] if trace.api in WAIT_FOR_CLIENTS else total_s
-        if not 0 <= self._slow_ms <= own_s * 1000 or (more := self._lines.take(now_s)) is None:
+        if not 0 <= self._slow_ms <= own_s * 1000 or (more := self._lines.admit(now_s)) is None:
             return
         fields = {
             "api": trace.api,

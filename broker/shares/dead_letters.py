@@ -123,7 +123,7 @@ class DeadLetters:
         if self._authorizer is None:
             return True
         gainer = await node.slicer.run(would_gain_copies(self._authorizer, node.image.acls, group_id, source, target))
-        if gainer is not None and (more := self._lines.take(node.clock.monotonic())) is not None:
+        if gainer is not None and (more := self._lines.admit(node.clock.monotonic())) is not None:
             logger.warning(
                 "the dead letters of %r get no copy: %r may configure that group and read %s, but may not read %s%s",
                 group_id, gainer, target, source, more,

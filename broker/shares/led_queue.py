@@ -207,7 +207,7 @@ class LedQueue:
         self._warn(f"{what}: {error}")
 
     def _warn(self, text: str) -> None:
-        more = self._parts.lines.take(self._monotonic())
+        more = self._parts.lines.admit(self._monotonic())
         if more is not None:
             logger.warning("%s %s%s", self, text, more)
 

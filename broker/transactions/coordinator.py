@@ -37,7 +37,7 @@ from walrusmq.protocol.errors import (
     TransactionAbortable,
     TransactionalIdNotFound,
 )
-from walrusmq.runtime.fair_share import Shares
+from walrusmq.runtime.fair_share import FairBudget
 from walrusmq.runtime.tasks import SharedWork, Tasks
 from walrusmq.runtime.time_slicer import Steps, batches
 from walrusmq.runtime.waits import Deadlines, Deferred
@@ -86,7 +86,7 @@ class TransactionCoordinator:
         self._tasks = Tasks(logger)
         self._evictions = SharedWork()
         self._warn_from_ms: dict[str, int] = {}
-        self.memory = Shares(settings.max_transactions_bytes)
+        self.memory = FairBudget(settings.max_transactions_bytes)
         self.counts: Counter[str] = Counter()
         """The transactions that were ``committed``, ``aborted`` or ``timed_out`` since startup."""
         topic = StateTopic(

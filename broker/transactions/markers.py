@@ -235,7 +235,7 @@ class Markers:
     def _pause(self, sending: Sending, key: Key) -> None:
         sending.failed.add(key)
         if sending.timer is None and not (sending.is_cancelled or self._is_stopped):
-            sending.timer = asyncio.get_running_loop().call_later(sending.backoff.take_s(), self._resend, sending)
+            sending.timer = asyncio.get_running_loop().call_later(sending.backoff.advance_s(), self._resend, sending)
             self._paused[sending] = None
 
     def _resend(self, sending: Sending) -> None:

@@ -23,7 +23,7 @@ from walrusmq.broker.transactions.transaction import (
     transaction_record,
 )
 from walrusmq.protocol.errors import ConcurrentTransactions, KafkaError, PolicyViolation
-from walrusmq.runtime.fair_share import Shares
+from walrusmq.runtime.fair_share import FairBudget
 from walrusmq.runtime.time_slicer import Steps
 
 logger = logging.getLogger("walrusmq.transactions")
@@ -95,7 +95,9 @@ class _Entry:
 class TransactionShard:
     """``counts`` gets the transactions that are decided here: ``committed``, ``aborted`` and ``timed_out``."""
 
-    def __init__(self, index: int, memory: Shares, max_record_bytes: int, counts: Counter[str], now_ms: int) -> None:
+    def __init__(
+        self, index: int, memory: FairBudget, max_record_bytes: int, counts: Counter[str], now_ms: int
+    ) -> None:
         self.index = index
         self.effects: deque[Effect] = deque()
         self.open_by_producer: dict[int, str] = {}
@@ -350,7 +352,7 @@ class TransactionShard:
         entry.host, entry.charged = host, charged
         for owner, size_bytes in zip((host, _open_at(host)), entry.charged, strict=True):
             if size_bytes:
-                self._memory.take(owner, size_bytes)
+                self._memory.reserve(owner, size_bytes)
 
     def _tidy(self, key: str, entry: _Entry) -> None:
         if entry.stored is None and not entry.is_writing and not entry.waiting:

@@ -185,7 +185,7 @@ class Acceptor:
         self._log_refusal(connection.peer_address, why)
 
     def _log_refusal(self, peer_address: str, why: str) -> None:
-        more = self._refusal_lines.take(self.now_ms() / 1000)
+        more = self._refusal_lines.admit(self.now_ms() / 1000)
         if more is not None:
             logger.warning("closed a connection to internal.listen from %s: %s%s", peer_address, why, more)
 

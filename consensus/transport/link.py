@@ -147,7 +147,7 @@ class Link:
             except Exception:
                 logger.exception("the %s connection to node %d failed", self.purpose.name.lower(), self.node_id)
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(min(self._backoff.take_s(), max_wait_ms / 1000)):
+                async with asyncio.timeout(min(self._backoff.advance_s(), max_wait_ms / 1000)):
                     await self._wake.wait()
 
     def _forget_claim(self) -> None:

@@ -10,7 +10,7 @@ from dataclasses import replace
 from threading import Lock
 
 from walrusmq.runtime.files import Buffer, Files
-from walrusmq.runtime.watched_files import note_failed_append, unwatched
+from walrusmq.runtime.watched_files import record_failed_append, unwatched
 from walrusmq.segments.log.abort_files import write_aborts
 from walrusmq.segments.log.checkpoint import RecoveryPoint, write_checkpoint
 from walrusmq.segments.log.handles import LogFile, OpenFile
@@ -158,7 +158,7 @@ class OpenLog:
             if self._pwrite(handle.fd, batch, self.position) != len(batch):
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         except OSError as error:
-            note_failed_append(self._files, self.file.path, error)
+            record_failed_append(self._files, self.file.path, error)
             self.undo_write()
             raise
         recent = self.recent

@@ -32,7 +32,7 @@ def test_the_shortcut_for_keyed_records_fills_the_same_batches(chance, partition
             if number == 5:
                 each.place("t", b"id", partitions)
             elif number % 20 == 0 and each.ready:
-                each.put_back(each.take(next(iter(each.ready))))
+                each.put_back(each.pop_batch(next(iter(each.ready))))
     assert short.size_bytes == usual.size_bytes
     for one, other in zip(places[usual], places[short], strict=True):
         assert (one.done(), one.index, one.batch.records) == (other.done(), other.index, other.batch.records)

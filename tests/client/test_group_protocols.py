@@ -10,7 +10,7 @@ from support.foreign_broker import foreign_broker
 from support.waiting import until
 
 from walrusmq.client import Admin, ConnectError, Consumer, Producer, subscription
-from walrusmq.client.member import DEFAULT_ASSIGNORS, Member
+from walrusmq.client.member import DEFAULT_ASSIGNORS, Membership
 from walrusmq.client.reconciliation import Reconciliation
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.api_versions import FinalizedFeatureKey
@@ -79,12 +79,12 @@ async def test_the_classic_protocol_is_used_if_the_broker_lacks_or_refuses_the_n
 
 
 def test_a_partition_is_reported_from_its_assignment_until_its_release() -> None:
-    member = Member("g", DEFAULT_ASSIGNORS, instance_id=None, session_timeout_ms=1, rebalance_timeout_ms=1)
+    member = Membership("g", DEFAULT_ASSIGNORS, instance_id=None, session_timeout_ms=1, rebalance_timeout_ms=1)
     reconciliation = Reconciliation(member, None, 1)
 
     def assign(*numbers: int) -> None:
         assignment = Assignment(topic_partitions=[TopicPartitions(topic_id=ID, partitions=list(numbers))])
-        assert reconciliation.take(ConsumerGroupHeartbeatResponse(member_epoch=2, assignment=assignment))
+        assert reconciliation.handle_response(ConsumerGroupHeartbeatResponse(member_epoch=2, assignment=assignment))
 
     def reported() -> set[int]:
         return {number for each in reconciliation.request().topic_partitions for number in each.partitions}

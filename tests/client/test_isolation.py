@@ -27,7 +27,7 @@ def log_of(story: str, first: int = 0) -> bytes:
 def position_with(log: bytes, aborted: list[tuple[str, int]], start: int = 0) -> Position:
     position = Position(TopicPartition("t", 0), NO_TOPIC_ID, start, 0)
     listed = [AbortedTransaction(producer_id=ord(letter), first_offset=offset) for letter, offset in aborted]
-    position.take(memoryview(log), listed)
+    position.buffer_batches(memoryview(log), listed)
     return position
 
 

@@ -9,10 +9,10 @@ from walrusmq.runtime.backoff import Backoff, doubling_pauses_s
 
 def test_pauses_double_up_to_the_longest_and_can_be_reset() -> None:
     backoff = Backoff(1, 10)
-    seen = [(backoff.is_at_longest, backoff.take_s()) for _ in range(6)]
+    seen = [(backoff.is_at_longest, backoff.advance_s()) for _ in range(6)]
     assert seen == [(False, 1), (False, 2), (False, 4), (False, 8), (True, 10), (True, 10)]
     backoff.reset()
-    assert (backoff.is_at_longest, backoff.take_s()) == (False, 1)
+    assert (backoff.is_at_longest, backoff.advance_s()) == (False, 1)
 
 
 async def test_sleeping_uses_up_a_pause() -> None:
@@ -23,7 +23,7 @@ async def test_sleeping_uses_up_a_pause() -> None:
 
 def test_jitter_spreads_pauses_over_the_upper_half_of_the_range() -> None:
     backoff = Backoff(100, 100, Random(1).random)
-    pauses = [backoff.take_s() for _ in range(1000)]
+    pauses = [backoff.advance_s() for _ in range(1000)]
     assert 50 <= min(pauses) < 55
     assert 95 < max(pauses) <= 100
 

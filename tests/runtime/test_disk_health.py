@@ -13,7 +13,7 @@ from support.crash_disk import CrashDisk
 from support.sick_disk import HANGS, SYNCS, WRITES, sick
 from support.waiting import PATIENCE_S, until
 
-from walrusmq.runtime.disk_health import LOOK_S, MAX_UNREADABLE_FILES, DiskHealth
+from walrusmq.runtime.disk_health import CHECK_S, MAX_UNREADABLE_FILES, DiskHealth
 from walrusmq.runtime.whole_files import read_file, write_durably
 
 TIMEOUT_LOOKS = 8
@@ -26,15 +26,15 @@ def disk(tmp_path: Path) -> CrashDisk:
 
 @pytest.fixture
 async def health(disk: CrashDisk, tmp_path: Path) -> AsyncIterator[DiskHealth]:
-    health = DiskHealth(disk, str(tmp_path), (), lambda: TIMEOUT_LOOKS * LOOK_S)
+    health = DiskHealth(disk, str(tmp_path), (), lambda: TIMEOUT_LOOKS * CHECK_S)
     yield health
     await health.stop()
 
 
-async def look_until_healthy(health: DiskHealth) -> None:
+async def check_until_healthy(health: DiskHealth) -> None:
     async with asyncio.timeout(PATIENCE_S):
         while health.fault is not None:
-            health.look()
+            health.check()
             await asyncio.sleep(0.001)
 
 
@@ -43,13 +43,13 @@ async def test_a_call_hangs_after_the_timeout_and_until_it_returns(disk: CrashDi
         syncing = asyncio.create_task(asyncio.to_thread(health.files.sync_folder, health.folder))
         await until(lambda: health.files.under_way)
         for _ in range(TIMEOUT_LOOKS):
-            health.look()
+            health.check()
         assert health.fault is None
         for _ in range(100):
-            health.look()
+            health.check()
             assert health.problem.endswith(f"is sick: fsync of {health.folder} has taken more than 2 s")
     await syncing
-    await look_until_healthy(health)
+    await check_until_healthy(health)
     assert not disk.listdir(health.folder)
 
 
@@ -64,10 +64,10 @@ async def test_a_failed_write_makes_it_sick_unless_a_limit_was_the_reason(
         with pytest.raises(OSError, match=str(error)):
             write_durably(health.files, f"{health.folder}/file", b"data")
         for _ in range(20):  # the probes fail too
-            health.look()
+            health.check()
             assert (health.fault is not None) == is_sick
             await asyncio.sleep(0.001)
-    await look_until_healthy(health)
+    await check_until_healthy(health)
 
 
 async def test_read_errors_are_damage_until_many_files_have_them(disk: CrashDisk, health: DiskHealth) -> None:
@@ -80,6 +80,6 @@ async def test_read_errors_are_damage_until_many_files_have_them(disk: CrashDisk
             write_durably(health.files, path, b"data")
             with suppress(OSError):
                 read_file(health.files, path)
-            health.look()
+            health.check()
     assert f"pread of {paths[-1]} has failed" in health.problem
     assert set(reported) == set(paths[:-1])

@@ -11,10 +11,10 @@ async def test_the_lowest_rank_goes_first_and_cancelled_waiters_lose_no_slot():
     slots, order = RankedSlots(1), []
 
     async def work(name, rank):
-        async with slots.taken(rank):
+        async with slots.hold(rank):
             order.append(name)
 
-    async with slots.taken(9):
+    async with slots.hold(9):
         ranks = {"late": 2, "gone": 0, "chosen and gone": 0, "first": 1, "second": 1}
         tasks = {name: asyncio.create_task(work(name, rank)) for name, rank in ranks.items()}
         await asyncio.sleep(0)

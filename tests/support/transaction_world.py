@@ -20,7 +20,7 @@ from walrusmq.broker.transactions.shard import Request, TransactionShard
 from walrusmq.broker.transactions.transaction import MAX_EPOCH, NOBODY, TRANSACTION_RECORDS, Identity, Transaction
 from walrusmq.protocol.errors import ConcurrentTransactions, CoordinatorNotAvailable, KafkaError, NotCoordinator
 from walrusmq.protocol.records.markers import NO_NUMBER, Marker, is_later
-from walrusmq.runtime.fair_share import Shares
+from walrusmq.runtime.fair_share import FairBudget
 from walrusmq.runtime.time_slicer import run_to_end
 
 IDS = ("a", "b")
@@ -65,7 +65,7 @@ class World:
         self.chance = random.Random(seed)
         self.now_ms = 0
         self.counts: Counter[str] = Counter()
-        self.memory = Shares(1 << 30)
+        self.memory = FairBudget(1 << 30)
         self.attempts: list[Attempt] = []
         self.producer_ids = itertools.count(10)
         self.holders: dict[Identity, object] = {}

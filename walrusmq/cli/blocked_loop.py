@@ -30,8 +30,8 @@ def _watch(disk: DiskHealth, hang_up: Callable[[], None], loop_thread: int) -> N
     seen, blocked_s, is_reported = 0, 0.0, False
     while True:
         time.sleep(PAUSE_S)
-        if disk.look_count != seen or not disk.is_watching:
-            seen, blocked_s, is_reported = disk.look_count, 0.0, False
+        if disk.check_count != seen or not disk.is_watching:
+            seen, blocked_s, is_reported = disk.check_count, 0.0, False
         elif (blocked_s := blocked_s + PAUSE_S) >= disk.timeout_s():
             hang_up()  # first, since the log may be on the same disk
             if not is_reported:

@@ -30,7 +30,7 @@ from walrusmq.cli.terminal import say
 from walrusmq.runtime.address import Address
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.process import collect_garbage_quickly, skip_slow_imports
-from walrusmq.runtime.signals import stop_this_process, take_stop_signals
+from walrusmq.runtime.signals import capture_stop_signals, stop_this_process
 from walrusmq.runtime.streams import run_server
 from walrusmq.runtime.system import system
 
@@ -181,7 +181,7 @@ def _stop_at_signals(extra_s: float) -> None:
     task = asyncio.current_task()
     assert task is not None
 
-    next_signal = take_stop_signals()
+    next_signal = capture_stop_signals()
 
     def wait() -> None:
         next_signal()
@@ -214,7 +214,7 @@ class _UnhandledErrors:
         error = context.get("exception")
         if not (isinstance(error, OSError) and error.errno in NO_RESOURCES and "socket" in context):
             loop.default_exception_handler(context)
-        elif (more := self._lines.take(loop.time())) is not None:
+        elif (more := self._lines.admit(loop.time())) is not None:
             logger.error("can't accept connections at the moment: %s (see ulimit -n)%s", error.strerror, more)
 
 

@@ -331,7 +331,7 @@ class Accumulator:
             self.identity = None
         queue.identity = None
 
-    def take(self, queue: PartitionQueue) -> Batch:
+    def pop_batch(self, queue: PartitionQueue) -> Batch:
         """Take the next batch of a ready queue, to send it."""
         self._end_run()
         del self.ready[queue]
@@ -402,7 +402,7 @@ class Accumulator:
             each.clear()
         self._reserved_bytes = self.allowance_bytes = 0
 
-    def take_unreported(self) -> BaseException | None:
+    def pop_unreported(self) -> BaseException | None:
         """The first failure since the last call that the user hasn't looked at."""
         losses, self.losses = self.losses, Losses()
         return losses.first_error()

@@ -156,7 +156,7 @@ class Cluster:
     async def _learn_nodes(self) -> None:
         """A cluster without live nodes is no reason to fail yet: the client may be here to find out why."""
         try:
-            self._take(await self.ask(MetadataRequest(topics=[])))
+            self._apply_metadata(await self.ask(MetadataRequest(topics=[])))
         except ConnectError as error:
             if error.reason != ConnectError.LOST or self.login is not None:
                 raise
@@ -342,7 +342,7 @@ class Cluster:
         backoff = RequestBackoff(self.request_timeout_s)
         while True:
             response: MetadataResponse = await self.ask(request)
-            if self._take(response):
+            if self._apply_metadata(response):
                 return response
             why = "the broker knows no live node: the cluster is starting, or has lost its majority"
             if response.error_code == ErrorCode.REBOOTSTRAP_REQUIRED:
@@ -352,11 +352,11 @@ class Cluster:
                 why = str(BrokerError(response.error_code, "describing the cluster"))
             await backoff.wait("asking for metadata", ConnectError(ConnectError.OTHER, "", why))
 
-    def _take(self, response: MetadataResponse) -> bool:
+    def _apply_metadata(self, response: MetadataResponse) -> bool:
         """Apply a response, unless it says nothing about the cluster."""
         if response.error_code or not response.brokers:
             return False
-        self.metadata.take(response)
+        self.metadata.apply(response)
         self._name_first_connection()
         return True
 

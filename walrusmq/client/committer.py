@@ -13,7 +13,7 @@ from walrusmq.client.committed import FIRST_VERSION_WITH_IDS, Commit, fetch_some
 from walrusmq.client.connection import SILENCE_S
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, check
 from walrusmq.client.fetcher import Fetcher
-from walrusmq.client.member import JOIN_AGAIN, Member
+from walrusmq.client.member import JOIN_AGAIN, Membership
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.positions import IN_DOUBT, Position
 from walrusmq.protocol.error_codes import ErrorCode
@@ -38,7 +38,7 @@ def may_pass(error: ClientError) -> bool:
 class Committer:
     """Sends one commit at a time, so that a retry can't overtake a later one."""
 
-    def __init__(self, cluster: Cluster, member: Member, fetcher: Fetcher) -> None:
+    def __init__(self, cluster: Cluster, member: Membership, fetcher: Fetcher) -> None:
         self._cluster = cluster
         self._member = member
         self._fetcher = fetcher

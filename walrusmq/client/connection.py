@@ -384,7 +384,7 @@ class Connection(asyncio.BufferedProtocol):
         self._has_warned = False
         try:
             for frame in self._frames.frames(nbytes):
-                self._take(frame)
+                self._handle_frame(frame)
         except MalformedMessage as error:
             self.close(self._not_kafka(str(error)))
 
@@ -392,7 +392,7 @@ class Connection(asyncio.BufferedProtocol):
         why = "the broker closed the connection" if exc is None else f"the connection was lost: {exc}"
         self.close(ConnectError(ConnectError.LOST, self.address, why))
 
-    def _take(self, frame: memoryview) -> None:
+    def _handle_frame(self, frame: memoryview) -> None:
         if not self._unanswered:
             raise MalformedMessage("an unexpected response")
         request = self._unanswered[0]  # if the response is malformed, it fails with the connection

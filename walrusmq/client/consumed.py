@@ -19,7 +19,7 @@ from walrusmq.client.positions import IN_DOUBT, Position
 
 if TYPE_CHECKING:  # a program that only produces needn't load them
     from walrusmq.client.committer import Committer
-    from walrusmq.client.member import Member
+    from walrusmq.client.member import Membership
     from walrusmq.client.reader import Reader
 
 CHECK_S = 0.5
@@ -50,7 +50,7 @@ class GroupOffsets(NamedTuple):
 class Consumed:
     """While it is entered, the group takes no partition away whose records the transaction covers."""
 
-    def __init__(self, member: Member, reader: Reader, committer: Committer) -> None:
+    def __init__(self, member: Membership, reader: Reader, committer: Committer) -> None:
         self._member = member
         self._reader = reader
         self._committer = committer
@@ -74,11 +74,11 @@ class Consumed:
             raise ValueError("process() reads ahead, so its records can't be part of a transaction: use batches()")
         self._is_over, self._is_entered, self._reader.is_in_transaction = False, True, True
 
-    async def take_offsets(self) -> None:
+    async def capture_offsets(self) -> None:
         """The transaction covers what has been returned up to now. Raises TransactionAborted."""
-        await self._run(self._take_offsets())
+        await self._run(self._capture_offsets())
 
-    async def _take_offsets(self) -> None:
+    async def _capture_offsets(self) -> None:
         self._check()
         for position in self._reader.fetcher.positions.values():
             offset = position.next_offset

@@ -23,7 +23,7 @@ from walrusmq.client.group import Group, GroupSettings
 from walrusmq.client.isolation import IsolationLevel, isolation_of
 from walrusmq.client.listeners import Listener, Listeners
 from walrusmq.client.login import TokenProvider
-from walrusmq.client.member import DEFAULT_ASSIGNORS, DEFAULT_SESSION_TIMEOUT_MS, Member
+from walrusmq.client.member import DEFAULT_ASSIGNORS, DEFAULT_SESSION_TIMEOUT_MS, Membership
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
 from walrusmq.client.offsets import EARLIEST, LATEST, Moment, find_offsets, timestamp_of
 from walrusmq.client.positions import USER, Position
@@ -143,14 +143,14 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         )
         self._reader: Reader | None = None
         self._group: Group | None = None
-        self._member: Member | None = None
+        self._member: Membership | None = None
         self._watching: asyncio.Task[None] | None = None
         self._closing = asyncio.Lock()
         self._uses_transactions = False
         if group is not None:
             if not topics and pattern is None:
                 raise ValueError("a consumer in a group needs at least one topic, or a pattern")
-            self._member = Member(
+            self._member = Membership(
                 group,
                 DEFAULT_ASSIGNORS if protocol == CONSUMER else assignors,
                 instance_id=group_instance_id,

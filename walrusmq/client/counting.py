@@ -143,5 +143,5 @@ async def fetch_once(
     check(data.error_code, what)
     position = Position(where, NO_TOPIC_ID, offset, 0)
     if data.records:
-        position.take(data.records, data.aborted_transactions or ())
+        position.buffer_batches(data.records, data.aborted_transactions or ())
     return position

@@ -111,7 +111,7 @@ class Deserializers:
             presented = []
             raise
         finally:
-            position.take_back(len(records) - len(presented))
+            position.put_back(len(records) - len(presented))
         return presented
 
     def of_one(self, record: Record[Any, Any]) -> Record[Any, Any]:

@@ -124,7 +124,7 @@ class FetchSession:
             forgotten_topics_data=forgotten,
         )
 
-    def take(self, response: FetchResponse) -> Iterator[tuple[Position, PartitionData | None]]:
+    def handle_response(self, response: FetchResponse) -> Iterator[tuple[Position, PartitionData | None]]:
         """The results for partitions that are still fetched at the same offset. None means: no news, and no error."""
         results: dict[Position | None, PartitionData | None] = dict.fromkeys(self._sent)
         if response.error_code:

@@ -38,7 +38,7 @@ log = logging.getLogger("walrusmq.client")
 
 
 class Fetcher:
-    """Fetches for all positions. The reader waits for `change`, and calls `look_at` after each read or seek."""
+    """Fetches for all positions. The reader waits for `change`, and calls `recheck` after each read or seek."""
 
     def __init__(
         self, cluster: Cluster, reset_to: int | None, isolation: int, unreachable_timeout_s: float | None
@@ -70,7 +70,7 @@ class Fetcher:
     def add(self, position: Position) -> None:
         """Start fetching a partition."""
         self.positions[position.where] = position
-        self.look_at(position)
+        self.recheck(position)
 
     def has(self, position: Position) -> bool:
         """Whether a position is still being fetched. One that was removed never comes back."""
@@ -79,12 +79,12 @@ class Fetcher:
     def hold(self, position: Position, who: str) -> None:
         """Pause a partition."""
         position.holds.add(who)
-        self.look_at(position)
+        self.recheck(position)
 
     def release(self, position: Position, who: str) -> None:
         """Resume a partition."""
         position.holds.discard(who)
-        self.look_at(position)
+        self.recheck(position)
 
     def remove(self, where: TopicPartition) -> None:
         """Stop fetching a partition."""
@@ -105,9 +105,9 @@ class Fetcher:
     def moved(self, position: Position) -> None:
         """Fetch from where a position is now."""
         self.outages.end(position)
-        self.look_at(position)
+        self.recheck(position)
 
-    def look_at(self, position: Position) -> None:
+    def recheck(self, position: Position) -> None:
         """Recheck what a changed position needs, and move it to the back of the queue."""
         self._buffered_bytes -= self.readable.pop(position, 0)
         if position.is_readable:
@@ -289,7 +289,7 @@ class Fetcher:
         for position in gone:
             if is_all and position.is_awaited:
                 problem = BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"reading {position}", "it was deleted")
-                self.outages.note(position, problem)
+                self.outages.record(position, problem)
             else:
                 self.outages.end(position)
 
@@ -303,14 +303,14 @@ class Fetcher:
             elif not position.is_awaited:
                 self.outages.end(position)
                 self._back_off(position)
-            elif self.outages.note(position, problem) > QUICK_RETRIES_S:
+            elif self.outages.record(position, problem) > QUICK_RETRIES_S:
                 self._back_off(position)
-            self.look_at(position)
+            self.recheck(position)
 
     def _back_off(self, position: Position) -> None:
         if is_frozen(self._loop):
             position.error = cannot_wait(f"{position} can't be read at the moment")
-            self.look_at(position)
+            self.recheck(position)
             return
         if not self._backing_off:
             self._loop.call_later(BACKOFF_S, self._retry)
@@ -356,14 +356,14 @@ class Fetcher:
             self._give_up(node_id, error)
             return
         response = answer.result()
-        for position, data in session.take(response):
+        for position, data in session.handle_response(response):
             if data is not None and data.error_code:
                 self._refused(position, data, response)
                 continue
             self.outages.end(position)
             if data is not None and data.records:
-                position.take(data.records, data.aborted_transactions or ())
-                self.look_at(position)
+                position.buffer_batches(data.records, data.aborted_transactions or ())
+                self.recheck(position)
         self._soon()
 
     def _refused(self, position: Position, data: PartitionData, response: FetchResponse) -> None:
@@ -375,7 +375,7 @@ class Fetcher:
                 position.reset(self._reset_to)
             else:  # moving on now would commit records that are still in progress
                 self._back_off(position)
-            self.look_at(position)
+            self.recheck(position)
             return
         if not metadata.follow(*where, data.current_leader, response.node_endpoints):
             metadata.lose_leader(*where)

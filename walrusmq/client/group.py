@@ -15,7 +15,7 @@ from walrusmq.client.committer import Committer, may_pass
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, the_one
 from walrusmq.client.frozen_clock import ADVICE, cannot_wait, is_frozen
 from walrusmq.client.listeners import Listener, Listeners, Partitions
-from walrusmq.client.member import Member
+from walrusmq.client.member import Membership
 from walrusmq.client.positions import GROUP
 from walrusmq.client.reader import Reader
 from walrusmq.client.reconciliation import AUTO, CLASSIC, Reconciliation
@@ -58,7 +58,7 @@ class Group:
     def __init__(
         self,
         cluster: Cluster,
-        member: Member,
+        member: Membership,
         reader: Reader,
         listeners: Listeners,
         settings: GroupSettings,
@@ -135,13 +135,13 @@ class Group:
         self._reader.is_rebalancing = True
         self._must_join.set()
 
-    def _note(self, job: str, error: ClientError) -> None:
+    def _record_or_raise(self, job: str, error: ClientError) -> None:
         """Raise an error that retries can't mend. A login that worked once may work again."""
         if not may_pass(error) and not (self._has_joined and isinstance(error, ConnectError)):
             raise error
         if job not in self._outages:
             log.warning("group %s: %s; trying again", self.member.group, error)
-        self._outages.note(job, error)
+        self._outages.record(job, error)
         if is_frozen(asyncio.get_running_loop()):
             raise cannot_wait(error)
 
@@ -152,7 +152,7 @@ class Group:
                 await self._join()
             except ClientError as error:
                 self.member.is_joining = False
-                self._note(JOINING, error)
+                self._record_or_raise(JOINING, error)
                 await asyncio.sleep(RETRY_S)
                 continue
             self._has_joined, self._reader.is_rebalancing = True, self._must_join.is_set()
@@ -219,7 +219,7 @@ class Group:
                 return
             if is_frozen(asyncio.get_running_loop()):
                 raise cannot_wait(f"group {member.group} is rebalancing")
-            pause_s = backoff.take_s()
+            pause_s = backoff.advance_s()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(pause_s):
                     await (self._must_join.wait() if member.generation >= 0 else asyncio.sleep(pause_s))
@@ -234,7 +234,7 @@ class Group:
         for where, position in fetcher.positions.items():
             if position.is_orphan != (where in orphans):
                 position.is_orphan = where in orphans
-                fetcher.look_at(position)
+                fetcher.recheck(position)
         await self._begin(new)
         reconciliation.release()
 
@@ -282,7 +282,7 @@ class Group:
                 )
             finally:
                 member.is_joining = False
-            if reconciliation.take(response):
+            if reconciliation.handle_response(response):
                 self._join_again()
             if reconciliation.interval_ms < min(interval_ms, 1000 * self._heartbeat_interval_s):
                 self._interval_changed.set()
@@ -297,12 +297,12 @@ class Group:
             member.is_joining, member.topics = True, topics.subscription.topics
             response = await self._ask(member.join_request())
             member.is_joining = False
-            if not member.take_join(response):
+            if not member.handle_join(response):
                 continue
             await self._cluster.refresh(names := member.topics | member.topics_of_all())
             self._must_join.clear()
             topics.follow(names)
-            partitions = member.take_sync(await self._ask(member.sync_request(topics.counts)))
+            partitions = member.handle_sync(await self._ask(member.sync_request(topics.counts)))
             if partitions is None:
                 continue
             gone = member.owned - partitions
@@ -347,7 +347,7 @@ class Group:
                 return
             self._has_joined = True  # the producer that can end that transaction may start only after this consumer
             reader.fetcher.notify()
-            self._outages.note(JOINING, pending[min(pending)])
+            self._outages.record(JOINING, pending[min(pending)])
             await asyncio.sleep(RETRY_S)
 
     async def _revoke(self, partitions: Partitions) -> None:
@@ -400,7 +400,7 @@ class Group:
                     committed_at = loop.time()
                     await self.committer.commit_automatically(retries=False)
             except ClientError as error:
-                self._note(HEARTBEATS, error)
+                self._record_or_raise(HEARTBEATS, error)
 
     async def _wait_for_next_beat(self) -> None:
         """In the new protocol, the coordinator may ask for an earlier one."""

@@ -54,7 +54,7 @@ class StickyUserData:
     generation: int = field(Int32, "1+", default=NO_GENERATION)
 
 
-class Member:
+class Membership:
     """A consumer's identity in its group, and the partitions that it owns."""
 
     def __init__(
@@ -115,7 +115,7 @@ class Member:
         """Whether our own join may have ended this generation while another request was in flight."""
         return self.generation >= 0 and (self.is_joining or generation != self.generation)
 
-    def take_join(self, response: JoinGroupResponse) -> bool:
+    def handle_join(self, response: JoinGroupResponse) -> bool:
         """Whether the join succeeded. If not, rejoin. Raises BrokerError."""
         if response.error_code == ErrorCode.MEMBER_ID_REQUIRED:
             self.member_id = response.member_id
@@ -150,7 +150,7 @@ class Member:
             assignments=assignments,
         )
 
-    def take_sync(self, response: SyncGroupResponse) -> frozenset[TopicPartition] | None:
+    def handle_sync(self, response: SyncGroupResponse) -> frozenset[TopicPartition] | None:
         """This member's new partitions, or None if it must rejoin. Raises BrokerError."""
         if not self._accepts(response.error_code, "getting partitions"):
             return None

@@ -77,7 +77,7 @@ class Metadata:
         self.nodes: dict[int, Node] = {}
         self.topics: dict[str, Topic] = {}
 
-    def take(self, response: MetadataResponse) -> None:
+    def apply(self, response: MetadataResponse) -> None:
         """Apply a response. Topics that it reports an error for are forgotten."""
         self.cluster_id = response.cluster_id
         self.controller_id = response.controller_id

@@ -37,7 +37,7 @@ class Outages:
     def __contains__(self, what: object) -> bool:
         return what in self._outages
 
-    def note(self, what: object, problem: ClientError) -> float:
+    def record(self, what: object, problem: ClientError) -> float:
         """Record a failure. Returns for how many seconds there has been no success."""
         now = self._loop.time()
         outage = self._outages.setdefault(what, Outage(now, problem))

@@ -218,7 +218,7 @@ class Position:
         start = self.uncommitted.start
         return start is not None and self.last_handed >= start
 
-    def take_back(self, count: int) -> None:
+    def put_back(self, count: int) -> None:
         """Put the last records back, so that they are returned again."""
         self.at -= count
         self.hand -= count
@@ -290,7 +290,7 @@ class Position:
         """Whether part of the current batch is left, so that no fetch is needed."""
         return self._chunks is not None and not self.holds
 
-    def take(self, data: memoryview, aborted: Iterable[AbortedTransaction]) -> None:
+    def buffer_batches(self, data: memoryview, aborted: Iterable[AbortedTransaction]) -> None:
         """Buffer whole batches as a leader sent them, with its list of aborts. The last one may be truncated."""
         assert self.fetched is not None
         at, aborts = 0, None

@@ -173,7 +173,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
                 await sender.stop(Closed("the producer is closed"))
             finally:
                 await self._cluster.close()
-        error = self._accumulator.take_unreported()
+        error = self._accumulator.pop_unreported()
         self._watch.end("the producer is closed")
         if error is not None and self._transactions is None:
             raise error
@@ -368,7 +368,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         sender = self._own_sender()
         if sender.failure is None:
             await sender.drain()
-        if (error := self._accumulator.take_unreported() or sender.failure) is not None:
+        if (error := self._accumulator.pop_unreported() or sender.failure) is not None:
             raise error
 
     @asynccontextmanager

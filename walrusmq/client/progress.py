@@ -76,7 +76,7 @@ class HandedRecords:
         """One of the records that `Position.begin` has marked is handled."""
         position.finish(offset)
         if not position.is_in_progress:
-            self._fetcher.look_at(position)
+            self._fetcher.recheck(position)
             self.advanced.set()
 
     def _finish_last(self) -> None:
@@ -85,7 +85,7 @@ class HandedRecords:
             position.hand = 0
             if not position.is_amid_batch:
                 self.position = None
-                self._fetcher.look_at(position)
+                self._fetcher.recheck(position)
         self.advanced.set()
 
     def _take_over(self) -> None:
@@ -111,7 +111,7 @@ class HandedRecords:
                 if has_failed and holder in position.claims:
                     self.rewind(position)
                 position.claims.pop(holder, None)
-                self._fetcher.look_at(position)
+                self._fetcher.recheck(position)
 
     def give_back(self, holder: Holder) -> None:
         """The records handed out last to ``holder`` never reached it. They come next."""
@@ -123,7 +123,7 @@ class HandedRecords:
         """Go back to the first record that is in progress."""
         if position.is_in_progress:
             position.move(position.finished)
-            self._fetcher.look_at(position)
+            self._fetcher.recheck(position)
             self.advanced.set()
 
     def watch(self, iterator: T, holder: Holder | None) -> T:

@@ -74,7 +74,7 @@ class Reader:
                     return None
                 progress.begin(position)
                 has_records = self._unpack(position)
-                fetcher.look_at(position)
+                fetcher.recheck(position)
                 return position if has_records else None
         await fetcher.change()
         return None
@@ -85,7 +85,7 @@ class Reader:
             position.unpack()
         finally:
             if not (has_records := position.at < len(position.unpacked)):
-                self.fetcher.look_at(position)
+                self.fetcher.recheck(position)
         return has_records
 
     async def each(self) -> AsyncIterator[Record]:

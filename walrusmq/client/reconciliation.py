@@ -11,7 +11,7 @@ from typing import Any
 from uuid import uuid4
 
 from walrusmq.client.errors import BrokerError
-from walrusmq.client.member import DEFAULT_ASSIGNORS, DEFAULT_SESSION_TIMEOUT_MS, LOST, NO_GENERATION, Member
+from walrusmq.client.member import DEFAULT_ASSIGNORS, DEFAULT_SESSION_TIMEOUT_MS, LOST, NO_GENERATION, Membership
 from walrusmq.client.metadata import Topic, TopicPartition
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.consumer_group_heartbeat import (
@@ -55,7 +55,7 @@ def choose_protocol(asked: str, assignors: Sequence[str], session_timeout_ms: in
 class Reconciliation:
     """What a member should have, and what it holds. Its epoch is the member's ``generation``."""
 
-    def __init__(self, member: Member, assignor: str | None, release_ms: int) -> None:
+    def __init__(self, member: Membership, assignor: str | None, release_ms: int) -> None:
         """``release_ms`` is the longest that the member may take to give a partition up."""
         self.target: frozenset[Assigned] = frozenset()
         self.held: dict[Assigned, TopicPartition] = {}
@@ -84,7 +84,7 @@ class Reconciliation:
             topic_partitions=[*topics.values()],
         )
 
-    def take(self, response: ConsumerGroupHeartbeatResponse) -> bool:
+    def handle_response(self, response: ConsumerGroupHeartbeatResponse) -> bool:
         """Whether a response leaves the member with something to do. Raises BrokerError."""
         member, before = self._member, self.target
         if response.error_code in FENCED:

@@ -162,7 +162,7 @@ class Routes:
                 continue
             del self.jobs.problems[job]
 
-    def note_hang_up(self, connection: Connection, request_bytes: int) -> None:
+    def record_hang_up(self, connection: Connection, request_bytes: int) -> None:
         """A node has hung up instead of answering. That is also what it does if a request is too large."""
         if request_bytes > SMALL_REQUEST_BYTES:
             self._hung_up.add(connection.address)
@@ -272,7 +272,7 @@ class Routes:
         accumulator, waiting = self._accumulator, queues.waiting
         for queue in [] if problem.is_retriable else queues.partitions:
             while queue in accumulator.ready:
-                accumulator.fail(accumulator.take(queue), problem)
+                accumulator.fail(accumulator.pop_batch(queue), problem)
         if waiting is not None:
             waited_s = self._loop.time() - (waiting.deadline - accumulator.timeout_s)
             is_missing = problem.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and waited_s > CREATION_TIMEOUT_S

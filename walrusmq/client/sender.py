@@ -193,7 +193,7 @@ class Sender:
         for queue, connection in blocked:
             self._park(queue, connection)
         for queue, connection in sendable:
-            batch = self._accumulator.take(queue)
+            batch = self._accumulator.pop_batch(queue)
             if batch.deadline <= now:
                 self._fail(batch, batch.problem or self._too_late(f"the leader of {queue} didn't take the records"))
             else:
@@ -242,7 +242,7 @@ class Sender:
         for queue, job in lacking:
             problem, is_final = self._routes.problem(job, queue.topic)
             while queue.batches and (is_final or queue.batches[0].deadline <= now):
-                batch = self._accumulator.take(queue)
+                batch = self._accumulator.pop_batch(queue)
                 self._fail(batch, problem or batch.problem or self._too_late(f"{queue} had no leader"))
             if queue.batches:
                 next_deadline = min(next_deadline, queue.batches[0].deadline)
@@ -309,7 +309,7 @@ class Sender:
         error = answer.exception()
         if isinstance(error, ClientError):
             if isinstance(error, ConnectError) and error.reason == ConnectError.LOST:
-                self._routes.note_hang_up(connection, self._request_bytes(batches))
+                self._routes.record_hang_up(connection, self._request_bytes(batches))
             for batch in batches:
                 batch.may_be_stored = True
                 self._retry(batch, error)

@@ -139,7 +139,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
             await self._member.check_broker()
             await self._join()
             self._fetcher = fetcher = ShareFetcher(
-                self._cluster, self._member, self._note_failures, self._configs.limit, self._unreachable_timeout_s
+                self._cluster, self._member, self._record_failures, self._configs.limit, self._unreachable_timeout_s
             )
             self._beating = watched(self._member.run(fetcher.outages, fetcher.notify), "consumer", fetcher.end)
             await fetcher.open()
@@ -230,7 +230,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
     ) -> list[ShareRecord[K, V]]:
         fetcher = self._running()
         records: list[ShareRecord[K, V]] = []
-        while not records and (taken := await fetcher.take(min(max_records, MAX_RECORDS), timeout_s, idle_s)):
+        while not records and (taken := await fetcher.next_records(min(max_records, MAX_RECORDS), timeout_s, idle_s)):
             if self._deserializers.is_loading:
                 await self._load_schemas(fetcher, taken)
             for record, hold in taken:
@@ -293,7 +293,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         await self._open().flush()
         self._raise_failures()
 
-    def _note_failures(self, acknowledgements: list[Acknowledgement], error: ClientError) -> None:
+    def _record_failures(self, acknowledgements: list[Acknowledgement], error: ClientError) -> None:
         failures = [
             FailedAcknowledgement(
                 *hold.where, hold.offset, "release" if answer is Answer.PUT_BACK else answer.name.lower(), error

@@ -147,7 +147,7 @@ class ShareFetcher:
                 await asyncio.wait([self._spawn(self._fetch(link, new, 1, MAX_WAIT_S))])
         self._check()
 
-    async def take(
+    async def next_records(
         self,
         max_records: int,
         timeout_s: float = math.inf,
@@ -270,7 +270,7 @@ class ShareFetcher:
         self._troubled.add(assigned)
         if _may_pass(problem):
             if self.failure is None:
-                self.outages.note(assigned, problem)
+                self.outages.record(assigned, problem)
         elif self._error is None:
             self._error = problem
 
@@ -341,10 +341,10 @@ class ShareFetcher:
                 what = f"the session of share group {self._member.group} with node {link.node_id}"
                 raise BrokerError(response.error_code, what, response.error_message)
         except ClientError as error:
-            session.take_failure(sent, error)
+            session.handle_failure(sent, error)
             self._drop(link, error)
             raise
-        return response, session.take(response, sent, sent_at, perf_counter())
+        return response, session.handle_response(response, sent, sent_at, perf_counter())
 
     def _drop(self, link: Link, why: ClientError) -> None:
         if self._links.get(link.node_id) is link:

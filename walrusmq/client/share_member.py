@@ -78,7 +78,7 @@ class ShareMember:
             except ClientError as error:
                 if not error.is_retriable:
                     raise
-                outages.note(HEARTBEATS, error)
+                outages.record(HEARTBEATS, error)
                 pause_s = RETRY_S
                 continue
             outages.end(HEARTBEATS)

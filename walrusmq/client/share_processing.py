@@ -174,9 +174,9 @@ class Worker:
         fetcher, changes, due = self._fetcher, self._changes, self._due
         if due is not None:
             await fetcher.flush()
-            jobs, self._due = await fetcher.take(1, 0, only=due), None
+            jobs, self._due = await fetcher.next_records(1, 0, only=due), None
         else:
-            jobs = await fetcher.take(room, idle_s=idle_s, is_wanted=lambda: self._changes == changes)
+            jobs = await fetcher.next_records(room, idle_s=idle_s, is_wanted=lambda: self._changes == changes)
         if jobs:
             self._admit(jobs)
             await asyncio.sleep(0)  # quick handlers finish, so that the next fetch carries their answers

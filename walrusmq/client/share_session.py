@@ -110,7 +110,7 @@ class ShareSession:
         """The connection is gone, and all locks with it."""
         self._lose(list(self.holds.values()), why)
         while self.has_unsent:
-            self._take_unsent()
+            self._pop_unsent()
 
     def _lose(self, holds: list[Hold], why: ClientError) -> None:
         for hold in holds:
@@ -146,7 +146,7 @@ class ShareSession:
         if self.holds.get((hold.assigned, hold.offset)) is hold:
             del self.holds[hold.assigned, hold.offset]
 
-    def _take_unsent(self) -> Sent:
+    def _pop_unsent(self) -> Sent:
         """The acknowledgements for the next request. Those whose locks are known to be gone fail here."""
         sent: Sent = {assigned: halves.popleft() for assigned, halves in self._suspects.items()}
         searched = set(sent)
@@ -173,7 +173,7 @@ class ShareSession:
         can_carry = not self._suspects and all(
             each.answer is not None and each.assigned in wanted for each in self._queued
         )
-        sent = self._take_unsent() if can_carry else {}
+        sent = self._pop_unsent() if can_carry else {}
         topics = [
             share_fetch.FetchTopic(
                 topic_id=topic_id,
@@ -210,7 +210,7 @@ class ShareSession:
 
     def acknowledge_request(self) -> tuple[ShareAcknowledgeRequest, Sent]:
         """A request with the acknowledgements that are next."""
-        sent = self._take_unsent()
+        sent = self._pop_unsent()
         request = self.close_request()
         request.share_session_epoch = self.epoch
         request.is_renew_ack = any(each.answer is Answer.RENEW for own in sent.values() for each in own)
@@ -228,11 +228,11 @@ class ShareSession:
         """A request that ends the session."""
         return ShareAcknowledgeRequest(group_id=self._group, member_id=self.member_id, share_session_epoch=CLOSE)
 
-    def take_failure(self, sent: Sent, why: ClientError) -> None:
+    def handle_failure(self, sent: Sent, why: ClientError) -> None:
         """A request has failed as a whole."""
         self._fail([each for own in sent.values() for each in own], why)
 
-    def take(self, response: Any, sent: Sent, sent_at: float, now: float) -> dict[Assigned, Any]:
+    def handle_response(self, response: Any, sent: Sent, sent_at: float, now: float) -> dict[Assigned, Any]:
         """Apply a response without an error of its own to the acknowledgements. Returns its partitions."""
         self.epoch = self.epoch % MAX_EPOCH + 1
         if response.acquisition_lock_timeout_ms > 0:

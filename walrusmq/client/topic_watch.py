@@ -50,7 +50,7 @@ class TopicWatch:
         matching = subscription.topics - subscription.names
         await self._cluster.refresh(self.counts.keys() | matching | {where.topic for where in positions})
         for position in filter(self._fetcher.is_outdated, positions.values()):
-            self._fetcher.look_at(position)
+            self._fetcher.recheck(position)
         has_matched, self._has_matched = self._has_matched, False
         if (self._count() or has_matched) and self.on_change is not None:
             self.on_change()

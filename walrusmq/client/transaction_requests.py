@@ -97,9 +97,9 @@ class TransactionRequests:
         has_second = all(connection.offers(*each) for each in SECOND_PROTOCOL.items())
         is_second = has_second and connection.features.get(FEATURE, 0) >= SECOND_LEVEL
         self.versions = SECOND_PROTOCOL if is_second else FIRST_PROTOCOL
-        self._take_identity(response)
+        self._adopt_identity(response)
 
-    def _take_identity(self, response: Any) -> None:
+    def _adopt_identity(self, response: Any) -> None:
         self.identity = ProducerIdentity(response.producer_id, response.producer_epoch, TRANSACTIONAL)
 
     @bounded
@@ -152,7 +152,7 @@ class TransactionRequests:
         request = EndTxnRequest(**self._producer(), committed=True)
         response, _ = await self._ask("committing with", request, _code, timeout_s)
         if not self.names_partitions:
-            self._take_identity(response)
+            self._adopt_identity(response)
 
     async def abort(self, timeout_s: float) -> None:
         """Abort, and get a new epoch, so that no late request can reach the next transaction. Raises Fenced."""
@@ -169,7 +169,7 @@ class TransactionRequests:
                 raise
             return False
         if not self.names_partitions:
-            self._take_identity(response)
+            self._adopt_identity(response)
         return True
 
     def _producer(self) -> dict[str, Any]:

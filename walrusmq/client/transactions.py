@@ -236,7 +236,7 @@ class Transactions:
 
     async def _prepare(self, transaction: Transaction) -> None:
         for each in transaction.consumed:
-            await each.take_offsets()
+            await each.capture_offsets()
         await self.drain()
         for each in transaction.consumed:
             await self._send_consumed(transaction, each)
@@ -381,7 +381,7 @@ class Transactions:
                 transaction.outcome = Outcome.ABORTED
             return problem
         finally:
-            self._accumulator.take_unreported()  # the transaction reports for its records
+            self._accumulator.pop_unreported()  # the transaction reports for its records
         if self.requests.identity is not self._identity:
             self._accumulator.identity = self._identity = self.requests.identity
         self.current = None

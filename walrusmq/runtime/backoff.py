@@ -27,14 +27,14 @@ class Backoff:
         """Whether the pauses have stopped growing."""
         return self.next_s >= self._longest_s
 
-    def take_s(self) -> float:
+    def advance_s(self) -> float:
         """Return the next pause, for a caller that sets its own timer. The one after it is twice as long."""
         pause_s, self.next_s = self.next_s, min(2 * self.next_s, self._longest_s)
         return pause_s if self._random is None else pause_s * (0.5 + self._random() / 2)
 
     async def sleep(self) -> None:
         """Sleep for the next pause."""
-        await asyncio.sleep(self.take_s())
+        await asyncio.sleep(self.advance_s())
 
     def reset(self) -> None:
         """Begin again with the first pause, as after a success."""
@@ -44,4 +44,4 @@ class Backoff:
 def doubling_pauses_s(first_s: float, longest_s: float, count: int) -> tuple[float, ...]:
     """The first pauses of a `Backoff`, for a caller that gives up after the last."""
     backoff = Backoff(first_s, longest_s)
-    return tuple(backoff.take_s() for _ in range(count))
+    return tuple(backoff.advance_s() for _ in range(count))

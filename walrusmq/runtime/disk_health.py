@@ -25,7 +25,7 @@ from walrusmq.runtime.whole_files import UNFINISHED, write_exactly
 
 logger = logging.getLogger("walrusmq.disk")
 
-LOOK_S = 0.25
+CHECK_S = 0.25
 QUIET_S = 1.0
 """How long nothing may have failed or hung before a sick disk is probed."""
 MAX_UNREADABLE_FILES = 5
@@ -56,15 +56,15 @@ class DiskHealth:
         self.on_unreadable: Callable[[str, str], None] = lambda path, reason: None
         self.is_log_failing: Callable[[], bool] = lambda: False
         """Whether the metadata log can't be stored, even if only for want of space."""
-        self.look_count = 0
+        self.check_count = 0
         self.timeout_s = timeout_s
         self._probed = [folder, *(os.path.join(folder, name) for name in inner)]
         self._thread = Background("walrus-probe")
         self._probing: asyncio.Future[DiskFault | None] | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._space = DiskSpace(0, 0)
-        self._last_fault_look = 0
-        self._probe_look = 0
+        self._last_fault_check = 0
+        self._probe_check = 0
         self._unreadable: dict[str, int] = {}
         """The files with recent read errors, and the look that found the last one."""
 
@@ -82,13 +82,13 @@ class DiskHealth:
     def slow_call(self) -> Call | None:
         """The oldest call, if it was already under way at the last look."""
         oldest = next(iter(self.files.under_way.copy().values()), None)
-        return oldest if oldest is not None and oldest.looks else None
+        return oldest if oldest is not None and oldest.checks else None
 
     @property
     def is_stalled(self) -> bool:
         """Whether a call hangs, or is about to count as hanging. Reports then do without calls of their own."""
         call = self.slow_call
-        return call is not None and call.looks * LOOK_S > min(QUIET_S, self.timeout_s())
+        return call is not None and call.checks * CHECK_S > min(QUIET_S, self.timeout_s())
 
     def space(self) -> DiskSpace:
         """The disk's space for reports: the last one known while the disk is stalled or fails."""
@@ -98,12 +98,12 @@ class DiskHealth:
         return self._space
 
     def start(self) -> None:
-        """Look at the disk every `LOOK_S`."""
+        """Look at the disk every `CHECK_S`."""
         self.space()
-        self._look_later()
+        self._schedule_check()
 
-    def _look_later(self) -> None:
-        self._timer = asyncio.get_running_loop().call_later(in_step(LOOK_S), self._look_and_go_on)
+    def _schedule_check(self) -> None:
+        self._timer = asyncio.get_running_loop().call_later(in_step(CHECK_S), self._check_and_reschedule)
 
     async def stop(self) -> None:
         """Stop looking, and wait for the probe."""
@@ -111,33 +111,33 @@ class DiskHealth:
             self._timer.cancel()
         await self._thread.stop()
 
-    def _look_and_go_on(self) -> None:
-        self._look_later()
-        self.look()
+    def _check_and_reschedule(self) -> None:
+        self._schedule_check()
+        self.check()
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Judge what has happened since the last look."""
-        self.look_count += 1
-        hung, failed, probed = self._hung_call(), self._failed_call(), self._take_probe()
+        self.check_count += 1
+        hung, failed, probed = self._hung_call(), self._failed_call(), self._pop_probe_result()
         fault = hung or failed or probed
         if fault is None and self.is_log_failing():
             fault = DiskFault("pwrite", LOG_FAILS)
         if fault is not None:
-            self._last_fault_look = self.look_count
+            self._last_fault_check = self.check_count
             self._set(self.fault or fault)
         elif self.fault is not None and self._probing is None:
-            if self._probe_look > self._last_fault_look:
+            if self._probe_check > self._last_fault_check:
                 self._set(None)
-            elif (self.look_count - self._last_fault_look) * LOOK_S >= QUIET_S:
+            elif (self.check_count - self._last_fault_check) * CHECK_S >= QUIET_S:
                 self._begin_probe()
 
     async def examine(self) -> None:
         """Probe the disk, and wait until ``fault`` has the verdict. An idle node makes no calls that could fail."""
         if self.fault is None and self.is_watching:
             probing = self._begin_probe()
-            await asyncio.wait([probing], timeout=self.timeout_s() + 3 * LOOK_S)
+            await asyncio.wait([probing], timeout=self.timeout_s() + 3 * CHECK_S)
             if probing.done() and probing.result() is not None:
-                self.look()
+                self.check()
 
     def _set(self, fault: DiskFault | None) -> None:
         if fault != self.fault:
@@ -151,9 +151,9 @@ class DiskHealth:
 
     def _hung_call(self) -> DiskFault | None:
         for each in self.files.under_way.copy().values():
-            each.looks += 1
+            each.checks += 1
         call, timeout_s = self.slow_call, self.timeout_s()
-        if call is None or (call.looks - 1) * LOOK_S < timeout_s:
+        if call is None or (call.checks - 1) * CHECK_S < timeout_s:
             return None
         return DiskFault(call.name, f"{call.name} of {call.path} has taken more than {timeout_s:g} s")
 
@@ -166,29 +166,29 @@ class DiskHealth:
                 fault = fault or DiskFault(name, text)
                 continue
             unreadable[path] = reason
-            if self._note_unreadable(path) >= MAX_UNREADABLE_FILES:
+            if self._record_unreadable(path) >= MAX_UNREADABLE_FILES:
                 self._unreadable.clear()
                 fault = fault or DiskFault(name, f"{text}, as have reads of {MAX_UNREADABLE_FILES - 1} other files")
         for path, reason in unreadable.items() if not (fault or self.fault) else ():
             self.on_unreadable(path, reason)
         return fault
 
-    def _note_unreadable(self, path: str) -> int:
+    def _record_unreadable(self, path: str) -> int:
         """Returns the number of files with recent read errors. A new one has the disk probed."""
-        since = self.look_count - UNREADABLE_S / LOOK_S
+        since = self.check_count - UNREADABLE_S / CHECK_S
         self._unreadable = {each: look for each, look in self._unreadable.items() if look > since}
         if path not in self._unreadable and self.fault is None:
             self._begin_probe()
-        self._unreadable[path] = self.look_count
+        self._unreadable[path] = self.check_count
         return len(self._unreadable)
 
     def _begin_probe(self) -> asyncio.Future[DiskFault | None]:
         if self._probing is None:
-            self._probe_look = self.look_count
+            self._probe_check = self.check_count
             self._probing = self._thread.run(self._probe)
         return self._probing
 
-    def _take_probe(self) -> DiskFault | None:
+    def _pop_probe_result(self) -> DiskFault | None:
         if self._probing is None or not self._probing.done():
             return None
         probing, self._probing = self._probing, None

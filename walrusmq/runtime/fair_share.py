@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 
-class Shares:
+class FairBudget:
     """Tracks each owner's share of a resource, in bytes or any other unit.
 
     An owner may take more while it holds less than what is free. So the first to take all it can gets half of the
@@ -26,7 +26,7 @@ class Shares:
         """Whether an owner may take this much more."""
         return self.held_by(owner) + more <= self.capacity - self.used - more
 
-    def take(self, owner: str, amount: int) -> None:
+    def reserve(self, owner: str, amount: int) -> None:
         """Add to an owner's share, even if there is no room."""
         self.used += amount
         self._held[owner] = self._held.get(owner, 0) + amount

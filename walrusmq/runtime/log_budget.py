@@ -14,7 +14,7 @@ class LogBudget:
         self._lines = 0
         self._left_out = 0
 
-    def take(self, now_s: float) -> str | None:
+    def admit(self, now_s: float) -> str | None:
         """None if the line should be left out, else what to append to it: usually nothing."""
         if now_s - self._began_s >= 1:
             self._began_s, self._lines = now_s, 0

@@ -18,7 +18,7 @@ class RankedSlots:
         self._arrivals = count()
 
     @asynccontextmanager
-    async def taken(self, rank: int) -> AsyncIterator[None]:
+    async def hold(self, rank: int) -> AsyncIterator[None]:
         """Wait for a slot, and hold it for the block."""
         if self._free:
             self._free -= 1

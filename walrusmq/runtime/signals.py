@@ -10,7 +10,7 @@ from collections.abc import Callable
 from walrusmq.runtime.system import system
 
 
-def take_stop_signals() -> Callable[[], int]:
+def capture_stop_signals() -> Callable[[], int]:
     """Keep the stop signals for the returned function, which waits for the next one and returns its number.
 
     Call this on the main thread. The function works on any thread, even while the main thread is blocked.

@@ -21,7 +21,7 @@ NOT_THE_DISKS_FAULT = frozenset({
 })  # fmt: skip
 """A lack of space, a limit of the process, or a name that is or isn't there."""
 MAX_FAILURES = 100
-"""How many failed calls are kept until somebody looks."""
+"""How many failed calls are kept until somebody checks."""
 
 
 @dataclass(slots=True)
@@ -30,7 +30,7 @@ class Call:
 
     name: str
     path: str
-    looks: int = 0
+    checks: int = 0
     """How often it has been found under way. A clock would also count the time in which the process was frozen."""
 
 
@@ -54,7 +54,7 @@ class WatchedFiles:
         self._numbers = count()
         self._paths: dict[int, str] = {}
 
-    def note_failure(self, name: str, path: str, error: OSError, is_write: bool) -> None:
+    def record_failure(self, name: str, path: str, error: OSError, is_write: bool) -> None:
         """Record a failed call, unless the disk isn't to blame."""
         if error.errno is not None and error.errno not in NOT_THE_DISKS_FAULT:
             is_write = is_write or error.errno == errno.EROFS  # every file is opened for writing
@@ -66,7 +66,7 @@ class WatchedFiles:
         try:
             return call(*arguments)
         except OSError as error:
-            self.note_failure(name, path, error, is_write)
+            self.record_failure(name, path, error, is_write)
             raise
         finally:
             del self.under_way[number]
@@ -135,7 +135,7 @@ class WatchedFiles:
         try:
             self.unwatched.remove_tree(path)
         except OSError as error:
-            self.note_failure("unlink", path, error, is_write=True)
+            self.record_failure("unlink", path, error, is_write=True)
             raise
 
     def folder_id(self, path: str, /) -> int:
@@ -150,7 +150,7 @@ def unwatched(files: Files) -> Files:
     return files.unwatched if isinstance(files, WatchedFiles) else files
 
 
-def note_failed_append(files: Files, path: str, error: OSError) -> None:
+def record_failed_append(files: Files, path: str, error: OSError) -> None:
     """Report a write that was made through `unwatched`."""
     if isinstance(files, WatchedFiles):
-        files.note_failure("pwrite", path, error, is_write=True)
+        files.record_failure("pwrite", path, error, is_write=True)

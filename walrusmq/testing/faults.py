@@ -57,7 +57,7 @@ class FaultPlan:
     def _unless_planned(self, api_key: int, handle: Handler) -> Handler:
         def handle_or_fail(request: Any, context: Context) -> Any:
             for fault in self.faults:
-                if _hits(fault, api_key, request) and context.client_id != OWN_CLIENT_ID and fault._take():
+                if _hits(fault, api_key, request) and context.client_id != OWN_CLIENT_ID and fault._use_if_due():
                     return fault.effect(handle, request, context, self)
             return handle(request, context)
 

@@ -57,7 +57,7 @@ class Fault:
         """Cancel the fault."""
         self._is_cancelled = True
 
-    def _take(self) -> bool:
+    def _use_if_due(self) -> bool:
         """Use the fault if it is due. The nodes of a cluster may try that at once, and ``next`` is atomic."""
         if not self.is_due or (self.times is not None and next(self._turns) >= self.times):
             return False

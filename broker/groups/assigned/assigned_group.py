@@ -360,7 +360,7 @@ class AssignedGroup(ABC):
     def _charge(self) -> None:
         """Charge the group's creator for the memory that isn't a member's."""
         size_bytes = bytes_of_group(self.group_id) + CONSUMER_GROUP_BYTES + self.planner.size_bytes
-        self._limits.memory.take(self._owner, size_bytes)
+        self._limits.memory.reserve(self._owner, size_bytes)
         self._limits.memory.give_back(self._owner, self._charged_bytes)
         self._charged_bytes = size_bytes
 

@@ -192,7 +192,7 @@ class ConsumerRoster(Mapping[str, ConsumerMember]):
             self._by_instance[member.instance_id] = member
         self.held.update(member.assigned, member.revoking)
         self._count(member, 1)
-        self._memory.take(member.client_host, size_bytes := member.size_bytes)
+        self._memory.reserve(member.client_host, size_bytes := member.size_bytes)
         return size_bytes
 
     def keep_changes(self) -> None:

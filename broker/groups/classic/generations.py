@@ -52,7 +52,7 @@ class Generations:
         """The earliest time at which ``tick`` has work to do."""
         self._limits = limits
         self._owner = owner
-        limits.memory.take(owner, bytes_of_group(group_id))
+        limits.memory.reserve(owner, bytes_of_group(group_id))
         self._answers = PendingResponses()
         self._pending = PendingMembers(limits.memory)
         self._missing_syncs: set[str] = set()

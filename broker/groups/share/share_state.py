@@ -232,6 +232,6 @@ class ShareStates:
     def _grow(self, more_bytes: int) -> None:
         self._size_bytes += more_bytes
         if more_bytes > 0:
-            self._memory.take(self._owner, more_bytes)
+            self._memory.reserve(self._owner, more_bytes)
         elif more_bytes:
             self._memory.give_back(self._owner, -more_bytes)

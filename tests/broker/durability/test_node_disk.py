@@ -202,7 +202,7 @@ async def test_a_failed_sync_acknowledges_nothing_and_rolls_over_at_the_last_syn
         assert (image.open.id, image.open.first_offset) == (2, 3)
         assert image.open.leader_epoch == 1, "consumers can tell that something may be gone"
         assert await read_all(wire, "t") == [(number, b"%d" % number) for number in range(4)]
-        node.disk.look()  # its timer may or may not have seen the failure yet
+        node.disk.check()  # its timer may or may not have seen the failure yet
         await until(lambda: node.disk.fault is None)
         assert (await readiness(node)) == (True, "ready\n")
     async with node_on(disk, tmp_path) as (node, wire):

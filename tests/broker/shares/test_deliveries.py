@@ -464,7 +464,7 @@ async def test_what_is_given_up_or_deleted_before_it_is_done_is_counted_and_logg
     await configure([node], share_delivery_count_limit=2)
     await put([node], "t", b"poison")
     async with await Sharer.at(node) as a, await Wire.to(node) as wire:
-        monkeypatch.setattr(type(node.services.shares()._parts.lines), "take", lambda *_: "")
+        monkeypatch.setattr(type(node.services.shares()._parts.lines), "admit", lambda *_: "")
         for _ in range(2):
             await a.take(1)
             node.services.shares().expire_locks(GROUP)

@@ -16,7 +16,7 @@ import click
 from walrusmq.cli import REMOVED
 from walrusmq.cli.commands import Command, Failed, tell
 from walrusmq.runtime import shared_files
-from walrusmq.runtime.signals import take_stop_signals
+from walrusmq.runtime.signals import capture_stop_signals
 from walrusmq.runtime.tls.certificate import host_names
 
 CLIENT_PORT, INTERNAL_PORT = 9092, 9093
@@ -126,7 +126,7 @@ def idle(host: str, port: int) -> None:
             self.end_headers()
             self.wfile.write(f"{IDLE_MESSAGE}\n".encode())
 
-    next_signal = take_stop_signals()
+    next_signal = capture_stop_signals()
     threading.Thread(target=HTTPServer((host, port), Probes).serve_forever, name="probes", daemon=True).start()
     tell(IDLE_MESSAGE, err=True)
     next_signal()

@@ -128,7 +128,7 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
     def buffer_updated(self, count: int) -> None:
         received = self._owner.receive_view[:count]
         if self._protocol is None:
-            self._take_handshake(received)
+            self._continue_handshake(received)
         else:
             self._deliver(memoryview(bytes(self._held) + received) if self._held else received)
 
@@ -145,7 +145,7 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
         if self._protocol is not None:
             self._protocol.resume_writing()
 
-    def _take_handshake(self, received: memoryview) -> None:
+    def _continue_handshake(self, received: memoryview) -> None:
         is_first = not self.handshake_bytes
         self.handshake_bytes += len(received)
         if self.handshake_bytes > MAX_HANDSHAKE_BYTES:

@@ -70,7 +70,7 @@ class Parser:
         self._token = ""
         self._start = self._end = 0
         self._scope: list[str] = []
-        self._take()
+        self._next_token()
 
     def parse(self) -> None:
         try:
@@ -87,7 +87,7 @@ class Parser:
     def _expected(self, what: str) -> InvalidSchema:
         return self._error(f"expected {what}, found {repr(self._token) if self._token else 'the end'}")
 
-    def _take(self) -> str:
+    def _next_token(self) -> str:
         taken, self._token = self._token, ""
         while not self._token and self._end < len(self._text):
             self._start = self._end
@@ -99,7 +99,7 @@ class Parser:
         return taken
 
     def _accept(self, token: str) -> bool:
-        return self._token == token and bool(self._take())
+        return self._token == token and bool(self._next_token())
 
     def _expect(self, token: str) -> None:
         if not self._accept(token):
@@ -108,7 +108,7 @@ class Parser:
     def _word(self) -> str:
         if not self._token.isidentifier():
             raise self._expected("a name")
-        return self._take()
+        return self._next_token()
 
     def _name(self) -> str:
         """A name with dots. Kafka Connect makes packages of topic names, so it may have hyphens and leading digits."""
@@ -119,7 +119,7 @@ class Parser:
                 raise self._expected("a name")
             pieces.append(piece[0])
             self._end = piece.end()
-            self._take()
+            self._next_token()
         if not _NAME.fullmatch(name := "".join(pieces)):
             raise self._error(f"{name!r} is not a name")
         return name
@@ -128,13 +128,13 @@ class Parser:
         sign = -1 if self._accept("-") else 1
         if not re.fullmatch(r"0[xX][0-9a-fA-F]+|[0-9]+", self._token):
             raise self._expected("an integer")
-        digits = self._take()
+        digits = self._next_token()
         return sign * int(digits, 16 if "x" in digits.lower() else 8 if digits[0] == "0" else 10)
 
     def _bytes(self) -> bytes:
         parts = []
         while self._token.startswith(("'", '"')):
-            parts.append(text_encoding.CUnescape(self._take()[1:-1]))
+            parts.append(text_encoding.CUnescape(self._next_token()[1:-1]))
         if not parts:
             raise self._expected("a string")
         return b"".join(parts)
@@ -151,7 +151,7 @@ class Parser:
                 raise self._expected(f"a value that nests at most {MAX_NESTING} deep")
             if tokens and tokens[-1] not in "+-.[" and self._token not in ":,.]":
                 tokens.append(" ")
-            tokens.append(self._take())
+            tokens.append(self._next_token())
         return "".join(tokens)
 
     def _option(self, owner: Any) -> None:
@@ -210,7 +210,7 @@ class Parser:
     def _file(self) -> None:
         file = self.file
         if self._token in ("syntax", "edition"):
-            keyword = self._take()
+            keyword = self._next_token()
             self._expect("=")
             value = self._bytes().decode()
             if (keyword, value) == ("edition", "2023"):
@@ -280,7 +280,7 @@ class Parser:
         self._scope.pop()
 
     def _field(self, field: Any, messages: Any) -> None:
-        label = self._take() if self._token in ("optional", "required", "repeated") else ""
+        label = self._next_token() if self._token in ("optional", "required", "repeated") else ""
         if label and field.HasField("oneof_index"):
             raise self._error(f"a field of a oneof can't be {label}")
         field.label = Field.Label.Value(f"LABEL_{(label or 'optional').upper()}")
