@@ -58,7 +58,7 @@ from walrusmq.runtime.files import Files, OsFiles
 from walrusmq.runtime.lifecycle import Lifecycle
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.runtime.waits import DEADLINE_GRAIN_S, Deadlines
-from walrusmq.segments.restarts.folder_use import TOPICS_FOLDER, Restored, note_use
+from walrusmq.segments.restarts.folder_use import TOPICS_FOLDER, Restored, record_use
 from walrusmq.segments.store import SegmentStore
 
 if TYPE_CHECKING:
@@ -140,7 +140,7 @@ class Node:
             slicer=self.slicer,
         )
         self.store.appends.limit_memory(buffered_bytes(settings))
-        self.disk.on_recovery = self.store.shared.refused_writes.clear
+        self.disk.on_recovery = self.store.resources.refused_writes.clear
         self.metrics = new_metrics()
         self._parts = parts = NodeParts(
             self.me, settings, self.clock, self.slicer, self.lifecycle, self.metrics, self.image, self.proposer,
@@ -285,7 +285,7 @@ class Node:
         self.http_address = await self.monitoring.start()
         await set_aside_if_outvoted(self._parts, self.store, self._outvoted)
         await self.cluster.register({port.key: port.address for port in self.listener.ports})
-        note_use(self._urgent_files, self.store.folder)
+        record_use(self._urgent_files, self.store.folder)
         await end_draining(self.me, self.image, self.proposer)
         # in a cluster, a node learns which of its log entries are committed while it registers
         self.take_changed_settings()
@@ -416,7 +416,7 @@ class Node:
 
     def hang_up_without_lease(self) -> None:
         """From another thread, while the event loop is blocked: send clients elsewhere once other nodes may lead."""
-        if not self.store.shared.lease.is_valid:
+        if not self.store.resources.lease.is_valid:
             for listener in self._ports.listeners:
                 listener.hang_up_all()
 

@@ -47,13 +47,13 @@ class PartitionServices:
         me, settings, clock, slicer, _, metrics, image, proposer, *_ = self._parts = parts
         self._store = store
         self._cluster = cluster
-        self.leases = Leases(me, image, store.shared.lease, metrics, parts.lifecycle)
+        self.leases = Leases(me, image, store.resources.lease, metrics, parts.lifecycle)
         self.rollovers = Rollovers(me, image, proposer, metrics, store.appends, cluster.call)
         earlier = EarlierBatches(image, settings, clock, cluster.request)
-        store.appends.look_for_earlier = earlier.look_for
+        store.appends.ask_about_earlier = earlier.ask_nodes
         self.hand_overs = HandOvers(image, cluster.request, earlier)
         self.led = LedPartitions(me, image, settings, store, self.rollovers, slicer, self.hand_overs)
-        self._remote_reads = store.shared.elsewhere = RemoteReads(cluster.call, image.is_live)
+        self._remote_reads = store.resources.elsewhere = RemoteReads(cluster.call, image.is_live)
         self._sealed: RepairServices | None = None
         self.requested_rollovers = RequestedRollovers(me, image, proposer, self.led, self.rollovers, cluster.call)
         self.retention = Retention(clock, proposer, self.led, self.rollovers, metrics, slicer)
@@ -65,7 +65,7 @@ class PartitionServices:
         self._follows_image = False
         self.lacks_store: list[str] = []
         """A line for operators, if the start has found stored segments, and no object store."""
-        self.led.replicate = lambda partition: self._replication_parts().stream.share(partition)
+        self.led.replicate = lambda partition: self._replication_parts().stream.replicate(partition)
         self.rollovers.seals = lambda: self._replication_parts().seals
         self.requested_rollovers.failover = lambda: self._replication_parts().failover
         cluster.register_handlers(self._peer_handlers)

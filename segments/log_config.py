@@ -36,8 +36,8 @@ class Compaction(NamedTuple):
     min_lag_ms: int = 0
     """Records younger than this are never compacted."""
     max_lag_ms: int = FOREVER
-    """Records older than this are compacted, whatever `min_dirty_share` is."""
-    min_dirty_share: float = 0.5
+    """Records older than this are compacted, whatever `min_dirty_ratio` is."""
+    min_dirty_ratio: float = 0.5
     """The share of the log that must be new before it is compacted again."""
     delete_retention_ms: int = 86_400_000
     """How long a deleted key stays."""

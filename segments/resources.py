@@ -34,7 +34,7 @@ FILE_THREADS = 8
 class SlowWriting(Protocol):
     """What a partition needs of `SlowWrites`, which is in a higher layer."""
 
-    def note(self, partition: Any, seconds: float) -> None: ...
+    def report_slow(self, partition: Any, seconds: float) -> None: ...
 
     def is_slow(self) -> bool: ...
 
@@ -94,7 +94,7 @@ class StoreResources:
         """Set when the node has peers."""
         self.mender: ReportDamage | None = None
         """Set once the node has peers and serves."""
-        self.looks_for_unreadable = False
+        self.is_checking_unreadable = False
         """Whether a stuck consumer's batch is being checked."""
         self.refused_writes = RefusedWrites(files, self.counters)
 

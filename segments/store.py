@@ -18,7 +18,7 @@ from walrusmq.segments.follower.offers import Offers
 from walrusmq.segments.leader.append_queue import AppendQueue
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.slow_writes import SlowWrites
-from walrusmq.segments.log.checkpoint import MARKER_FILE, Points, RecoveryPoint, take_marker
+from walrusmq.segments.log.checkpoint import MARKER_FILE, Points, RecoveryPoint, consume_marker
 from walrusmq.segments.log.journal_files import JOURNAL_FILES
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import CLEANED_FILE, LOG, PartitionFolder, folder_name, parse_folder_name
@@ -61,27 +61,27 @@ class SegmentStore:
     ) -> None:
         self.folder = folder
         slicer = slicer or TimeSlicer(clock.monotonic)
-        self.shared = shared = StoreResources(files, clock, max_open_files, fsync_interval_ms, slicer)
-        self.files, self.counters, self.background = files, shared.counters, shared.background
+        self.resources = resources = StoreResources(files, clock, max_open_files, fsync_interval_ms, slicer)
+        self.files, self.counters, self.background = files, resources.counters, resources.background
         self._partitions: dict[PartitionKey, Partition] = {}
         self.slow_writes = SlowWrites(files, self.counters, self._partitions.values())
-        shared.slow_writes = self.slow_writes
+        resources.slow_writes = self.slow_writes
         self.appends = AppendQueue(clock.now_ms, self.slow_writes, slicer)
-        self.held = LocalSegments(files, shared.searches)
+        self.held = LocalSegments(files, resources.searches)
         self.node_id: int | None = None
         """The node that owns these files. None if no other node holds any."""
         self._topics_folder = f"{folder}/{TOPICS_FOLDER}"
         self._unwritten_marks: set[str] = set()
         self._producer_id_expiration_ms = producer_id_expiration_ms
         self._producer_totals = ProducerTotals()
-        self._offers = Offers(shared)
-        self.followed = FollowerLogs(shared, lambda key: self._found.add(folder_name(*key)))
+        self._offers = Offers(resources)
+        self.followed = FollowerLogs(resources, lambda key: self._found.add(folder_name(*key)))
         self.followed.expiration_ms = producer_id_expiration_ms
         self._has_lost_power = True
         self.is_restored = False
         self.has_lost_journal = False
         """Whether the start found the journal damaged or missing. The folder then counts as restored."""
-        self._expected = shared.commit.journal.expected
+        self._expected = resources.commit.journal.expected
         self._found: set[str] = set()
         self._found_after_crash: set[str] = set()
         self._was_set_aside: set[str] = set()
@@ -95,11 +95,11 @@ class SegmentStore:
         # a clean stop leaves no journal, so one beside the marker was ignored by an earlier release that ran since
         was_clean = self.files.exists(f"{self.folder}/{MARKER_FILE}") and not is_restored
         self._has_lost_power = may_have_lost_power(self.files, self.folder)
-        self.shared.commit.journal.start(
+        self.resources.commit.journal.start(
             self._topics_folder, is_outdated=was_clean, is_copy=is_restored, has_lost_power=self._has_lost_power,
-            note_loss=self._note_journal_loss,
+            note_loss=self._handle_journal_loss,
         )  # fmt: skip
-        self._clean_points = take_marker(self.files, self.folder)
+        self._clean_points = consume_marker(self.files, self.folder)
         others = {SET_ASIDE, *STAMP_FILES, *RUN_FILES, *JOURNAL_FILES}
         self._found = set(self.files.listdir(self._topics_folder)) - others
         self._found_after_crash = set() if was_clean else set(self._found)
@@ -111,7 +111,7 @@ class SegmentStore:
         folders = [f"{self._topics_folder}/{name}" for name in sorted(self._found) if parse_folder_name(name)]
         self._expected.add({path: 0 for path in folders if self._expected.synced_bytes(path) is None})
 
-    def _note_journal_loss(self) -> None:
+    def _handle_journal_loss(self) -> None:
         """Any log may be older than it was, as in a copy. The mark stays until the node has dealt with that."""
         self.has_lost_journal = True
         mark_as_copy(self.files, self._topics_folder)
@@ -132,14 +132,14 @@ class SegmentStore:
 
     def limit_stop(self, seconds: float) -> None:
         """A stop has begun. Logs that aren't synced after this time leave their last records in the journal."""
-        self.shared.commit.journal.flushes_until_s = perf_counter() + seconds
+        self.resources.commit.journal.flushes_until_s = perf_counter() + seconds
 
     async def stop(self) -> None:
         """Sync everything, record the exact ends for the next start, and release all files and threads."""
         await self.appends.stop()
-        shared = self.shared
+        resources = self.resources
         self._removes_until_s = perf_counter() + STOP_REMOVALS_S
-        shared.removals.hurry()
+        resources.removals.hurry()
         for partition in self:
             partition.stop()
             if not partition.log.is_rewound and partition.log.synced_offset < partition.log.end_offset:
@@ -149,17 +149,17 @@ class SegmentStore:
             await follower.written()
             if follower.log.synced_position < follower.log.position:
                 follower.sync_soon()
-        if await shared.commit.stop():
+        if await resources.commit.stop():
             await self._leave_marker()
         for partition in self:
             partition.leave()
         for key, _ in self.followed:
             self.followed.end(key)
         self.held.close()
-        await shared.stop()
+        await resources.stop()
 
     async def _leave_marker(self) -> None:
-        stop, unopened = CleanStop(self.shared.clock.now_ms()), self._found_after_crash & self._found
+        stop, unopened = CleanStop(self.resources.clock.now_ms()), self._found_after_crash & self._found
         for key, partition in self._partitions.items():
             stop.add(key, partition.log, partition.producers, partition.unloaded)
         for key, follower in self.followed:
@@ -196,14 +196,14 @@ class SegmentStore:
         key = (topic_id, index)
         assert key not in self._partitions, "a partition is opened once"
         folder = self.own_folder(topic, topic_id, index)
-        log = self.shared.make_log(folder, open_segment)
+        log = self.resources.make_log(folder, open_segment)
         producers = Producers(self._producer_id_expiration_ms, self._producer_totals)
         offered = self._offers.open(key, folder, open_segment)
         is_restored = self.is_restored and offered is None
         if is_restored or open_segment.first_offset > (sealed[-1].end_offset if sealed else log_start_offset):
             producers.restored_offset = open_segment.first_offset
         if not is_restored and is_taken_over(sealed, open_segment):
-            producers.await_hand_over(self.shared.clock.now_ms())
+            producers.await_hand_over(self.resources.clock.now_ms())
         point = self._clean_points.pop(key, None)
         point = offered or point
         recovery, is_missing = None, False
@@ -218,8 +218,8 @@ class SegmentStore:
             point = None
         log.skip_to(log_start_offset)
         is_suspect = recovery is not None and not recovery.was_clean and config.effective_durability is Durability.NEVER
-        chain = Chain(sealed, partial(self.shared.make_sealed_log, folder, is_suspect=is_suspect), self.holds)
-        partition = Partition(self.shared, topic, topic_id, index, config, chain, log, producers, log_start_offset)
+        chain = Chain(sealed, partial(self.resources.make_sealed_log, folder, is_suspect=is_suspect), self.holds)
+        partition = Partition(self.resources, topic, topic_id, index, config, chain, log, producers, log_start_offset)
         partition.recovery = recovery
         partition.unloaded, partition.cannot_load = point, is_missing
         self._partitions[key] = partition
@@ -245,7 +245,7 @@ class SegmentStore:
         folder = self.own_folder(topic, *key)
         if not folder.is_made:
             return partial(judge, None, 0, has_existed=self._had_folder(folder, sealed))
-        return self._scan_of(self.shared.make_log(folder, segment), Producers(), sealed).check_size
+        return self._scan_of(self.resources.make_log(folder, segment), Producers(), sealed).check_size
 
     def settle_losses(self) -> None:
         """The metadata now covers whatever the start has found missing."""
@@ -258,8 +258,8 @@ class SegmentStore:
 
     def found_segments(self, topic: str, topic_id: bytes, index: int) -> FoundSegments:
         """The files of a partition that isn't open yet, to compare with the metadata. Raises OSError."""
-        folder, shared = self.own_folder(topic, topic_id, index), self.shared
-        return FoundSegments(self.files, shared.handles, folder, shared.clock.now_ms(), self.holds_alone)
+        folder, resources = self.own_folder(topic, topic_id, index), self.resources
+        return FoundSegments(self.files, resources.handles, folder, resources.clock.now_ms(), self.holds_alone)
 
     def folder_of(self, topic: str, topic_id: bytes, index: int) -> PartitionFolder:
         """Where a partition's files are, or would be."""
@@ -268,10 +268,10 @@ class SegmentStore:
     def own_folder(self, topic: str, topic_id: bytes, index: int) -> PartitionFolder:
         """Like `folder_of`. A folder that was set aside comes back. Raises OSError."""
         folder = self.folder_of(topic, topic_id, index)
-        self.shared.commit.journal.check_replayed(folder)
+        self.resources.commit.journal.check_replayed(folder)
         name = folder_name(topic_id, index)
         if name in self._was_set_aside and name not in self._found:
-            self._take_back(name, topic)
+            self._restore_set_aside(name, topic)
         folder.is_made = folder.is_durable = name in self._found
         return folder
 
@@ -283,7 +283,7 @@ class SegmentStore:
         """Whether no other node has them, nor the object store."""
         return self.node_id is None or (segment.holders == (self.node_id,) and not segment.stored_key)
 
-    def note_folder(self, topic_id: bytes, index: int) -> None:
+    def register_folder(self, topic_id: bytes, index: int) -> None:
         """The partition has a folder now."""
         self._found.add(folder_name(topic_id, index))
 
@@ -298,7 +298,7 @@ class SegmentStore:
         """On any thread: the partitions that have a folder. Raises OSError."""
         return set(filter(None, map(parse_folder_name, self.files.listdir(self._topics_folder))))
 
-    async def take_offer(
+    async def accept_offer(
         self, topic: str, topic_id: bytes, index: int, segment_id: int, first_offset: int, producers: bytes
     ) -> None:
         """Store what this node needs to lead or follow a partition's next segment. Raises OSError, struct.error."""
@@ -308,8 +308,8 @@ class SegmentStore:
             log = in_use.log
             folder.is_made |= log.folder.is_made
             # while the journal has the log, it may also stand in for the sync of the folder's name
-            folder.is_durable |= log.folder.is_durable and not self.shared.commit.journal.has(log)
-        await self._offers.take(key, folder, segment_id, first_offset, producers)
+            folder.is_durable |= log.folder.is_durable and not self.resources.commit.journal.has(log)
+        await self._offers.accept(key, folder, segment_id, first_offset, producers)
         if folder.is_made:
             self._found.add(folder_name(topic_id, index))
 
@@ -354,7 +354,7 @@ class SegmentStore:
 
     def step_down(self, partition: Partition) -> None:
         """The partition's open segment is fenced. This node is one more member of it."""
-        key, log, now_ms = (partition.topic_id, partition.index), partition.log, self.shared.clock.now_ms()
+        key, log, now_ms = (partition.topic_id, partition.index), partition.log, self.resources.clock.now_ms()
         unloaded = partition.unloaded
         snapshot = partition.producers.snapshot(now_ms) if unloaded is None else decode_snapshot(unloaded.producers)
         del self._partitions[key]
@@ -381,7 +381,7 @@ class SegmentStore:
         if folder.is_made:
             self._found.add(folder_name(topic_id, index))
             unused = [last_id] if self._offers.has((topic_id, index), last_id + 1) else [last_id, last_id + 1]
-            self.shared.file_thread(folder).start(f"tidying up {folder.path}", partial(folder.remove_empty, unused))
+            self.resources.file_thread(folder).start(f"tidying up {folder.path}", partial(folder.remove_empty, unused))
 
     async def read_held(self, held: LocalSegment, offset: int, max_bytes: int) -> BatchRange:
         """Read a sealed segment for the node that leads its partition. Raises as `LocalSegments.read`."""
@@ -401,7 +401,7 @@ class SegmentStore:
     async def written_ms(self, held: LocalSegment) -> int:
         """When a sealed segment's file was written. Raises OSError."""
         path = self._folder(held).file(held.segment.id, LOG, held.segment.generation)
-        return await self.shared.searches.run(partial(self.files.modified_ms, path))
+        return await self.resources.searches.run(partial(self.files.modified_ms, path))
 
     def remove(self, topic_id: bytes, index: int) -> None:
         """The topic was deleted: the partition is gone at once, its files go in the background."""
@@ -416,7 +416,7 @@ class SegmentStore:
             self._found.discard(name)
             self._expected.discard(name)
             path = f"{self._topics_folder}/{name}"
-            self.shared.removals.start(f"removing {path}", partial(self._remove_deleted, path))
+            self.resources.removals.start(f"removing {path}", partial(self._remove_deleted, path))
 
     def set_aside(self, topic_id: bytes, index: int) -> None:
         """The cluster image has lost the partition, and doesn't say that its topic was deleted: keep its files."""
@@ -440,7 +440,7 @@ class SegmentStore:
             if key[0] in deleted_topics:
                 path = f"{self._topics_folder}/{name}"
                 logger.info("removing %s: its topic was deleted", path)
-                self.shared.removals.start(f"removing {path}", partial(self._remove_deleted, path))
+                self.resources.removals.start(f"removing {path}", partial(self._remove_deleted, path))
             else:
                 self._set_aside(name)
 
@@ -456,7 +456,7 @@ class SegmentStore:
 
     def write_failures(self) -> list[str]:
         """The partitions that can't be written now and why, one line each."""
-        return self.shared.refused_writes.describe(self.folder)
+        return self.resources.refused_writes.describe(self.folder)
 
     def _remove_deleted(self, path: str) -> None:
         """On a thread: remove a folder of a deleted topic, unless a stop has run out of time for that."""
@@ -467,7 +467,7 @@ class SegmentStore:
         return self.folder_of(held.topic, held.topic_id, held.index)
 
     def _make_held_log(self, held: LocalSegment) -> SealedLog:
-        return self.shared.make_sealed_log(self._folder(held), held.segment)
+        return self.resources.make_sealed_log(self._folder(held), held.segment)
 
     def _forget_compactions(self) -> None:
         """Make compaction start over in every log. Raises OSError.
@@ -481,7 +481,7 @@ class SegmentStore:
                 self.files.sync_folder(folder)
 
     def _set_aside(self, name: str) -> None:
-        self.shared.commit.journal.sync_folder(f"{self._topics_folder}/{name}")
+        self.resources.commit.journal.sync_folder(f"{self._topics_folder}/{name}")
         path = set_aside(self.files, self._topics_folder, name)
         self._found.discard(name)
         self._was_set_aside.discard(name)
@@ -493,7 +493,7 @@ class SegmentStore:
             path,
         )
 
-    def _take_back(self, name: str, topic: str) -> None:
+    def _restore_set_aside(self, name: str, topic: str) -> None:
         """Restore a set-aside folder if the image knows its partition again, and no other exists. Raises OSError."""
         self.files.replace(f"{self._topics_folder}/{SET_ASIDE}/{name}", f"{self._topics_folder}/{name}")
         self.files.sync_folder(self._topics_folder)
@@ -525,7 +525,7 @@ class SegmentStore:
         log_start_offset: int = 0,
     ) -> LogRecovery:  # fmt: skip
         return LogRecovery(
-            self.files, log, producers, list(filter(self.holds, sealed)), self.shared.clock.now_ms(),
+            self.files, log, producers, list(filter(self.holds, sealed)), self.resources.clock.now_ms(),
             has_lost_power=self._has_lost_power, synced_bytes=self._synced_bytes(log.folder, log.segment, point),
             log_start_offset=log_start_offset,
         )  # fmt: skip

@@ -45,7 +45,12 @@ def sync_later(commit: CommitThread, log: OpenLog, config: LogConfig, done: Sync
 
 
 def begin_checkpoint(
-    shared: StoreResources, log: OpenLog, producers: Producers, config: LogConfig, now_ms: int, when_synced: WhenSynced
+    resources: StoreResources,
+    log: OpenLog,
+    producers: Producers,
+    config: LogConfig,
+    now_ms: int,
+    when_synced: WhenSynced,
 ) -> None:
     """Once the log is synced up to its present end, write a checkpoint of that."""
     log.checkpoint_position = log.position
@@ -55,8 +60,8 @@ def begin_checkpoint(
 
     def write() -> None:
         assert log.synced_position >= point.position, "a checkpoint vouches only for synced bytes"
-        blocks = log.index_files.take(log.indexes, point.position, point.end_offset)
+        blocks = log.index_files.next_blocks(log.indexes, point.position, point.end_offset)
         work = partial(log.write_checkpoint, blocks, point, snapshot)
-        shared.file_thread(log.folder).start(f"a checkpoint of {log.file.path}", work)
+        resources.file_thread(log.folder).start(f"a checkpoint of {log.file.path}", work)
 
     when_synced(point, write)

@@ -62,7 +62,7 @@ class Cleaner:
 
     def start(self) -> None:
         """Start the periodic check."""
-        self._tasks.every(self._backoff_s, self._look, "a compaction round")
+        self._tasks.every(self._backoff_s, self._compact_due, "a compaction round")
 
     async def stop(self) -> None:
         """Abandon the current round, and stop."""
@@ -77,14 +77,14 @@ class Cleaner:
         """
         async with self._is_at_work:
             for partition, rules in self._compacted():
-                due = await self._loaded_rounds().due(partition, rules._replace(min_dirty_share=-1.0))
+                due = await self._loaded_rounds().due(partition, rules._replace(min_dirty_ratio=-1.0))
                 if due is not None:
                     await self._loaded_rounds().run(due)
 
     def _backoff_s(self) -> float:
         return max(self._settings.log_cleaner_backoff_ms / 1000, SHORTEST_BACKOFF_S)
 
-    async def _look(self) -> None:
+    async def _compact_due(self) -> None:
         async with self._is_at_work:
             self._failed_until_s = {each: until_s for each, until_s in self._failed_until_s.items() if not each.is_gone}
             self._waiting = {each for each in self._waiting if not each.is_gone}
@@ -127,7 +127,7 @@ class Cleaner:
             for partition, rules in requested
             if (each := await self._tried(partition, rounds.due(partition, rules))) is not None
         ]
-        for each in sorted(due, key=lambda each: each.plan.dirty_share, reverse=True):
+        for each in sorted(due, key=lambda each: each.plan.dirty_ratio, reverse=True):
             await self._tried(each.partition, rounds.run(each))
 
     def _loaded_rounds(self) -> CompactionRounds:

@@ -126,7 +126,7 @@ class CompactionRounds:
         plan = plan_cleaning(sealed, cleaned_offset, now_ms, rules.min_lag_ms)
         if not plan.dirty:
             return None
-        if plan.dirty_share <= rules.min_dirty_share:
+        if plan.dirty_ratio <= rules.min_dirty_ratio:
             if rules.max_lag_ms == FOREVER:
                 return None
             work = partial(first_timestamp, self._store.files, folder, plan.dirty[0])
@@ -144,7 +144,9 @@ class CompactionRounds:
         newest = NewestOffsets(DEFAULT_MAX_KEYS)
         files = self._files_of(partition, due.rules)
         try:
-            await self._read(partition, due.plan.dirty, partial(files.note, due.plan.dirty, due.cleaned_offset, newest))
+            await self._read(
+                partition, due.plan.dirty, partial(files.collect_keys, due.plan.dirty, due.cleaned_offset, newest)
+            )
             segments = list(partition.chain.sealed)
             for segment in segments:
                 if segment.first_offset < newest.end_offset:

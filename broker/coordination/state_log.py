@@ -272,7 +272,7 @@ def _read_piece(partition: Partition, offset: int) -> bytes | None:
         return region  # another node still holds that segment
     handle = region.handle
     try:
-        return partition.shared.files.pread(handle.fd, region.size, region.position)
+        return partition.resources.files.pread(handle.fd, region.size, region.position)
     except OSError as error:
         raise KafkaStorageError(f"{partition} can't be read at offset {offset}: {error}") from error
     finally:

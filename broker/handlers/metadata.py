@@ -263,7 +263,7 @@ async def _without_this_leader(
                 still_leads |= each.leader_id == me
         entries.append(copy.copy(topic))
         entries[-1].partitions = partitions
-    lease_end_s = context.node.store.shared.lease.valid_until_s
+    lease_end_s = context.node.store.resources.lease.valid_until_s
     if context.node.listed.has_this_node(lease_end_s, context.connection.is_librdkafka):
         return entries, addresses
     others = [address for address in addresses if address.node_id != me]

@@ -252,7 +252,7 @@ class PendingProduce:
             ):
                 self.forward(known.id, data, part)
                 return
-            led.earlier.note(known.id, data.index, data.records)
+            led.earlier.remember(known.id, data.index, data.records)
         refuse_unread(part, led.why_not_led(topic, data.index).code)
 
     def forward(self, topic_id: bytes, data: PartitionProduceData, part: PartitionProduceResponse) -> None:

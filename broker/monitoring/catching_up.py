@@ -121,7 +121,11 @@ class CatchingUp:
             if not self.waits_for:
                 return
             now_s = clock.monotonic()
-            if count < fewest or node.metrics.repaired_bytes > repaired_bytes or not node.store.shared.lease.is_valid:
+            if (
+                count < fewest
+                or node.metrics.repaired_bytes > repaired_bytes
+                or not node.store.resources.lease.is_valid
+            ):
                 progress_s, fewest, repaired_bytes = now_s, count, node.metrics.repaired_bytes
             elif not self.has_given_up and now_s - progress_s > PATIENCE_S + node.settings.replica_rejoin_ms / 1000:
                 self.has_given_up = True

@@ -131,7 +131,7 @@ class LocalRetention:
             if not await self._downloads.is_intact(segment):
                 return
             if log.unwritten_producers is not None:  # save the producer state: only these logs can rebuild it
-                shared = partition.shared
+                shared = partition.resources
                 await shared.file_thread(log.folder).run(
                     partial(save_producers, shared.files, log, log.unwritten_producers)
                 )

@@ -69,15 +69,15 @@ class EarlierBatches:
         """Cancel the questions in progress."""
         await self._tasks.end()
 
-    def note(self, topic_id: bytes, index: int, batch: memoryview | None) -> None:
+    def remember(self, topic_id: bytes, index: int, batch: memoryview | None) -> None:
         """Note a batch that this node has seen, and hasn't stored."""
         if batch is not None and len(batch) >= HEADER_BYTES and (header := parse_header(batch)).has_sequence:
-            self._note((topic_id, index, header.producer_id, header.producer_epoch), header.base_sequence)
+            self._remember((topic_id, index, header.producer_id, header.producer_epoch), header.base_sequence)
 
-    def note_refusals(self, partition: Partition) -> None:
+    def remember_refusals(self, partition: Partition) -> None:
         """Note the batches that a partition has refused for now, since they will be sent to its next leader."""
         for producer_id, epoch, base_sequence in partition.producers.refused(self._clock.now_ms()):
-            self._note((partition.topic_id, partition.index, producer_id, epoch), base_sequence)
+            self._remember((partition.topic_id, partition.index, producer_id, epoch), base_sequence)
 
     def has_none_before(self, topic_id: bytes, index: int, batch: EarlyBatch) -> bool:
         """Whether this node is sure that it has seen no earlier batch of that producer."""
@@ -87,17 +87,19 @@ class EarlierBatches:
             return False
         return now_s >= self._incomplete_until_s
 
-    def look_for(self, partition: Partition, batch: memoryview, retry: Callable[[], None]) -> None:
+    def ask_nodes(self, partition: Partition, batch: memoryview, retry: Callable[[], None]) -> None:
         """Ask all nodes about an unknown producer's batch. If none has an earlier one, admit it and call ``retry``."""
         header = parse_header(batch)
         key = partition.topic_id, partition.index, header.producer_id, header.producer_epoch
-        self._note(key, header.base_sequence)
+        self._remember(key, header.base_sequence)
         question = partition, key, header.base_sequence
         if question not in self._questions and len(self._questions) < MAX_QUESTIONS:
             self._questions.add(question)
-            self._tasks.run(self._look(*question, retry), f"looking for earlier batches of {partition}")
+            self._tasks.run(self._admit_if_first(*question, retry), f"looking for earlier batches of {partition}")
 
-    async def _look(self, partition: Partition, key: Key, base_sequence: int, retry: Callable[[], None]) -> None:
+    async def _admit_if_first(
+        self, partition: Partition, key: Key, base_sequence: int, retry: Callable[[], None]
+    ) -> None:
         early = EarlyBatch(producer_id=key[2], producer_epoch=key[3], base_sequence=base_sequence)
         try:
             await asyncio.sleep(ASK_AFTER_S)
@@ -126,7 +128,7 @@ class EarlierBatches:
             return not self._image.is_live(node_id)
         return not self._image.is_live(node_id) if response.error_code else response.has_none_earlier
 
-    def _note(self, key: Key, base_sequence: int) -> None:
+    def _remember(self, key: Key, base_sequence: int) -> None:
         """Remember the batch, unless an earlier one of the same producer is already noted.
 
         A note lasts no longer than a partition remembers an idle producer. Otherwise the note of a batch that has

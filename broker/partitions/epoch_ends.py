@@ -53,6 +53,6 @@ def _header_in(partition: Partition, found: FileRegion | bytes) -> bytes:
     if isinstance(found, bytes):
         return found
     try:
-        return partition.shared.files.pread(found.handle.fd, HEADER_BYTES, found.position)
+        return partition.resources.files.pread(found.handle.fd, HEADER_BYTES, found.position)
     finally:
         found.handle.unpin()

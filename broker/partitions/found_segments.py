@@ -190,7 +190,7 @@ class StartupRepair:
         found, run = self._store.found_segments(topic.name, topic.id, index), self._store.background.run
         partition = self._image.partition(topic.id, index)
         sealed = list(partition.sealed)
-        compacted = await run(partial(found.look, sealed, partition.open))
+        compacted = await run(partial(found.list_logs, sealed, partition.open))
         for segment in compacted:
             await self._replace(topic, index, await run(partial(found.other_generation, sealed, segment)))
         count = len(compacted)

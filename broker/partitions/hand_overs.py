@@ -209,7 +209,7 @@ class HandOvers:
     def begin(self, partition: Partition, waiting: Iterable[HandedOver]) -> None:
         """Forward the batches that were queued when this node stopped leading the partition."""
         key = partition.topic_id, partition.index
-        self.earlier.note_refusals(partition)
+        self.earlier.remember_refusals(partition)
         for each in waiting:
             self.forward(key, QueuedBatch(each.batch, each.done, each.sender, each.origin))
 
@@ -223,7 +223,7 @@ class HandOvers:
         counts = self.forwarded[batch.sender].counts
         counts[key] = counts.get(key, 0) + 1
         self.held_bytes += batch.size + BATCH_OVERHEAD_BYTES
-        self.earlier.note(*key, batch.batch)
+        self.earlier.remember(*key, batch.batch)
         lane.waiting.append(batch)
         if lane.timer is None:  # more may follow in this turn
             lane.timer = asyncio.get_running_loop().call_soon(self._resume, lane)

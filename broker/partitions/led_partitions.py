@@ -383,9 +383,9 @@ class LedPartitions:
 
     def _turn_away(self, partition: Partition, why: str) -> None:
         partition.stop()
-        self.earlier.note_refusals(partition)
+        self.earlier.remember_refusals(partition)
         for waiting in self._store.appends.hand_over(partition):
-            self.earlier.note(partition.topic_id, partition.index, waiting.batch)
+            self.earlier.remember(partition.topic_id, partition.index, waiting.batch)
             waiting.done(NotLeaderOrFollower(f"{why}: nothing was written"))
 
     def _forget(self, partition: Partition) -> None:

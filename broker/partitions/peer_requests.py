@@ -11,7 +11,7 @@ from walrusmq.broker.cluster.peer_handlers import PeerHandler
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.hand_overs import origin_of
 from walrusmq.broker.partitions.led_partitions import NO_EPOCH, LedPartitions
-from walrusmq.broker.partitions.segment_offers import Offer, take_offer
+from walrusmq.broker.partitions.segment_offers import Offer, accept_offer
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError, NotLeaderOrFollower
 from walrusmq.protocol.messages.internal.find_timestamp import FindTimestampRequest, FindTimestampResponse
@@ -55,13 +55,13 @@ class PeerRequests:
     def peer_handlers(self) -> dict[type, PeerHandler]:
         """The handlers, by request type."""
         return {
-            OfferSegmentRequest: self.take_offer,
-            HandOverBatchesRequest: self.take_over,
+            OfferSegmentRequest: self.accept_offer,
+            HandOverBatchesRequest: self.append_forwarded,
             ReadSegmentRequest: self.read,
             FindTimestampRequest: self.find_timestamp,
         }
 
-    async def take_offer(self, request: OfferSegmentRequest, peer: Peer) -> OfferSegmentResponse:
+    async def accept_offer(self, request: OfferSegmentRequest, peer: Peer) -> OfferSegmentResponse:
         """Get ready to lead a partition's next segment, or say why not."""
         if self._led.is_starting:  # a log of that segment may be left from before a restore
             return _refused_offer(NotLeaderOrFollower("it is starting"))
@@ -70,14 +70,14 @@ class PeerRequests:
             must_lead=True,
         )  # fmt: skip
         try:
-            await take_offer(self._parts, self._store, offer)
+            await accept_offer(self._parts, self._store, offer)
         except KafkaError as error:
             return _refused_offer(error)
         except (OSError, struct.error) as error:
             return _refused_offer(NotLeaderOrFollower(str(error)))
         return OfferSegmentResponse()
 
-    async def take_over(self, request: HandOverBatchesRequest, peer: Peer) -> HandOverBatchesResponse:
+    async def append_forwarded(self, request: HandOverBatchesRequest, peer: Peer) -> HandOverBatchesResponse:
         """Append the batches that another node forwards, in order. Each is answered once it is acknowledged.
 
         The partitions that this node leads already get theirs before any wait, or the next request would overtake them.

@@ -44,13 +44,15 @@ class Rebalancing:
     def start(self) -> None:
         """Start the periodic check, if ``auto.leader.rebalance.enable`` is set."""
         if self._settings.auto_leader_rebalance_enable:
-            self._tasks.every(lambda: self._settings.monitor_check_ms / 1000, self._look, "the leader balance check")
+            self._tasks.every(
+                lambda: self._settings.monitor_check_ms / 1000, self._rebalance, "the leader balance check"
+            )
 
     async def stop(self) -> None:
         """Stop checking."""
         await self._tasks.end()
 
-    async def _look(self) -> None:
+    async def _rebalance(self) -> None:
         log = self._proposer.log
         if log.is_alone or not log.core.may_serve:
             self._balance = None

@@ -39,7 +39,7 @@ class UncleanFailover(Protocol):
     unclean: set[tuple[tuple[bytes, int], int]]
     """The segments that may be closed although records may be lost, as (partition, segment id)."""
 
-    def look(self) -> None:
+    def check_soon(self) -> None:
         """Close the segments that have lost their leader."""
 
 
@@ -117,7 +117,7 @@ class RequestedRollovers:
         until_s = asyncio.get_running_loop().time() + TIMEOUT_S
         failover.unclean.add(segment)
         try:
-            failover.look()
+            failover.check_soon()
             while (known := self._image.partition(topic_id, index)).open.id == segment_id and self._image.is_fenced(
                 known
             ):

@@ -62,7 +62,7 @@ class Urgency(IntEnum):
     """Another node is probably closing it."""
 
 
-class SharedSeals(Protocol):
+class ReplicatedSeals(Protocol):
     """See `Seals`, which only a cluster loads."""
 
     async def roll_over(
@@ -74,7 +74,7 @@ class SharedSeals(Protocol):
 class Rollovers:
     """Runs at most one rollover per segment. Once a segment is stopped, its rollover retries until it is sealed."""
 
-    seals: Callable[[], SharedSeals]
+    seals: Callable[[], ReplicatedSeals]
     """Set before the start."""
 
     def __init__(
@@ -210,7 +210,7 @@ class Rollovers:
         if requested is not None and reason != "recovery":
             return (requested,)
         members = partition.log.segment.members
-        if reason in ("leaving", "drain") or (len(members) > 1 and partition in partition.shared.refused_writes):
+        if reason in ("leaving", "drain") or (len(members) > 1 and partition in partition.resources.refused_writes):
             others = spread_over_others(self._image, me, partition.topic_id, partition.index)
             return sorted(others, key=lambda node_id: node_id not in members)
         return next_in_ring(self._image, me) if reason in ROTATING and partition.rotates_leader else ()
@@ -227,7 +227,7 @@ class Rollovers:
                 partition=partition.index,
                 segment_id=sealed.id + 1,
                 first_offset=sealed.end_offset,
-                producers=encode_snapshot(partition.producers.snapshot(partition.shared.clock.now_ms())),
+                producers=encode_snapshot(partition.producers.snapshot(partition.resources.clock.now_ms())),
             )
             try:
                 await self._call_peer(node_id, offer, OFFER_TIMEOUT_MS)

@@ -28,7 +28,7 @@ class Offer(NamedTuple):
     """Whether the node would be its only member. Otherwise it may follow."""
 
 
-async def take_offer(parts: NodeParts, store: SegmentStore, offer: Offer) -> bool:
+async def accept_offer(parts: NodeParts, store: SegmentStore, offer: Offer) -> bool:
     """Store an offer, and return whether this node may lead the segment. Raises KafkaError, OSError, struct.error.
 
     This node's metadata may lag, so the offered segment needn't be the very next one.
@@ -51,7 +51,9 @@ async def take_offer(parts: NodeParts, store: SegmentStore, offer: Offer) -> boo
     if space.is_exhausted:
         raise KafkaStorageError(str(space))
     name = image.topics[offer.topic_id].name
-    await store.take_offer(name, offer.topic_id, offer.partition, offer.segment_id, offer.first_offset, offer.producers)
+    await store.accept_offer(
+        name, offer.topic_id, offer.partition, offer.segment_id, offer.first_offset, offer.producers
+    )
     return _why_not_lead(parts, space) is None
 
 

@@ -45,18 +45,18 @@ class RepairServices:
 
     def peer_handlers(self) -> dict[type, PeerHandler]:
         """The handlers, by request type."""
-        return {HoldSegmentRequest: self.transfers.answer, CopySegmentRequest: self._before_copies.take_pushed}
+        return {HoldSegmentRequest: self.transfers.answer, CopySegmentRequest: self._before_copies.store_pushed}
 
     def start(self) -> None:
         """Start once the node has registered, and has put its files in order. A second call does nothing."""
         if self._was_started:
             return
         self._was_started = self.is_running = self.transfers.is_serving = True
-        self._store.shared.mender = self.inventory.report_damage
+        self._store.resources.mender = self.inventory.report_damage
         self._image.subscribe(self._follow)
-        self.look_at_all()
+        self.check_all()
 
-    def look_at_all(self) -> None:
+    def check_all(self) -> None:
         """Compare all files and all segments' holders with the image."""
         self.inventory.catch_up()
         self.reconciler.catch_up()
@@ -71,6 +71,6 @@ class RepairServices:
 
     def _follow(self, index: int, command: Any, result: Any) -> None:
         if isinstance(command, ImageReplaced | RemoveNode):
-            self.look_at_all()
+            self.check_all()
         self.inventory.follow(index, command, result)
         self.reconciler.follow(index, command, result)

@@ -57,7 +57,7 @@ class BeforeCopies:
                 self._can_transfer[node_id] = node.incarnation, True
         return self._can_transfer[node_id][1]
 
-    async def take_pushed(self, request: CopySegmentRequest, peer: Peer) -> CopySegmentResponse:
+    async def store_pushed(self, request: CopySegmentRequest, peer: Peer) -> CopySegmentResponse:
         """Store a part of a segment that another node sends. Its indexes aren't needed. Raises KafkaError."""
         if not any(request.topic_id):  # the question of `can_transfer`
             return CopySegmentResponse()
@@ -74,7 +74,7 @@ class BeforeCopies:
             elif request.file == LOG and 0 <= request.position <= end <= segment.size_bytes:
                 copy = await transfers.begin_copy(current)
                 await transfers.run(name, partial(copy.write_unverified, request.position, request.data))
-                transfers.note_folder(current)
+                transfers.register_folder(current)
         except OSError as error:
             raise KafkaStorageError(str(error)) from error
         return CopySegmentResponse()

@@ -67,8 +67,8 @@ class CopyReads:
         try:
             if not request.end:
                 return ReadCopyResponse(
-                    written_ms=await store.shared.searches.run(partial(store.files.modified_ms, path))
+                    written_ms=await store.resources.searches.run(partial(store.files.modified_ms, path))
                 )
-            return ReadCopyResponse(data=await store.shared.searches.run(read))
+            return ReadCopyResponse(data=await store.resources.searches.run(read))
         except OSError as error:
             raise KafkaStorageError(str(error)) from error

@@ -55,7 +55,7 @@ LAST_RETRY_S = 30.0
 URGENT, USUAL = 0, 1
 
 
-class _Notes:
+class _Findings:
     """What is known about a segment whose files aren't in order yet."""
 
     __slots__ = ("backoff", "damage", "may_be_unknown", "timer", "unneeded_since_s")
@@ -87,9 +87,9 @@ class Inventory:
         self._log_config = log_config
         self._mending = Mending(parts, store, changes, copy_reads)
         self._tasks = Tasks(logger)
-        self._looks = WorkQueue(self._look, SEGMENTS_AT_ONCE, logger, "checking a segment's files")
+        self._checks = WorkQueue(self._check_segment, SEGMENTS_AT_ONCE, logger, "checking a segment's files")
         self._listings: WorkQueue[None] = WorkQueue(self._list_all, 1, logger, "listing the segments' files")
-        self._notes: dict[SegmentName, _Notes] = {}
+        self._findings: dict[SegmentName, _Findings] = {}
         self._mismatched: set[SegmentName] = set()
         """The held segments whose files a listing found wrong, until they have been looked at."""
         self._state: object = None
@@ -98,11 +98,11 @@ class Inventory:
     async def stop(self) -> None:
         """Abandon the work. The next start finds what is left."""
         await self._listings.stop()
-        await self._looks.stop()
+        await self._checks.stop()
         await self._tasks.end()
-        for notes in self._notes.values():
-            if notes.timer is not None:
-                notes.timer.cancel()
+        for findings in self._findings.values():
+            if findings.timer is not None:
+                findings.timer.cancel()
 
     @property
     def is_checking(self) -> bool:
@@ -141,7 +141,7 @@ class Inventory:
             case CompactSegment() if self._store.get(command.topic_id, command.partition) is None:
                 self._tasks.run(self._list(command.topic_id, command.partition), "listing a partition's files")
             case DeleteTopic() | MoveLogStart():
-                self._tasks.run(self._look_at_kept(), "looking at the copies that were kept")
+                self._tasks.run(self._check_kept(), "looking at the copies that were kept")
             case _ if self._state != self._relevant_state():
                 self.catch_up()
 
@@ -150,14 +150,14 @@ class Inventory:
         name = SegmentName(folder.topic_id, folder.index, segment.id)
         if self._image.feature_level < COPIES_LEVEL or self._mending.is_lost(name, segment):
             return False
-        notes = self._notes.setdefault(name, _Notes())
-        if segment.generation not in notes.damage:
-            self._note_damage(folder, segment, notes, why)
-            self._looks.add(name, URGENT)
+        findings = self._findings.setdefault(name, _Findings())
+        if segment.generation not in findings.damage:
+            self._record_damage(folder, segment, findings, why)
+            self._checks.add(name, URGENT)
         return True
 
-    def _note_damage(self, folder: PartitionFolder, segment: SealedSegment, notes: _Notes, why: str) -> None:
-        notes.damage[segment.generation] = why
+    def _record_damage(self, folder: PartitionFolder, segment: SealedSegment, findings: _Findings, why: str) -> None:
+        findings.damage[segment.generation] = why
         self._store.counters.damaged_copies += 1
         self._mending.log(logging.WARNING, "%s (%s) is damaged: %s", folder.log_of(segment), folder.topic, why)
 
@@ -171,20 +171,20 @@ class Inventory:
         async for segment in self._parts.slicer.each(segments):
             self._changed(command, [segment])
 
-    async def _look_at_kept(self) -> None:
+    async def _check_kept(self) -> None:
         async for name in self._parts.slicer.each(self._transfers.kept_segments()):
             self._add(name, ())
 
     def _add(self, name: SegmentName, generations: Iterable[int], rank: int = USUAL) -> None:
-        notes = self._notes.setdefault(name, _Notes())
-        notes.backoff.reset()
+        findings = self._findings.setdefault(name, _Findings())
+        findings.backoff.reset()
         for generation in generations:
-            notes.unneeded_since_s.setdefault(generation, None)
-        self._looks.add(name, rank)
+            findings.unneeded_since_s.setdefault(generation, None)
+        self._checks.add(name, rank)
 
     async def _list_all(self, _: None) -> None:
-        await self._look_at_kept()
-        names = await self._store.shared.searches.run(self._store.partitions_on_disk)
+        await self._check_kept()
+        names = await self._store.resources.searches.run(self._store.partitions_on_disk)
         for topic in list(self._image.topics.values()):
             async for index in self._parts.slicer.each(range(len(topic.partitions))):
                 if topic.partitions[index].sealed or (topic.id, index) in names:
@@ -198,7 +198,9 @@ class Inventory:
             return
         sealed, open_id = list(topic.partitions[index].sealed), topic.partitions[index].open.id
         try:
-            found = await self._store.shared.searches.run(self._store.own_folder(topic.name, topic_id, index).log_sizes)
+            found = await self._store.resources.searches.run(
+                self._store.own_folder(topic.name, topic_id, index).log_sizes
+            )
         except OSError as error:
             logger.error("the files of %s-%d can't be listed: %s", topic.name, index, error)
             return
@@ -218,51 +220,51 @@ class Inventory:
             if segment_id < open_id:
                 name = SegmentName(topic_id, index, segment_id)
                 self._add(name, sizes)
-                self._notes[name].may_be_unknown |= is_doubted and place_of(sealed, segment_id) is None
+                self._findings[name].may_be_unknown |= is_doubted and place_of(sealed, segment_id) is None
 
-    async def _look(self, name: SegmentName) -> None:
-        notes = self._notes.setdefault(name, _Notes())
-        if notes.timer is not None:
-            notes.timer.cancel()
+    async def _check_segment(self, name: SegmentName) -> None:
+        findings = self._findings.setdefault(name, _Findings())
+        if findings.timer is not None:
+            findings.timer.cancel()
         try:
-            wait_s = await self._put_in_order(name, notes)
+            wait_s = await self._put_in_order(name, findings)
             self._mismatched.discard(name)
         except (KafkaError, OSError) as error:
-            if notes.backoff.is_at_longest:
+            if findings.backoff.is_at_longest:
                 self._mending.log(logging.WARNING, "a segment's files can't be put in order yet: %s", error)
             if len(self._image.live_nodes) < len(self._image.nodes):  # it may wait for a dead node, and /readyz mustn't
                 self._mismatched.discard(name)
             wait_s = 0.0
-        if wait_s is None and not notes.unneeded_since_s and not notes.damage:
-            del self._notes[name]
+        if wait_s is None and not findings.unneeded_since_s and not findings.damage:
+            del self._findings[name]
             return
-        wait_s = min(wait_s or notes.backoff.advance_s(), LAST_RETRY_S)
-        notes.timer = asyncio.get_running_loop().call_later(wait_s, self._looks.add, name, USUAL)
+        wait_s = min(wait_s or findings.backoff.advance_s(), LAST_RETRY_S)
+        findings.timer = asyncio.get_running_loop().call_later(wait_s, self._checks.add, name, USUAL)
 
-    async def _put_in_order(self, name: SegmentName, notes: _Notes) -> float | None:
+    async def _put_in_order(self, name: SegmentName, findings: _Findings) -> float | None:
         """Returns how long it is until a file is removed, if that is known. Raises KafkaError, OSError."""
-        transfers, since_s = self._transfers, notes.unneeded_since_s
+        transfers, since_s = self._transfers, findings.unneeded_since_s
         since_s.update(dict.fromkeys(transfers.known_generations(name) - since_s.keys()))
         topic, current = self._image.topics.get(name.topic_id), find_sealed(self._image, name)
         transfers.kept_generations(name)
         if topic is None or name.partition >= len(topic.partitions):
             since_s.clear()
-            notes.damage.clear()
+            findings.damage.clear()
             return None
         folder = self._store.folder_of(topic.name, topic.id, name.partition)
         asked = {*since_s, *([] if current is None else [current.segment.generation])}
-        if (thread := self._store.shared.file_thread(folder)).is_busy:
+        if (thread := self._store.resources.file_thread(folder)).is_busy:
             await thread.drained()  # this node may have followed the segment, and still be writing
         await transfers.set_aside_surplus(name)
         sizes = await transfers.run(name, partial(self._sizes, folder, name.segment_id, asked))
         if find_sealed(self._image, name) != current or name.topic_id not in self._image.topics:
             return 0.0
         held = current if current is not None and self._store.holds(current.segment) else None
-        notes.damage = {key: why for key, why in notes.damage.items() if held and key == held.segment.generation}
+        findings.damage = {key: why for key, why in findings.damage.items() if held and key == held.segment.generation}
         if held is not None:
             size = sizes.pop(held.segment.generation, 0)
             since_s.pop(held.segment.generation, None)
-            if not await self._check_held(held, folder, notes, size, sizes):
+            if not await self._check_held(held, folder, findings, size, sizes):
                 return None
         kept = transfers.kept_generations(name)
         for generation in asked - sizes.keys() - kept:
@@ -271,7 +273,8 @@ class Inventory:
         waits_s = [
             wait_s
             for generation in sizes.keys() - kept
-            if (wait_s := await self._let_go(topic, name, current, generation, sizes[generation], notes)) is not None
+            if (wait_s := await self._remove_unneeded(topic, name, current, generation, sizes[generation], findings))
+            is not None
         ]
         if held is None and not since_s and not transfers.kept_generations(name):
             await transfers.run(name, partial(_remove_companions, folder, name.segment_id))
@@ -282,19 +285,19 @@ class Inventory:
         return {generation: size for generation, size in sizes.items() if size is not None}
 
     async def _check_held(
-        self, held: LocalSegment, folder: PartitionFolder, notes: _Notes, size: int, others: dict[int, int]
+        self, held: LocalSegment, folder: PartitionFolder, findings: _Findings, size: int, others: dict[int, int]
     ) -> bool:
         """Whether the log that the image names here is whole. If not, have it mended."""
         segment, name = held.segment, SegmentName(held.topic_id, held.index, held.segment.id)
         if size < segment.size_bytes and self._image.feature_level < COPIES_LEVEL:
-            notes.unneeded_since_s.clear()
+            findings.unneeded_since_s.clear()
             return False
-        if size < segment.size_bytes and not notes.damage and not self._mending.is_lost(name, segment):
-            self._note_damage(folder, segment, notes, f"only {size} of its {segment.size_bytes} bytes are there")
-        if size < segment.size_bytes or notes.damage:
+        if size < segment.size_bytes and not findings.damage and not self._mending.is_lost(name, segment):
+            self._record_damage(folder, segment, findings, f"only {size} of its {segment.size_bytes} bytes are there")
+        if size < segment.size_bytes or findings.damage:
             spare = min((generation for generation, other in others.items() if other), default=None)
             await self._mending.mend(held, has_bytes=size > 0, spare_generation=spare)
-            notes.damage.clear()
+            findings.damage.clear()
             return False
         if size > segment.size_bytes > 0:
             path = folder.log_of(segment)
@@ -302,9 +305,9 @@ class Inventory:
             await self._transfers.run(name, partial(cut, self._store.files, path, segment.size_bytes))
         return True
 
-    async def _let_go(
+    async def _remove_unneeded(
         self, topic: TopicImage, name: SegmentName, current: LocalSegment | None, generation: int, size: int,
-        notes: _Notes,
+        findings: _Findings,
     ) -> float | None:  # fmt: skip
         """Remove a log that the image doesn't name here, once that is safe, and a running backup has had its time."""
         folder, config = self._store.folder_of(topic.name, topic.id, name.partition), self._log_config(topic)
@@ -319,22 +322,22 @@ class Inventory:
                 is_known = current.segment.first_offset <= first_offset < current.segment.end_offset
             else:
                 has_left = config.compaction is not None or _was_sealed_empty(partition, name.segment_id, first_offset)
-                is_known = (has_left and not notes.may_be_unknown) or first_offset < partition.log_start_offset
+                is_known = (has_left and not findings.may_be_unknown) or first_offset < partition.log_start_offset
             if not is_known:
                 work = partial(folder.set_aside_unknown, *log)
             elif current is not None and await self._is_needed(current, generation, size):
-                notes.unneeded_since_s[generation] = None
+                findings.unneeded_since_s[generation] = None
                 return None
             elif not self._is_leaving():  # a leaving node skips the delay, since it may be gone by then
                 now_s = asyncio.get_running_loop().time()
-                since_s = notes.unneeded_since_s[generation] = notes.unneeded_since_s[generation] or now_s
+                since_s = findings.unneeded_since_s[generation] = findings.unneeded_since_s[generation] or now_s
                 if (wait_s := since_s + config.file_delete_delay_ms / 1000 - now_s) > 0:
                     return wait_s
             if is_known and current is not None and await self._is_last_copy(current):
                 return None
         if find_sealed(self._image, name) == current and generation not in self._transfers.kept_generations(name):
             await self._transfers.run(name, work)
-            del notes.unneeded_since_s[generation]
+            del findings.unneeded_since_s[generation]
         return None
 
     async def _is_needed(self, current: LocalSegment, generation: int, size: int) -> bool:

@@ -56,12 +56,12 @@ class ReadErrors:
             return False
         folder = store.folder_of(topic.name, *key)
         if suffix != LOG:
-            store.shared.file_thread(folder).start(f"removing {path}", partial(self._remove, path))
+            store.resources.file_thread(folder).start(f"removing {path}", partial(self._remove, path))
             return False
         # Don't give up the only copy: the error may be temporary, and consumers never return to what they skipped.
         if store.holds_alone(segment):
             return False
-        return store.shared.report_damage(folder, segment, f"it can't be read: {reason}")
+        return store.resources.report_damage(folder, segment, f"it can't be read: {reason}")
 
     def _remove(self, path: str) -> None:
         if self._store.files.exists(path):

@@ -86,7 +86,7 @@ class Scrubber:
             self._parts.metrics.scrubbed_bytes += copy.position - begin
             if damage is not None and find_sealed(image, name) == held:
                 if transfers.is_serving:
-                    self._store.shared.report_damage(folder, held.segment, damage)
+                    self._store.resources.report_damage(folder, held.segment, damage)
                 elif not copy.is_unreadable:  # a read error may pass, and `ReadErrors` logs it
                     self._store.salvage(held, copy.position)
             await self._throttle.spend(max(copy.position - begin, MIN_READ_BYTES))

@@ -224,7 +224,7 @@ class Transfers:
             if self.is_serving:
                 await self.verified(held)
         except CorruptMessage as damage:
-            return self._store.shared.report_damage(self.folder_of(held), held.segment, str(damage))
+            return self._store.resources.report_damage(self.folder_of(held), held.segment, str(damage))
         return False
 
     async def caught_up(self, name: SegmentName, applied_index: int) -> LocalSegment:
@@ -292,7 +292,7 @@ class Transfers:
         try:
             await self.verified(held)
         except CorruptMessage as damage:
-            self._store.shared.report_damage(self.folder_of(held), held.segment, str(damage))
+            self._store.resources.report_damage(self.folder_of(held), held.segment, str(damage))
             raise
 
     async def verified(self, held: LocalSegment) -> LogCopy:
@@ -321,7 +321,7 @@ class Transfers:
             finally:
                 del self.in_progress[log]
                 if transfer.source != -1:
-                    self.note_folder(held)
+                    self.register_folder(held)
         self._parts.metrics.repaired_segments += 1
 
     async def set_aside_surplus(self, name: SegmentName) -> None:
@@ -342,7 +342,7 @@ class Transfers:
         """Get ready to write a copy, if there is room for it. Raises StaleMove, NotLeaderOrFollower, OSError."""
         store = self._store
         # this node may have followed the segment, and still be writing
-        await store.shared.file_thread(self.folder_of(held)).drained()
+        await store.resources.file_thread(self.folder_of(held)).drained()
         await self.set_aside_surplus(name_of(held))
         self._check_wanted(held)
         copy = LogCopy(store.files, self.folder_of(held), held.segment)
@@ -355,9 +355,9 @@ class Transfers:
         await self.run(name_of(held), copy.begin)
         return copy
 
-    def note_folder(self, held: LocalSegment) -> None:
+    def register_folder(self, held: LocalSegment) -> None:
         """A write may have made the partition's folder, even after its topic was deleted."""
-        self._store.note_folder(held.topic_id, held.index)
+        self._store.register_folder(held.topic_id, held.index)
         if held.topic_id in self._image.deleted_topics:
             self._store.remove(held.topic_id, held.index)
 

@@ -86,7 +86,7 @@ class ReplicationServices:
             self._has_opened.set()
             self._parts.image.subscribe(self._follow)
             self._member_changes.start()
-            self.failover.look()
+            self.failover.check_soon()
             self._warming_up.run(self._warm_up(), "compiling a failover's codecs")
 
     async def _warm_up(self) -> None:
@@ -111,13 +111,13 @@ class ReplicationServices:
                 self._node_changed(command)
             case SetConfigs() | ImageReplaced() | RemoveNode():
                 self._followers.catch_up()
-                self.failover.look()
-                self._member_changes.look()
+                self.failover.check_soon()
+                self._member_changes.check_soon()
             case CreateTopic() | CreatePartitions():
-                self.failover.look()
-                self._member_changes.look_later()
+                self.failover.check_soon()
+                self._member_changes.check_later()
             case AssignPartition() | MarkLeaving() | SetFeatureLevel():
-                self._member_changes.look()
+                self._member_changes.check_soon()
 
     def _rolled_over(self, command: RolloverSegment) -> None:
         key, me = (command.topic_id, command.partition), self._parts.me.node_id
@@ -126,7 +126,7 @@ class ReplicationServices:
         else:
             self._store.followed.end(key)
         if command.reason == RolloverReason.LEADER_LOST:
-            self.failover.note_progress()
+            self.failover.restart_wait()
         if command.next_leader == me:
             self._member_changes.opened(*key)
 
@@ -140,8 +140,8 @@ class ReplicationServices:
             elif command.loss == Loss.ANY and any(self._parts.image.nodes[command.node_id].losses):
                 # A node whose syncs fail registers again and again, so it must rest. A new node has no earlier loss.
                 self._rest(command.node_id)
-        self.failover.look()
-        self._member_changes.look()
+        self.failover.check_soon()
+        self._member_changes.check_soon()
 
     def _lost(self, partition: Partition, node_id: int) -> None:
         parts = self._parts

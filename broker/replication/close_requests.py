@@ -15,7 +15,7 @@ from functools import partial
 from walrusmq.broker.cluster.peer_handlers import CallPeer
 from walrusmq.broker.metadata.image import PartitionImage, TopicImage
 from walrusmq.broker.node_parts import NodeParts
-from walrusmq.broker.partitions.segment_offers import Offer, take_offer
+from walrusmq.broker.partitions.segment_offers import Offer, accept_offer
 from walrusmq.broker.repair.copy_reads import CopyReads, LogName
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.consensus.transport.hello import Peer
@@ -101,12 +101,12 @@ class CloseHandler:
                 await self._parts.proposer.log.wait_until(lambda: image.applied_index >= request.applied_index, None)
         except TimeoutError:
             raise RequestTimedOut("it is starting, or behind with the metadata log") from None
-        progress = self._store.shared.disk_progress
+        progress = self._store.resources.disk_progress
         tasks = [self._begin(question, closer) for question in request.questions]
         await asyncio.wait(tasks, timeout=until_s - loop.time())
         return CloseSegmentsResponse(
             answers=[task.result() if task.done() and not task.cancelled() else _UNFINISHED for task in tasks],
-            has_advanced=self._store.shared.disk_progress > progress,
+            has_advanced=self._store.resources.disk_progress > progress,
         )
 
     def _begin(self, question: Question, closer: int) -> asyncio.Task[Answer]:
@@ -120,7 +120,7 @@ class CloseHandler:
             if question.step not in tuple(Step) or question.size_bytes < 0:
                 raise InvalidRequest(f"there is no step {question.step} for {question.size_bytes} bytes")
             if question.step == Step.OFFER:
-                return await self._take_offer(question)
+                return await self._accept_offer(question)
             follower = await self.stopped_copy(question, closer)
             if question.step == Step.HOLD:
                 await self.complete(follower, question, closer)
@@ -137,13 +137,13 @@ class CloseHandler:
             raise InvalidRequest(f"segment {question.segment_id} isn't the open one")
         return self._image.topics[question.topic_id], partition
 
-    async def _take_offer(self, question: Question) -> Answer:
+    async def _accept_offer(self, question: Question) -> Answer:
         topic, _ = self._open(question)
         offer = Offer(
             topic.id, question.partition, question.segment_id + 1, question.next_first_offset, question.producers,
             must_lead=False,
         )  # fmt: skip
-        may_lead = await take_offer(self._parts, self._store, offer)
+        may_lead = await accept_offer(self._parts, self._store, offer)
         return Answer(may_lead=may_lead, is_synced=self._log_config(topic).effective_durability is Durability.BATCH)
 
     async def stopped_copy(self, question: Question, closer: int) -> FollowerLog:
@@ -201,7 +201,7 @@ class CloseHandler:
                 raise KafkaStorageError(f"the copy on node {source} is damaged, or ends before byte {size_bytes}")
             pulled += part
             if whole := _whole_batches(pulled):
-                follower.take(position, bytes(pulled[:whole]))
+                follower.append(position, bytes(pulled[:whole]))
                 del pulled[:whole]
                 await follower.written()
             if isinstance(failure := follower.failure, GotBadBytes):

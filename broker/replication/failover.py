@@ -89,25 +89,27 @@ class Failover:
         self._closed = 0
         """When the present failovers began, and how many of them this node has finished."""
         self._changed = asyncio.Event()
-        self._looks: WorkQueue[None] = WorkQueue(self._look, 1, logger, "looking for partitions without a leader")
+        self._checks: WorkQueue[None] = WorkQueue(
+            self._start_closing, 1, logger, "looking for partitions without a leader"
+        )
         self._progress_s = 0.0
 
     async def stop(self) -> None:
         """Cancel the work in progress. Other members finish it."""
-        await self._looks.stop()
+        await self._checks.stop()
         await self._tasks.end()
 
-    def look(self) -> None:
+    def check_soon(self) -> None:
         """Nodes or settings have changed: look for fenced segments, and retry those that wait."""
         self._changed.set()
         self._changed = asyncio.Event()
-        self._looks.add(None)
+        self._checks.add(None)
 
-    def note_progress(self) -> None:
+    def restart_wait(self) -> None:
         """Some node has closed a fenced segment. Restart the wait for the members ahead in line, which may be busy."""
         self._progress_s = self._parts.awake.monotonic()
 
-    async def _look(self, _: None) -> None:
+    async def _start_closing(self, _: None) -> None:
         image, me = self._image, self._parts.me.node_id
         fenced = [
             ((topic.id, index), partition.open.id)
@@ -139,7 +141,7 @@ class Failover:
             while (partition := self._fenced(key, segment_id)) is not None:
                 changed, pause_s = self._changed, self._until_my_turn_s(key, partition, since_s)
                 if pause_s <= 0:
-                    is_spare = self._place_in_line(key, partition) and urgency is not Urgency.COORDINATOR
+                    is_spare = self._closer_rank(key, partition) and urgency is not Urgency.COORDINATOR
                     async with self._slots.hold(Urgency.SPARE if is_spare else urgency):
                         problem = await self._try_closing(key, segment_id, since_s)
                     if problem and problem != reported and self._fenced(key, segment_id) is not None:
@@ -162,14 +164,14 @@ class Failover:
                 "%s-%d has lost its leader, and can't get a new one yet: %s%s", name, key[1], problem, others
             )
 
-    def _place_in_line(self, key: PartitionKey, partition: PartitionImage) -> int | None:
+    def _closer_rank(self, key: PartitionKey, partition: PartitionImage) -> int | None:
         """How many members try to close the segment before this one. None if this one shouldn't try."""
         order = closers(self._image, members_of(self._image, partition), int.from_bytes(key[0][:4]) + key[1])
         me = self._parts.me.node_id
         return order.index(me) if me in order and not self._parts.lifecycle.is_stopping else None
 
     def _until_my_turn_s(self, key: PartitionKey, partition: PartitionImage, since_s: float) -> float:
-        if (place := self._place_in_line(key, partition)) is None:
+        if (place := self._closer_rank(key, partition)) is None:
             return LONGEST_RETRY_S
         return max(since_s, self._progress_s) + place * NEXT_CLOSER_S - self._parts.awake.monotonic()
 
@@ -208,7 +210,7 @@ class Failover:
         log = follower.log
         size_bytes, snapshot = log.position, follower.producers.snapshot(now_ms())
         still_open = log.transactions.still_open()
-        sealed = await self._store.shared.file_thread(log.folder).run(partial(metadata_of, self._store.files, log))
+        sealed = await self._store.resources.file_thread(log.folder).run(partial(metadata_of, self._store.files, log))
         if log.position != size_bytes:
             raise ReplicaNotAvailable("another node is closing its segment")
         sealed = replace(sealed, end_offset=max(sealed.end_offset, partition.log_start_offset))

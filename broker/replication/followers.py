@@ -84,7 +84,7 @@ class Followers:
         """Handle a frame, after the earlier ones of its leader."""
         backlog = self._backlogs.get(peer.node_id)
         if backlog is None and self._is_ready_for(request):
-            self._take(request, peer.node_id, answer)
+            self._store_frame(request, peer.node_id, answer)
             return
         if backlog is None:
             backlog = self._backlogs[peer.node_id] = deque()
@@ -122,19 +122,19 @@ class Followers:
                     why = "it is starting, or behind with the metadata log"
                     answer(StreamBatchesResponse(error_code=ErrorCode.REPLICA_NOT_AVAILABLE, error_message=why))
                 else:
-                    self._take(request, leader, answer)
+                    self._store_frame(request, leader, answer)
                 backlog.popleft()
         finally:
             del self._backlogs[leader]
 
-    def _take(self, request: StreamBatchesRequest, leader: int, answer: Answer) -> None:
+    def _store_frame(self, request: StreamBatchesRequest, leader: int, answer: Answer) -> None:
         reply = _Reply(answer)
         for at, chunk in enumerate(request.chunks):
             follower = self._follower(chunk, leader)
             if follower is None:
                 reply.refuse(at, f"it doesn't follow segment {chunk.segment_id}, or that is closed")
                 continue
-            follower.take(chunk.position, chunk.batches)
+            follower.append(chunk.position, chunk.batches)
             if follower.failure is not None:
                 reply.refuse(at, follower.failure)
             elif not follower.is_stored:

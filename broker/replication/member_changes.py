@@ -19,7 +19,7 @@ from walrusmq.segments.log_config import Durability, LogConfig
 
 logger = logging.getLogger("walrusmq.rollovers")
 
-LOOK_AGAIN_S = 0.5
+CHECK_AGAIN_S = 0.5
 """The pause between checks while a partition waits for a node that has just started or failed."""
 ROLLOVERS_AT_ONCE = 50
 PATIENCE_S = 1.0
@@ -71,49 +71,49 @@ class MemberChanges:
         self._led = led
         self._rollovers = rollovers
         self._rejoins = rejoins
-        self._looks: WorkQueue[None] = WorkQueue(self._look_or_retry, 1, logger, "checking the members of segments")
+        self._checks: WorkQueue[None] = WorkQueue(self._check_or_retry, 1, logger, "checking the members of segments")
         self._has_started = False
         self._timer: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
-        """Check now, and whenever `look` is called."""
+        """Check now, and whenever `check_soon` is called."""
         self._has_started = True
-        self.look()
+        self.check_soon()
 
     async def stop(self) -> None:
         """Stop checking."""
         if self._timer is not None:
             self._timer.cancel()
-        await self._looks.stop()
+        await self._checks.stop()
 
-    def look(self) -> None:
+    def check_soon(self) -> None:
         """Check all partitions soon."""
         if self._has_started:
-            self._looks.add(None)
+            self._checks.add(None)
 
-    def look_later(self) -> None:
-        """Check all partitions within `LOOK_AGAIN_S`."""
+    def check_later(self) -> None:
+        """Check all partitions within `CHECK_AGAIN_S`."""
         if self._timer is None:
-            self._timer = asyncio.get_running_loop().call_later(LOOK_AGAIN_S, self._time_is_up)
+            self._timer = asyncio.get_running_loop().call_later(CHECK_AGAIN_S, self._time_is_up)
 
     def _time_is_up(self) -> None:
         self._timer = None
-        self.look()
+        self.check_soon()
 
     def opened(self, topic_id: bytes, index: int) -> None:
         """This node leads a new segment, whose members may be fewer than it should have."""
         partition = self._image.partition(topic_id, index)
         if wanted_change(self._image, partition, self._led.log_config(self._image.topics[topic_id]), frozenset()):
-            self.look_later()
+            self.check_later()
 
-    async def _look_or_retry(self, _: None) -> None:
+    async def _check_or_retry(self, _: None) -> None:
         try:
-            await self._look()
+            await self._check_all()
         except Exception:
             logger.exception("the members of open segments couldn't be checked; retrying")
-            self.look_later()
+            self.check_later()
 
-    async def _look(self) -> None:
+    async def _check_all(self) -> None:
         parts, image = self._parts, self._image
         begun: list[asyncio.Task[None]] = []
         known: dict[object, tuple[Change | None, bool]] = {}
@@ -142,7 +142,7 @@ class MemberChanges:
                 known[key] = self._judge(partition, config)
             change, waits = known[key]
             if waits:
-                self.look_later()
+                self.check_later()
             if change is not None and (rollover := self._begin(topic.id, index, change)) is not None:
                 begun.append(rollover)
             if len(begun) >= ROLLOVERS_AT_ONCE:

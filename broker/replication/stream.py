@@ -168,7 +168,7 @@ class Stream:
             if node_id in self._image.nodes
         }
 
-    def share(self, partition: Partition) -> None:
+    def replicate(self, partition: Partition) -> None:
         """Begin to stream a partition's open segment, which is empty."""
         others = partition.log.segment.members[1:]
         followers = [self._followers.setdefault(node_id, Follower(node_id)) for node_id in others]

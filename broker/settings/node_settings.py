@@ -105,7 +105,7 @@ class Settings(DeclaredSettings, LoginSettings, ShareSettings, TransactionSettin
         settings = cls(file=settings_file_path(os.fspath(file or environ.get(CONFIG_VARIABLE, ""))))
         properties = settings.file if (settings.file or "").lower().endswith(".properties") else None
         if settings.file and not properties:
-            settings._take_file(settings.file)
+            settings._adopt_file(settings.file)
         settings._take(named(environ, SETTINGS), Source.ENVIRONMENT)
         settings._take(as_texts(given or {}), Source.FLAG)
         if settings.without_effect:
@@ -224,7 +224,7 @@ class Settings(DeclaredSettings, LoginSettings, ShareSettings, TransactionSettin
                 )
         return values
 
-    def _take_file(self, path: str) -> None:
+    def _adopt_file(self, path: str) -> None:
         from walrusmq.broker.settings.settings_file import read_settings_file
 
         self._take(read_settings_file(path), Source.FILE)

@@ -104,7 +104,7 @@ def log_config(configs: Mapping[str, str], settings: Settings, *, is_reserved: b
         compaction = Compaction(
             min_lag_ms=values["min.compaction.lag.ms"],
             max_lag_ms=values["max.compaction.lag.ms"],
-            min_dirty_share=values["min.cleanable.dirty.ratio"],
+            min_dirty_ratio=values["min.cleanable.dirty.ratio"],
             delete_retention_ms=values["delete.retention.ms"],
         )
     if is_reserved and STORED not in configs and settings.remote_storage_url and settings.remote_snapshot_interval_ms:

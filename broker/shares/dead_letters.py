@@ -176,7 +176,7 @@ async def _read(source: Partition, offsets: list[int]) -> tuple[Contents, int]:
     if records is None:
         raise source.gone()
     try:
-        return await source.shared.searches.run(partial(_find, source, records, offsets))
+        return await source.resources.searches.run(partial(_find, source, records, offsets))
     except (OSError, DamagedLog) as error:
         raise KafkaStorageError(f"{source} can't be read at offset {offsets[0]}: {error}") from error
     finally:
@@ -187,7 +187,7 @@ async def _read(source: Partition, offsets: list[int]) -> tuple[Contents, int]:
 def _find(source: Partition, records: FileRegion | bytes, offsets: list[int]) -> tuple[Contents, int]:
     """This unpacks batches, so it runs on a thread. It stops once it has enough for a batch of letters."""
     if isinstance(records, FileRegion):
-        data = source.shared.files.pread(records.handle.fd, records.size, records.position)
+        data = source.resources.files.pread(records.handle.fd, records.size, records.position)
     else:
         data = records
     contents: Contents = {}

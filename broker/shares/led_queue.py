@@ -193,7 +193,7 @@ class LedQueue:
         if self.error is not None:
             raise type(self.error)(str(self.error))
         partition = self.partition
-        if partition.may_have_moved or not partition.shared.lease.is_valid:
+        if partition.may_have_moved or not partition.resources.lease.is_valid:
             raise NotLeaderOrFollower(f"another node may lead {partition} by now")
         if self.state is not None:
             self.state.rules = self._parts.rules.of(self.key.group_id)

@@ -203,7 +203,7 @@ def _walk(partition: Partition, piece: _Piece, offset: int, state: SharePartitio
 def _headers(partition: Partition, piece: _Piece, offset: int) -> Iterable[tuple[int, BatchHeader]]:
     records = piece.records
     if isinstance(records, FileRegion):
-        read = partial(partition.shared.files.pread, records.handle.fd)
+        read = partial(partition.resources.files.pread, records.handle.fd)
         return scan_headers(read, records.position, records.position + records.size)
     start = piece.resume[1] if piece.resume is not None and piece.resume[0] <= offset else 0
     return scan_headers(lambda size, at: records[at : at + size], start, len(records))
@@ -213,7 +213,7 @@ def _bytes_between(partition: Partition, records: FileRegion | bytes, start: int
     if not isinstance(records, FileRegion):
         return records[start:end]
     try:
-        return partition.shared.files.pread(records.handle.fd, end - start, start)
+        return partition.resources.files.pread(records.handle.fd, end - start, start)
     except OSError as error:
         raise KafkaStorageError(f"{partition} can't be read: {error}") from error
 

@@ -44,16 +44,16 @@ class FollowerLog:
     """
 
     __slots__ = (
-        "_is_closed", "_queued", "_shared", "_stored", "_synced", "_written", "config", "failure",
-        "is_stopped", "log", "on_failed_sync", "producers", "taken_position", "written_s",
+        "_is_closed", "_queued", "_resources", "_stored", "_synced", "_written", "config", "failure",
+        "is_stopped", "log", "on_failed_sync", "producers", "received_position", "written_s",
     )  # fmt: skip
 
-    def __init__(self, shared: StoreResources, log: OpenLog, producers: Producers, config: LogConfig) -> None:
-        self._shared = shared
+    def __init__(self, resources: StoreResources, log: OpenLog, producers: Producers, config: LogConfig) -> None:
+        self._resources = resources
         self.log = log
         self.producers = producers
         self.config = config
-        self.taken_position = log.position
+        self.received_position = log.position
         """Where the next bytes go, once those that wait for a thread are written."""
         self.is_stopped = False
         """Whether it acknowledges nothing more to the leader."""
@@ -69,16 +69,16 @@ class FollowerLog:
     def __str__(self) -> str:
         return f"{self.log.file.path} ({self.log.folder.topic})"
 
-    def take(self, position: int, batches: bytes | memoryview) -> None:
+    def append(self, position: int, batches: bytes | memoryview) -> None:
         """Append whole batches, now or soon. If that fails, `failure` says why."""
         if self.failure is not None:
             return
-        if position != self.taken_position:
-            self._fail(f"got bytes for position {position}, and ends at {self.taken_position}")
+        if position != self.received_position:
+            self._fail(f"got bytes for position {position}, and ends at {self.received_position}")
             return
-        self.taken_position += len(batches)
-        shared, self.written_s = self._shared, perf_counter()
-        if self._queued or self.log.lacks_file or len(batches) > MAX_INLINE_BYTES or shared.slow_writes.is_slow():
+        self.received_position += len(batches)
+        resources, self.written_s = self._resources, perf_counter()
+        if self._queued or self.log.lacks_file or len(batches) > MAX_INLINE_BYTES or resources.slow_writes.is_slow():
             self._queued.append(bytes(batches))
             if len(self._queued) == 1:
                 self._write_queued()
@@ -89,19 +89,19 @@ class FollowerLog:
             self._write_failed(error)
             return
         if (seconds := perf_counter() - self.written_s) > SLOW_WRITE_S:
-            shared.slow_writes.note(self, seconds)
+            resources.slow_writes.report_slow(self, seconds)
         self._advance(memoryview(batches))
 
     @property
     def is_stored(self) -> bool:
         """Whether everything that was taken may be acknowledged to the leader."""
         log = self.log
-        return (log.synced_position if log.segment.is_synced else log.position) == self.taken_position
+        return (log.synced_position if log.segment.is_synced else log.position) == self.received_position
 
     def when_stored(self, callback: Acknowledged) -> None:
         """Call back once `is_stored` holds for what was taken so far, or with the reason why it never will."""
         assert not self.is_stopped, "a fenced follower acknowledges nothing"
-        self._stored.add(self.taken_position, callback)
+        self._stored.add(self.received_position, callback)
 
     def stop(self) -> None:
         """Acknowledge nothing more to the leader, for good."""
@@ -118,7 +118,7 @@ class FollowerLog:
     def retry(self) -> None:
         """Take bytes again after a failed write. A failed sync is final."""
         if self.log.sync_error is None and not self._queued and not self._is_closed:
-            self.failure, self.taken_position = None, self.log.position
+            self.failure, self.received_position = None, self.log.position
 
     async def finish(self, size_bytes: int) -> None:
         """Make the log ready to be sealed at this size, which it has reached. Raises KafkaStorageError."""
@@ -132,28 +132,28 @@ class FollowerLog:
                 self._synced.add(size_bytes, settles(synced))
                 if (failure := await synced) is not None:
                     raise KafkaStorageError(str(failure))
-        error = log.sync_error if log.synced_position < size_bytes else await self._shared.commit.sync_file(log)
+        error = log.sync_error if log.synced_position < size_bytes else await self._resources.commit.sync_file(log)
         if error is not None:
             self.sync_soon()  # it reports a failure that happened after the journal's acknowledgement
             raise KafkaStorageError(f"a sync of {self} has failed: {error}")
         if log.position == size_bytes and log.index_files.are_behind(size_bytes):
-            blocks = log.index_files.take(log.indexes, size_bytes, log.end_offset)
-            self._shared.file_thread(log.folder).start(
+            blocks = log.index_files.next_blocks(log.indexes, size_bytes, log.end_offset)
+            self._resources.file_thread(log.folder).start(
                 f"writing the indexes of {self}", partial(log.index_files.write, blocks)
             )
         if log.transactions.abort_count:
             work = partial(log.write_aborts, log.position, log.end_offset)
-            self._shared.file_thread(log.folder).start(f"writing the aborted transactions of {self}", work)
+            self._resources.file_thread(log.folder).start(f"writing the aborted transactions of {self}", work)
 
     def sync_soon(self) -> None:
         """Sync the log to its present end, whatever `fsync` says."""
-        self._shared.commit.request(self.log, self._sync_ended)
+        self._resources.commit.request(self.log, self._sync_ended)
 
     def close(self) -> None:
         """The segment was sealed or deleted, or the node stops."""
         self.stop()
         self.on_failed_sync = None
-        self._shared.commit.forget(self.log)
+        self._resources.commit.forget(self.log)
         self._is_closed = True
         self.failure = closed = KafkaStorageError(f"segment {self.log.segment.id} isn't open any more")
         self._synced.fail(closed)
@@ -164,11 +164,11 @@ class FollowerLog:
         log = self.log
         log.folder.is_made = True
         work = partial(self._write_on_thread, self._queued[0], log.position, has_leftover=log.has_leftover)
-        self._shared.file_thread(log.folder).run(work).add_done_callback(self._thread_wrote)
+        self._resources.file_thread(log.folder).run(work).add_done_callback(self._thread_wrote)
 
     def _write_on_thread(self, batches: bytes, position: int, *, has_leftover: bool) -> tuple[str, ...]:
         """Returns the folders that the next sync must include. Raises OSError."""
-        files, log = self._shared.files, self.log
+        files, log = self._resources.files, self.log
         folders = () if position else log.folder.create(log.file.path)
         fd = files.open(log.file.path, create=not position)
         try:
@@ -197,7 +197,7 @@ class FollowerLog:
 
     def _advance(self, batches: memoryview) -> None:
         """Verify written batches as `scan_log` would, but in place, and make them part of the log."""
-        log, producers, now_ms = self.log, self.producers, self._shared.clock.now_ms()
+        log, producers, now_ms = self.log, self.producers, self._resources.clock.now_ms()
         at, size = 0, len(batches)
         try:
             while at < size:
@@ -213,7 +213,7 @@ class FollowerLog:
                     raise DamagedLog(log.position, "a batch that doesn't match its checksum")
                 if header.producer_id >= 0:
                     is_plain = not header.attributes & TRANSACTIONAL
-                    marker = None if is_plain else self._note_transactional(batches[at:end], header)
+                    marker = None if is_plain else self._track_transaction(batches[at:end], header)
                     producers.observe(header, now_ms, marker)
                 log.advance(end - at, header.last_offset_delta + 1, header.max_timestamp)
                 at = end
@@ -223,15 +223,15 @@ class FollowerLog:
             return
         self._sync_as_configured()
         if log.position - log.checkpoint_position >= CHECKPOINT_INTERVAL_BYTES:
-            begin_checkpoint(self._shared, log, producers, self.config, now_ms, self._when_synced_to)
+            begin_checkpoint(self._resources, log, producers, self.config, now_ms, self._when_synced_to)
 
-    def _note_transactional(self, batch: memoryview, header: BatchHeader) -> Marker | None:
+    def _track_transaction(self, batch: memoryview, header: BatchHeader) -> Marker | None:
         marker = marker_at(lambda size, position: bytes(batch), self.log.position, header)
         self.log.transactions.observe(header, marker)
         return marker
 
     def _sync_as_configured(self) -> None:
-        log, commit = self.log, self._shared.commit
+        log, commit = self.log, self._resources.commit
         if syncs_each(self.config, log.segment):
             commit.request(log, self._sync_ended)
         else:
@@ -256,7 +256,7 @@ class FollowerLog:
             self._stored.release(sync.position)
 
     def _write_failed(self, error: BaseException) -> None:
-        self._shared.counters.failed_writes += 1
+        self._resources.counters.failed_writes += 1
         self._fail(f"couldn't be written: {error}")
 
     def _fail(self, why: str, error: type[KafkaError] = KafkaStorageError) -> None:

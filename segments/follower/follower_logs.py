@@ -44,10 +44,10 @@ class StoredCopy(NamedTuple):
 class FollowerLogs:
     """A store's `FollowerLog`s, one for each partition. A copy that was never written has no object and no file."""
 
-    def __init__(self, shared: StoreResources, note_folder: Callable[[PartitionKey], None]) -> None:
-        """``note_folder`` tells the store that a partition has a folder now."""
-        self._shared = shared
-        self._note_folder = note_folder
+    def __init__(self, resources: StoreResources, register_folder: Callable[[PartitionKey], None]) -> None:
+        """``register_folder`` tells the store that a partition has a folder now."""
+        self._resources = resources
+        self._register_folder = register_folder
         self._logs: dict[PartitionKey, FollowerLog] = {}
         self._totals = ProducerTotals()
         self._recoveries = SharedWork()
@@ -74,14 +74,14 @@ class FollowerLogs:
         assert key not in self._logs, "a partition has one open segment"
         producers = Producers(self.expiration_ms, self._totals)
         producers.restore(snapshot)
-        follower = self._logs[key] = FollowerLog(self._shared, log, producers, config)
+        follower = self._logs[key] = FollowerLog(self._resources, log, producers, config)
         follower.on_failed_sync = self.on_failed_sync
         return follower
 
     def begin(self, key: PartitionKey, segment: OpenSegment, stored: StoredCopy, config: LogConfig) -> FollowerLog:
         """Begin a copy that this node has never written to."""
         snapshot = [] if stored.point is None else decode_snapshot(stored.point.producers)
-        log = self._shared.make_log(stored.folder, segment)
+        log = self._resources.make_log(stored.folder, segment)
         # an offer with producers has created the file, and synced its name
         log.has_file = bool(snapshot) and stored.is_offered
         return self.add(key, log, snapshot, config)
@@ -101,13 +101,13 @@ class FollowerLogs:
         self, key: PartitionKey, segment: OpenSegment, find: Callable[[], StoredCopy], config: LogConfig, *,
         is_member: bool,
     ) -> FollowerLog:  # fmt: skip
-        shared, producers = self._shared, Producers(self.expiration_ms)
+        resources, producers = self._resources, Producers(self.expiration_ms)
         try:
             stored = find()
-            thread = shared.file_thread(stored.folder)
-            log, now_ms = shared.make_log(stored.folder, segment), shared.clock.now_ms()
+            thread = resources.file_thread(stored.folder)
+            log, now_ms = resources.make_log(stored.folder, segment), resources.clock.now_ms()
             scan = LogRecovery(
-                shared.files,
+                resources.files,
                 log,
                 producers,
                 stored.held,
@@ -116,7 +116,7 @@ class FollowerLogs:
                 synced_bytes=stored.synced_bytes,
             )
             if is_member and stored.point is None and self.borrow_producers is not None:
-                own = partial(read_producers, shared.files, stored.folder, segment.id, segment.first_offset)
+                own = partial(read_producers, resources.files, stored.folder, segment.id, segment.first_offset)
                 if segment.first_offset and await thread.run(own) is None:
                     scan.borrowed_producers = await self.borrow_producers(key, segment)
                     producers.restore(scan.borrowed_producers or [])
@@ -151,17 +151,17 @@ class FollowerLogs:
         self._recoveries.task((key, log.segment.id, "verify"), partial(self._verify, key, log))
 
     async def _verify(self, key: PartitionKey, log: OpenLog) -> None:
-        shared, segment, size = self._shared, log.segment, log.position
-        check = partial(intact_bytes, shared.files, log.file.path, log.place())
+        resources, segment, size = self._resources, log.segment, log.position
+        check = partial(intact_bytes, resources.files, log.file.path, log.place())
         try:
-            if await shared.searches.run(check) == size:
+            if await resources.searches.run(check) == size:
                 return
             logger.error("%s (%s) is damaged or missing: other copies replace it", log.file.path, log.folder.topic)
             await self.report_loss()
             if (follower := self._logs.get(key)) is not None and follower.log is log:
                 await follower.written()
-                await shared.commit.sync_file(log)  # no replay may write to it once it is cut
-                await shared.file_thread(log.folder).run(partial(log.folder.remove_file, segment.id, CHECKPOINT))
+                await resources.commit.sync_file(log)  # no replay may write to it once it is cut
+                await resources.file_thread(log.folder).run(partial(log.folder.remove_file, segment.id, CHECKPOINT))
             if follower is not None and follower.log is log and self._logs.get(key) is follower:
                 self.end(key)
         except OSError as error:
@@ -180,9 +180,9 @@ class FollowerLogs:
         follower.close()
         folder = follower.log.folder
         if folder.is_made:
-            self._note_folder(key)
+            self._register_folder(key)
         if folder.is_made and not folder.is_durable:  # the store relies on it from now on
-            self._shared.file_thread(folder).start(f"syncing the name of {folder.path}", folder.sync_name)
+            self._resources.file_thread(folder).start(f"syncing the name of {folder.path}", folder.sync_name)
 
     def tidy_up(self, folder: PartitionFolder, segment_id: int) -> None:
         """Remove what only the open segment needed, and all of its files if it stayed empty."""
@@ -191,4 +191,4 @@ class FollowerLogs:
             folder.remove_file(segment_id, CHECKPOINT)
             folder.remove_empty([segment_id])
 
-        self._shared.file_thread(folder).start(f"tidying up {folder.path}", remove)
+        self._resources.file_thread(folder).start(f"tidying up {folder.path}", remove)

@@ -22,12 +22,12 @@ class Offers:
     An offer is an empty log's exact end, so opening the log needs no recovery.
     """
 
-    def __init__(self, shared: StoreResources) -> None:
-        self._shared = shared
+    def __init__(self, resources: StoreResources) -> None:
+        self._resources = resources
         self._offers: dict[PartitionKey, list[RecoveryPoint]] = {}
         """By partition: the offers for its next segment. Only the last one's producer state is on the disk."""
 
-    async def take(
+    async def accept(
         self, key: PartitionKey, folder: PartitionFolder, segment_id: int, first_offset: int, producers: bytes
     ) -> None:
         """Store an offer. One without producers makes no folder. Raises OSError, struct.error."""
@@ -36,7 +36,9 @@ class Offers:
         if snapshot and self._offers.get(key, [])[-1:] == [offer]:
             return  # a repeat of the last offer, whose sender timed out
         if snapshot or folder.is_made:
-            await self._shared.file_thread(folder).run(partial(self._write, folder, segment_id, first_offset, snapshot))
+            await self._resources.file_thread(folder).run(
+                partial(self._write, folder, segment_id, first_offset, snapshot)
+            )
         known = self._offers.get(key, [])
         if known and known[0].segment_id > segment_id:
             raise FileExistsError(f"segment {segment_id} has been followed by another")
@@ -57,8 +59,8 @@ class Offers:
             del self._offers[key]
         if chosen is not None and chosen is not offers[-1] and folder.is_made:
             state = segment.id, segment.first_offset, decode_snapshot(chosen.producers)
-            work = partial(write_producers, self._shared.files, folder, *state)
-            self._shared.file_thread(folder).start(f"writing the producer state of {folder.path}", work)
+            work = partial(write_producers, self._resources.files, folder, *state)
+            self._resources.file_thread(folder).start(f"writing the producer state of {folder.path}", work)
         return chosen
 
     def forget(self, key: PartitionKey) -> None:
@@ -66,7 +68,7 @@ class Offers:
         self._offers.pop(key, None)
 
     def _write(self, folder: PartitionFolder, segment_id: int, first_offset: int, snapshot: Snapshot) -> None:
-        files, path = self._shared.files, folder.file(segment_id, LOG)
+        files, path = self._resources.files, folder.file(segment_id, LOG)
         if files.size_of(path):
             raise FileExistsError(f"{path} already has records")
         if folder.is_durable:

@@ -74,14 +74,14 @@ class AppendQueue:
         self._now_ms = now_ms
         self._slow_writes = slow_writes
         self._threads = FairThreads("walrus-codecs", min(MAX_THREADS, os.cpu_count() or 1))
-        self._lines: dict[Partition, PartitionQueue] = {}
+        self._queues: dict[Partition, PartitionQueue] = {}
         self._waiting_of: Counter[int] = Counter()
         """The number of queued batches per sender."""
         self._settled: asyncio.Future[None] | None = None
         self.waiting_bytes = 0
         self.waiting_batches = 0
         self._max_waiting_bytes = MAX_WAITING_BYTES
-        self.look_for_earlier: Callable[[Partition, memoryview, Callable[[], None]], None] | None = None
+        self.ask_about_earlier: Callable[[Partition, memoryview, Callable[[], None]], None] | None = None
         """Asks all nodes for an unknown producer's earlier batches. If there are none, it admits this one."""
         self.tickets: Callable[[], TicketSource] | None = None
         """Without it, a batch that needs a ticket is refused."""
@@ -103,7 +103,9 @@ class AppendQueue:
         A batch of more than `MAX_INLINE_BYTES` isn't copied: its bytes must stay as they are until it is done. Batches
         of one `sender` (see `sender_id`) keep their order. Raises the KafkaError that says why nothing was written.
         """
-        if len(batch) > MAX_INLINE_BYTES or not (partition.takes_directly or self._takes_now(partition, batch, origin)):
+        if len(batch) > MAX_INLINE_BYTES or not (
+            partition.takes_directly or self._can_append_now(partition, batch, origin)
+        ):
             return self._wait(partition, batch, done, sender, origin)
         try:
             return _new_tuple(Appended, partition.append_fields(batch, self._now_ms(), sender, origin))
@@ -122,70 +124,70 @@ class AppendQueue:
         """After NeedsTicket: the origin with its first ticket, if that takes no waiting and overtakes no batch."""
         if origin.ticket is not None or self.tickets is None or partition.config.is_reserved:
             return None
-        header, line = parse_header(batch), self._lines.get(partition)
-        if line is not None and header.producer_id in line.parked:
+        header, queue = parse_header(batch), self._queues.get(partition)
+        if queue is not None and header.producer_id in queue.parked:
             return None
         ticket = self.tickets().known(partition, origin, header.producer_id, header.producer_epoch)
         return None if ticket is None else origin._replace(ticket=ticket)
 
     def resume(self, partition: Partition) -> None:
         """Process the partition's queue, now that its next segment is open or the partition is gone."""
-        line = self._lines.get(partition)
-        if line is not None:
-            line.refusal = None
-            self._soon(line)
+        queue = self._queues.get(partition)
+        if queue is not None:
+            queue.refusal = None
+            self._soon(queue)
 
     def hand_over(self, partition: Partition) -> list[HandedOver]:
         """Remove and return the partition's queued batches, in order, because another node now leads it.
 
         The caller must call each batch's `done`.
         """
-        line = self._lines.pop(partition, None)
-        if line is None:
+        queue = self._queues.pop(partition, None)
+        if queue is None:
             return []
-        waiting = list(chain(*line.early.values(), *line.parked.values(), line.ready, *line.unpacking.values()))
-        line.ready.clear()
-        line.parked.clear()
-        line.is_handed_over = True
+        waiting = list(chain(*queue.early.values(), *queue.parked.values(), queue.ready, *queue.unpacking.values()))
+        queue.ready.clear()
+        queue.parked.clear()
+        queue.is_handed_over = True
         handed_over = []
         for each in waiting:
             if each.is_withdrawn:
-                self._report(line, each, RequestTimedOut(f"the batch waited too long for {partition}"))
+                self._report(queue, each, RequestTimedOut(f"the batch waited too long for {partition}"))
             elif each.is_from_peer:
-                self._report(line, each, NotLeaderOrFollower(f"{partition} has moved on: nothing was written"))
+                self._report(queue, each, NotLeaderOrFollower(f"{partition} has moved on: nothing was written"))
             else:
-                self._release(line, each)
+                self._release(queue, each)
                 handed_over.append(HandedOver(each.batch, each.sender, partial(_report, partition, each), each.origin))
         return handed_over
 
     def refuse(self, partition: Partition, why: str, kind: type[KafkaError] = KafkaStorageError) -> None:
         """Refuse queued and new batches until `resume`, because no segment can be opened."""
-        line = self._lines.setdefault(partition, PartitionQueue(partition))
+        queue = self._queues.setdefault(partition, PartitionQueue(partition))
         # if another node may lead by now, only NotLeaderOrFollower makes clients look for it
-        line.refusal = lambda: (NotLeaderOrFollower if partition.may_be_deposed else kind)(why)
-        self._soon(line)
+        queue.refusal = lambda: (NotLeaderOrFollower if partition.may_be_deposed else kind)(why)
+        self._soon(queue)
 
     async def stop(self) -> None:
         """Append the queued batches, refuse those that wait for a segment or a ticket, and stop the threads."""
         self.tickets = None
-        for line in list(self._lines.values()):
-            for producer_id in list(line.parked):
-                self._unpark(line, producer_id, _shutting_down())
-            line.partition.release()
-            if not line.partition.is_open and line.refusal is None:
-                line.refusal = _shutting_down
-            self._soon(line)
+        for queue in list(self._queues.values()):
+            for producer_id in list(queue.parked):
+                self._unpark(queue, producer_id, _shutting_down())
+            queue.partition.release()
+            if not queue.partition.is_open and queue.refusal is None:
+                queue.refusal = _shutting_down
+            self._soon(queue)
         if self.waiting_batches:
             self._settled = asyncio.get_running_loop().create_future()
             await self._settled
         self._threads.stop()
         await self._slow_writes.stop()
 
-    def _takes_now(self, partition: Partition, batch: memoryview, origin: Origin | None) -> bool:
+    def _can_append_now(self, partition: Partition, batch: memoryview, origin: Origin | None) -> bool:
         """Whether the batch can be appended now. Also records whether later ones can skip this check."""
         if partition.is_gone:
             raise partition.gone()
-        if partition.is_held or (partition in self._lines and self._lines[partition].is_blocking):
+        if partition.is_held or (partition in self._queues and self._queues[partition].is_blocking):
             return False
         if not partition.is_open or partition.log.lacks_file or self._slow_writes.is_slow():
             return False
@@ -202,73 +204,73 @@ class AppendQueue:
         origin: Origin | None,
         refusal: InvalidTimestamp | None = None,
     ) -> QueuedBatch:
-        line = self._lines.get(partition) or PartitionQueue(partition)
-        if line.refusal is not None or self._is_full(line, size_of(batch, origin), sender):
+        queue = self._queues.get(partition) or PartitionQueue(partition)
+        if queue.refusal is not None or self._is_full(queue, size_of(batch, origin), sender):
             if refusal is not None:
                 raise refusal
             too_much = partial(NotLeaderOrFollower, f"the append queue of {partition} is full: nothing was written")
-            new_error = line.refusal or too_much
+            new_error = queue.refusal or too_much
             partition.refuse(batch, new_error(), self._now_ms())
             raise new_error()  # an error in a variable would form a cycle with its traceback, and keep the request
-        self._lines[partition] = line
+        self._queues[partition] = queue
         partition.queue_appends()
         if len(batch) <= MAX_INLINE_BYTES or batch.readonly:
             batch = memoryview(bytearray(batch))
         waiting = QueuedBatch(batch, done, sender, origin)
-        line.waiting_bytes += waiting.size
-        line.waiting_batches += 1
+        queue.waiting_bytes += waiting.size
+        queue.waiting_batches += 1
         self.waiting_bytes += waiting.size
         self.waiting_batches += 1
         self._waiting_of[sender] += 1
-        self._add(line, waiting)
+        self._add(queue, waiting)
         return waiting
 
-    def _is_full(self, line: PartitionQueue, size: int, sender: int) -> bool:
+    def _is_full(self, queue: PartitionQueue, size: int, sender: int) -> bool:
         """Whether the queue is full. One batch always fits, however large the topic allows it to be."""
         room = 1 if sender in self._waiting_of else ROOM_FOR_NEWCOMERS
         return bool(self.waiting_batches) and (
-            line.waiting_bytes + size > MAX_WAITING_BYTES_PER_PARTITION * room
+            queue.waiting_bytes + size > MAX_WAITING_BYTES_PER_PARTITION * room
             or self.waiting_bytes + size > min(MAX_WAITING_BYTES, self._max_waiting_bytes) * room
-            or line.waiting_batches >= MAX_WAITING_BATCHES_PER_PARTITION * room
+            or queue.waiting_batches >= MAX_WAITING_BATCHES_PER_PARTITION * room
             or self.waiting_batches >= MAX_WAITING_BATCHES * room
         )
 
-    def _add(self, line: PartitionQueue, waiting: QueuedBatch) -> None:
-        batches = line.unpacking.get(waiting.sender)
+    def _add(self, queue: PartitionQueue, waiting: QueuedBatch) -> None:
+        batches = queue.unpacking.get(waiting.sender)
         if batches is None:
-            line.unpacking[waiting.sender] = deque((waiting,))
-            self._unpack(line, waiting.sender)
+            queue.unpacking[waiting.sender] = deque((waiting,))
+            self._unpack(queue, waiting.sender)
         else:
             batches.append(waiting)
 
-    def _unpack(self, line: PartitionQueue, sender: int) -> None:
+    def _unpack(self, queue: PartitionQueue, sender: int) -> None:
         """Start unpacking the sender's next batch that needs it. Those before it are ready."""
-        batches = line.unpacking[sender]
+        batches = queue.unpacking[sender]
         while batches:
             waiting = batches[0]
-            config = line.partition.config
-            now_ms = time_to_check(waiting.batch, config, self._now_ms(), line.partition.shared.clients_now_ms)
+            config = queue.partition.config
+            now_ms = time_to_check(waiting.batch, config, self._now_ms(), queue.partition.resources.clients_now_ms)
             needs_thread = needs_preparation(waiting.batch, config) or is_out_of_time(waiting.batch, config, now_ms)
             if needs_thread and waiting.origin is not MARKER:
                 work = partial(_unpacked, waiting.batch, config, now_ms)
-                self._threads.run((address_of(sender), sender), work, partial(self._unpacked, line, sender))
+                self._threads.run((address_of(sender), sender), work, partial(self._unpacked, queue, sender))
                 break
-            line.ready.append(batches.popleft())
+            queue.ready.append(batches.popleft())
         if not batches:
-            del line.unpacking[sender]
-        if line.ready or not batches:
-            self._soon(line)
+            del queue.unpacking[sender]
+        if queue.ready or not batches:
+            self._soon(queue)
 
-    def _unpacked(self, line: PartitionQueue, sender: int, outcome: memoryview | BaseException) -> None:
-        if line.is_handed_over:
+    def _unpacked(self, queue: PartitionQueue, sender: int, outcome: memoryview | BaseException) -> None:
+        if queue.is_handed_over:
             return
-        waiting = line.unpacking[sender].popleft()
+        waiting = queue.unpacking[sender].popleft()
         if isinstance(outcome, memoryview):
             waiting.batch, waiting.is_checked = outcome, True
-            line.ready.append(waiting)
+            queue.ready.append(waiting)
         else:
-            self._report(line, waiting, self._not_unpacked(line.partition, waiting.batch, outcome))
-        self._unpack(line, sender)
+            self._report(queue, waiting, self._not_unpacked(queue.partition, waiting.batch, outcome))
+        self._unpack(queue, sender)
 
     def _not_unpacked(self, partition: Partition, batch: memoryview, error: BaseException) -> KafkaError:
         if isinstance(error, CodecMissing):
@@ -281,55 +283,55 @@ class AppendQueue:
         partition.refuse(batch, refusal, self._now_ms())
         return refusal
 
-    def _soon(self, line: PartitionQueue) -> None:
-        if not line.is_due:
-            line.is_due = True
-            self._slicer.schedule(partial(self._append_ready, line))
+    def _soon(self, queue: PartitionQueue) -> None:
+        if not queue.is_due:
+            queue.is_due = True
+            self._slicer.schedule(partial(self._append_ready, queue))
 
-    def _append_ready(self, line: PartitionQueue) -> None:
+    def _append_ready(self, queue: PartitionQueue) -> None:
         """Append the partition's ready batches, until it is time to yield."""
-        line.is_due = False
+        queue.is_due = False
         ends_s = self._slicer.deadline()
-        partition = line.partition
-        while line.ready and not line.is_writing:
-            if not (partition.is_open or partition.is_gone or line.refusal):
+        partition = queue.partition
+        while queue.ready and not queue.is_writing:
+            if not (partition.is_open or partition.is_gone or queue.refusal):
                 return
             if partition.is_open and partition.is_held:
                 return
             if partition.is_open and partition.log.lacks_file:
-                self._make_file(line)
+                self._make_file(queue)
                 return
-            if partition.is_open and line.ready[0].size > MAX_INLINE_BYTES and not line.ready[0].is_checked:
-                self._check(line)
+            if partition.is_open and queue.ready[0].size > MAX_INLINE_BYTES and not queue.ready[0].is_checked:
+                self._check(queue)
                 return
-            waiting = line.ready.popleft()
-            outcome = self._outcome(line, waiting)
+            waiting = queue.ready.popleft()
+            outcome = self._outcome(queue, waiting)
             if outcome is None:
-                line.is_writing = True
+                queue.is_writing = True
             elif type(outcome) is EarlierBatchesPending and not waiting.is_overdue:
-                self._step_aside(line, waiting)
+                self._step_aside(queue, waiting)
             elif type(outcome) is NeedsTicket and waiting.tickets < MAX_TICKETS and not partition.config.is_reserved:
-                self._park(line, waiting)
+                self._park(queue, waiting)
             else:
-                self._report(line, waiting, outcome)
-            if line.ready and self._slicer.clock() >= ends_s:
-                self._soon(line)
+                self._report(queue, waiting, outcome)
+            if queue.ready and self._slicer.clock() >= ends_s:
+                self._soon(queue)
                 return
-        if not (line.waiting_batches or line.refusal) and self._lines.get(partition) is line:
-            del self._lines[partition]
+        if not (queue.waiting_batches or queue.refusal) and self._queues.get(partition) is queue:
+            del self._queues[partition]
 
-    def _outcome(self, line: PartitionQueue, waiting: QueuedBatch) -> Appended | KafkaError | None:
+    def _outcome(self, queue: PartitionQueue, waiting: QueuedBatch) -> Appended | KafkaError | None:
         """The outcome of an append, or None while a thread writes it."""
-        partition, now_ms = line.partition, self._now_ms()
+        partition, now_ms = queue.partition, self._now_ms()
         try:
-            refusal = line.refusal() if line.refusal is not None else None
+            refusal = queue.refusal() if queue.refusal is not None else None
             if waiting.is_withdrawn:
                 refusal = RequestTimedOut(f"the batch waited too long for {partition}: nothing was written")
             if refusal is not None:
                 partition.refuse(waiting.batch, refusal, now_ms)
                 return refusal
             if partition.is_open and (len(waiting.batch) > MAX_INLINE_BYTES or self._slow_writes.is_slow()):
-                written = partial(self._written, line, waiting)
+                written = partial(self._written, queue, waiting)
                 return self._slow_writes.append(
                     partition,
                     waiting.batch,
@@ -343,19 +345,19 @@ class AppendQueue:
         except Exception as error:
             return append_error(partition, error)
 
-    def _park(self, line: PartitionQueue, waiting: QueuedBatch) -> None:
+    def _park(self, queue: PartitionQueue, waiting: QueuedBatch) -> None:
         header = parse_header(waiting.batch)
-        if not line.park(header.producer_id, waiting):
+        if not queue.park(header.producer_id, waiting):
             return
-        answered = partial(self._unpark, line, header.producer_id)
+        answered = partial(self._unpark, queue, header.producer_id)
         if self.tickets is None or waiting.origin is None:
             answered(NotEnoughReplicas("no transaction coordinator can be asked now: nothing was written"))
         else:
-            self.tickets().request(line.partition, waiting.origin, header.producer_id, header.producer_epoch, answered)
+            self.tickets().request(queue.partition, waiting.origin, header.producer_id, header.producer_epoch, answered)
 
-    def _unpark(self, line: PartitionQueue, producer_id: int, answer: Ticket | KafkaError) -> None:
+    def _unpark(self, queue: PartitionQueue, producer_id: int, answer: Ticket | KafkaError) -> None:
         """Put a producer's parked batches at the front of the queue, or refuse them."""
-        parked = line.unpark(producer_id)
+        parked = queue.unpark(producer_id)
         if not parked:
             return
         if isinstance(answer, Ticket):
@@ -365,99 +367,101 @@ class AppendQueue:
                 waiting.tickets += 1
         elif isinstance(answer, NotEnoughReplicas | ConcurrentTransactions | NotLeaderOrFollower):
             while parked:
-                line.partition.refuse(parked[0].batch, answer, self._now_ms())
-                self._report(line, parked.pop(0), answer)
+                queue.partition.refuse(parked[0].batch, answer, self._now_ms())
+                self._report(queue, parked.pop(0), answer)
         else:
             # Refuse only the first batch. Later ones may belong to the producer's next transaction, so they ask for
             # their own ticket.
             if isinstance(answer, TransactionAbortable):  # they must not be appended in its place
                 gap = OutOfOrderSequenceNumber("its partition wasn't in the transaction")
-                line.partition.refuse(parked[0].batch, gap, self._now_ms())
+                queue.partition.refuse(parked[0].batch, gap, self._now_ms())
             is_fenced = isinstance(answer, InvalidProducerEpoch)
-            self._report(line, parked.pop(0), FencedTransaction(str(answer)) if is_fenced else answer)
+            self._report(queue, parked.pop(0), FencedTransaction(str(answer)) if is_fenced else answer)
         if parked:
-            line.ready.extendleft(reversed(parked))
-            line.partition.queue_appends()
-        self._soon(line)
+            queue.ready.extendleft(reversed(parked))
+            queue.partition.queue_appends()
+        self._soon(queue)
 
-    def _step_aside(self, line: PartitionQueue, waiting: QueuedBatch) -> None:
+    def _step_aside(self, queue: PartitionQueue, waiting: QueuedBatch) -> None:
         """Hold a batch back until another one of its producer is appended, or its time is up."""
-        partition, producer_id = line.partition, parse_header(waiting.batch).producer_id
-        line.early.setdefault(producer_id, []).append(waiting)
+        partition, producer_id = queue.partition, parse_header(waiting.batch).producer_id
+        queue.early.setdefault(producer_id, []).append(waiting)
         if waiting.timer is None:
-            waiting.timer = asyncio.get_running_loop().call_later(MAX_EARLY_S, self._overdue, line, waiting)
-            if self.look_for_earlier is not None and not partition.producers.knows(producer_id, self._now_ms()):
-                self.look_for_earlier(partition, waiting.batch, partial(self._admitted, partition, waiting))
+            waiting.timer = asyncio.get_running_loop().call_later(MAX_EARLY_S, self._overdue, queue, waiting)
+            if self.ask_about_earlier is not None and not partition.producers.knows(producer_id, self._now_ms()):
+                self.ask_about_earlier(partition, waiting.batch, partial(self._admitted, partition, waiting))
 
     def _admitted(self, partition: Partition, waiting: QueuedBatch) -> None:
-        if (line := self._lines.get(partition)) is not None:
-            self._retry_early(line, waiting)
+        if (queue := self._queues.get(partition)) is not None:
+            self._retry_early(queue, waiting)
 
-    def _overdue(self, line: PartitionQueue, waiting: QueuedBatch) -> None:
+    def _overdue(self, queue: PartitionQueue, waiting: QueuedBatch) -> None:
         waiting.is_overdue = True
-        self._retry_early(line, waiting)
+        self._retry_early(queue, waiting)
 
-    def _retry_early(self, line: PartitionQueue, waiting: QueuedBatch) -> None:
+    def _retry_early(self, queue: PartitionQueue, waiting: QueuedBatch) -> None:
         """Requeue the batches of this one's producer that have stepped aside."""
-        line.ready += line.early.pop(parse_header(waiting.batch).producer_id, ())
-        self._soon(line)
+        queue.ready += queue.early.pop(parse_header(waiting.batch).producer_id, ())
+        self._soon(queue)
 
-    def _check(self, line: PartitionQueue) -> None:
+    def _check(self, queue: PartitionQueue) -> None:
         """Check the first batch in a thread, because its checksum would hold up the event loop."""
-        line.is_writing = True
-        work = partial(checked, line.ready[0].batch, line.partition.config)
-        line.partition.shared.file_thread(line.partition.log.folder).run(work).add_done_callback(
-            partial(self._checked, line, line.ready[0])
+        queue.is_writing = True
+        work = partial(checked, queue.ready[0].batch, queue.partition.config)
+        queue.partition.resources.file_thread(queue.partition.log.folder).run(work).add_done_callback(
+            partial(self._checked, queue, queue.ready[0])
         )
 
-    def _checked(self, line: PartitionQueue, waiting: QueuedBatch, check: asyncio.Future[memoryview]) -> None:
-        line.is_writing = False
+    def _checked(self, queue: PartitionQueue, waiting: QueuedBatch, check: asyncio.Future[memoryview]) -> None:
+        queue.is_writing = False
         error = check.exception()
-        if line.is_handed_over:
+        if queue.is_handed_over:
             return
         if error is None:
             waiting.is_checked = True
         else:
-            line.ready.remove(waiting)
-            self._report(line, waiting, self._not_unpacked(line.partition, waiting.batch, error))
-        self._soon(line)
+            queue.ready.remove(waiting)
+            self._report(queue, waiting, self._not_unpacked(queue.partition, waiting.batch, error))
+        self._soon(queue)
 
-    def _make_file(self, line: PartitionQueue) -> None:
+    def _make_file(self, queue: PartitionQueue) -> None:
         """Create a new segment's file in a thread, because the event loop can't wait for a busy disk."""
-        line.is_writing = True
-        log = line.partition.log
+        queue.is_writing = True
+        log = queue.partition.log
         log.folder.is_made = True
-        line.partition.shared.file_thread(log.folder).run(log.make_file).add_done_callback(
-            partial(self._file_made, line, log)
+        queue.partition.resources.file_thread(log.folder).run(log.make_file).add_done_callback(
+            partial(self._file_made, queue, log)
         )
 
-    def _file_made(self, line: PartitionQueue, log: OpenLog, made: asyncio.Future[tuple[tuple[str, ...], int]]) -> None:
-        line.is_writing = False
+    def _file_made(
+        self, queue: PartitionQueue, log: OpenLog, made: asyncio.Future[tuple[tuple[str, ...], int]]
+    ) -> None:
+        queue.is_writing = False
         log.file_error = made.exception()
         if log.file_error is None:
-            log.take_file(*made.result())
-            if line.partition.is_gone:
+            log.adopt_file(*made.result())
+            if queue.partition.is_gone:
                 log.file.close()
-        self._soon(line)
+        self._soon(queue)
 
-    def _written(self, line: PartitionQueue, waiting: QueuedBatch, outcome: Appended | KafkaError) -> None:
+    def _written(self, queue: PartitionQueue, waiting: QueuedBatch, outcome: Appended | KafkaError) -> None:
         """Called when a thread has written the first batch, or has failed to."""
-        line.is_writing = False
-        self._report(line, waiting, outcome)
-        self._soon(line)
+        queue.is_writing = False
+        self._report(queue, waiting, outcome)
+        self._soon(queue)
 
-    def _report(self, line: PartitionQueue, waiting: QueuedBatch, outcome: Appended | KafkaError) -> None:
+    def _report(self, queue: PartitionQueue, waiting: QueuedBatch, outcome: Appended | KafkaError) -> None:
         """Dequeue a batch, and report its outcome."""
-        self._release(line, waiting)
-        if line.early and isinstance(outcome, Appended):
-            self._retry_early(line, waiting)
-        _report(line.partition, waiting, outcome)
+        self._release(queue, waiting)
+        if queue.early and isinstance(outcome, Appended):
+            self._retry_early(queue, waiting)
+        _report(queue.partition, waiting, outcome)
 
-    def _release(self, line: PartitionQueue, waiting: QueuedBatch) -> None:
+    def _release(self, queue: PartitionQueue, waiting: QueuedBatch) -> None:
         if waiting.timer is not None:
             waiting.timer.cancel()
-        line.waiting_bytes -= waiting.size
-        line.waiting_batches -= 1
+        queue.waiting_bytes -= waiting.size
+        queue.waiting_batches -= 1
         self.waiting_bytes -= waiting.size
         self.waiting_batches -= 1
         self._waiting_of[waiting.sender] -= 1

@@ -181,9 +181,9 @@ class Partition:
         "producers",
         "read_ends",
         "recovery",
+        "resources",
         "sealed",
         "share_groups",
-        "shared",
         "state",
         "takes_directly",
         "thresholds",
@@ -195,7 +195,7 @@ class Partition:
 
     def __init__(
         self,
-        shared: StoreResources,
+        resources: StoreResources,
         topic: str,
         topic_id: bytes,
         index: int,
@@ -205,7 +205,7 @@ class Partition:
         producers: Producers,
         log_start_offset: int,
     ) -> None:
-        self.shared = shared
+        self.resources = resources
         self.topic = topic
         self.topic_id = topic_id
         self.index = index
@@ -246,7 +246,7 @@ class Partition:
         self.acknowledgements = Acknowledgements()
         self._for_followers = Acknowledgements()
         self._syncs_each = False
-        self._lease = shared.lease
+        self._lease = resources.lease
         self.on_full: Callable[[Partition, str], object] | None = None
         """Called when a rollover is urgent.
 
@@ -289,7 +289,7 @@ class Partition:
         )
         self._syncs_each = syncs_each(config, self.log.segment)
         self.thresholds = Thresholds(config, self.log)
-        if self in self.shared.refused_writes:
+        if self in self.resources.refused_writes:
             self.thresholds.ms = AT_ONCE
 
     def append(
@@ -318,7 +318,7 @@ class Partition:
         except OSError as error:
             raise self.write_failed(validated, error, now_ms) from error
         if perf_counter() - started > SLOW_WRITE_S:
-            self.shared.slow_writes.note(self, perf_counter() - started)
+            self.resources.slow_writes.report_slow(self, perf_counter() - started)
         return self.finish_append(batch, validated, now_ms, sender)
 
     def validate(
@@ -346,7 +346,7 @@ class Partition:
         elif (
             max_timestamp > now_ms + self._after_max_ms
             or (base_timestamp < now_ms - self._before_max_ms and base_timestamp != -1)
-        ) and time_to_check(batch, self._config, now_ms, self.shared.clients_now_ms) == now_ms:
+        ) and time_to_check(batch, self._config, now_ms, self.resources.clients_now_ms) == now_ms:
             raise InvalidTimestamp(
                 f"{self} refuses timestamps {base_timestamp} to {max_timestamp}: the time is {now_ms}"
             )
@@ -421,7 +421,7 @@ class Partition:
             last_sequence = (sequence + entries - 1) & MAX_SEQUENCE
             produced = _new_tuple(ProducerBatch, (sequence, last_sequence, base_offset, end_offset, max_timestamp))
             if batch[CODEC_AT] & TRANSACTIONAL:
-                self._note_transactional(batch, producer_id, epoch, produced, now_ms, sender)
+                self._track_transaction(batch, producer_id, epoch, produced, now_ms, sender)
             else:
                 self.producers.record(producer_id, epoch, produced, now_ms, sender)
         thresholds = self.thresholds
@@ -430,19 +430,19 @@ class Partition:
         if self.followers is not None:
             self.followers.send(batch)
             if not self._syncs_each:
-                sync_later(self.shared.commit, log, self._config, self._synced)
+                sync_later(self.resources.commit, log, self._config, self._synced)
                 return base_offset, end_offset, append_time_ms, False
         if self._syncs_each:
-            self.shared.commit.request(log, self._synced)
+            self.resources.commit.request(log, self._synced)
             return base_offset, end_offset, append_time_ms, False
         self.high_watermark = end_offset
         self.high_position = log.position
         if self._watchers:
             self.notify()
-        is_acknowledged = self._never_syncs or sync_later(self.shared.commit, log, self._config, self._synced)
+        is_acknowledged = self._never_syncs or sync_later(self.resources.commit, log, self._config, self._synced)
         return base_offset, end_offset, append_time_ms, is_acknowledged
 
-    def _note_transactional(
+    def _track_transaction(
         self, batch: memoryview, producer_id: int, epoch: int, produced: ProducerBatch, now_ms: int, sender: int
     ) -> None:
         if batch[CODEC_AT] & CONTROL:
@@ -452,12 +452,12 @@ class Partition:
         else:
             self.log.transactions.write(producer_id, epoch, produced.base_offset)
             self.producers.record(producer_id, epoch, produced, now_ms, sender)
-            self.producers.note_open(producer_id)
+            self.producers.mark_transaction_open(producer_id)
 
     def write_failed(self, validated: ValidatedBatch, error: OSError, now_ms: int) -> KafkaStorageError:
         """Record that the disk refused a batch, and return the error for its producer."""
         *_, producer_id, epoch, sequence = validated
-        self.shared.refused_writes.add(self, error)
+        self.resources.refused_writes.add(self, error)
         self.thresholds.ms = AT_ONCE
         if self.followers is not None and self.is_open:
             self._ask_for_rollover("replica_lost")
@@ -485,18 +485,18 @@ class Partition:
         self._end_stream()
         if sealed is None:
             log.file.close()
-            self.shared.file_thread(log.folder).start(
+            self.resources.file_thread(log.folder).start(
                 f"tidying up {self}", partial(log.folder.remove_empty, [log.segment.id])
             )
         else:
             assert (sealed.id, sealed.end_offset, sealed.size_bytes) == (log.segment.id, log.end_offset, log.position)
-            sealed_log = self.shared.make_sealed_log(log.folder, sealed)
+            sealed_log = self.resources.make_sealed_log(log.folder, sealed)
             sealed_log.adopt(log)
             self.chain.add(sealed_log)
         if log.checkpoint_position:
             work = partial(log.folder.remove_file, log.segment.id, CHECKPOINT)
-            self.shared.file_thread(log.folder).start(f"removing the last checkpoint of {self}", work)
-        self.log, self.unloaded = self.shared.make_log(log.folder, segment), None
+            self.resources.file_thread(log.folder).start(f"removing the last checkpoint of {self}", work)
+        self.log, self.unloaded = self.resources.make_log(log.folder, segment), None
         self.log.unwritten_producers = self.next_producers
         self.log.has_file = log.folder.is_made and self.next_producers is None
         self.high_position, self.high_timestamp = 0, NO_TIMESTAMP
@@ -512,8 +512,8 @@ class Partition:
         """Notify waiters and watchers that the partition was removed, has a new leader, or is shutting down."""
         self._why_gone = why
         self._enter(DELETED if is_deleted else GONE)
-        self.shared.commit.forget(self.log)
-        self.shared.refused_writes.discard(self)
+        self.resources.commit.forget(self.log)
+        self.resources.refused_writes.discard(self)
         self.chain.close()
         self.producers.clear()
         self.log.file.close()
@@ -552,7 +552,7 @@ class Partition:
             self._first_written(now_ms)
         if self.thresholds.is_checkpoint_due(self.log):
             self.thresholds.checkpointed(self.log.position)
-            begin_checkpoint(self.shared, self.log, self.producers, self._config, now_ms, self._when_synced_to)
+            begin_checkpoint(self.resources, self.log, self.producers, self._config, now_ms, self._when_synced_to)
         reason = self.thresholds.passed_twice(self.log, now_ms)
         if reason is None:
             return
@@ -562,7 +562,7 @@ class Partition:
 
     def _first_written(self, now_ms: int) -> None:
         """The first batch of the open segment was written, or the first after the disk had refused one."""
-        self.shared.refused_writes.discard(self)
+        self.resources.refused_writes.discard(self)
         if self.log.started_ms < 0:
             self.log.started_ms = now_ms
         self.thresholds.started(self.log)
@@ -607,7 +607,7 @@ class Partition:
     @property
     def may_be_deposed(self) -> bool:
         """Whether another member may have taken over. This node's ends and groups would then be out of date."""
-        return self.followers is not None and not self.shared.lease.is_valid
+        return self.followers is not None and not self.resources.lease.is_valid
 
     def when_acknowledged(self, end_offset: int, callback: Acknowledged) -> None:
         """Like `when_synced`. In a replicated segment, wait until all members have acknowledged that much."""
@@ -678,7 +678,7 @@ class Partition:
 
     def sync_soon(self) -> None:
         """Sync the open segment to its present end, whatever `fsync` says; see `when_synced`."""
-        self.shared.commit.request(self.log, self._synced)
+        self.resources.commit.request(self.log, self._synced)
 
     def gone(self) -> KafkaError:
         """The error for clients that still use this node."""
@@ -741,7 +741,7 @@ class Partition:
         # nobody resends a batch that was acknowledged before its sync, so later ones mustn't wait for it
         unanswered = log.synced_offset + 1 if self._syncs_each else self.acknowledgements.first_unanswered_end
         if unanswered is not None:
-            self.producers.refuse_lost(unanswered - 1, self.unacknowledged(), self.shared.clock.now_ms())
+            self.producers.refuse_lost(unanswered - 1, self.unacknowledged(), self.resources.clock.now_ms())
         log.rewind()
         self.unreadable = None  # its offsets may be reused for other records
         self.stop()
@@ -778,7 +778,7 @@ class Partition:
         if not self.log_start_offset <= offset < self.high_watermark:
             if self.log_start_offset <= offset <= self.log.end_offset:
                 return None
-            if offset > self.log.end_offset and not self.shared.lease.is_valid:
+            if offset > self.log.end_offset and not self.resources.lease.is_valid:
                 # OffsetOutOfRange would make a consumer reset its position
                 raise NotLeaderOrFollower(f"{self} ends before offset {offset} here: another node may lead it by now")
             held = f"{self.log_start_offset} to {self.log.end_offset}"
@@ -843,7 +843,7 @@ class Partition:
             cut = Cut(records, [], segment.end_offset)
         else:
             try:
-                cut = cut_sealed_committed(self.shared.files, records, self.chain.log(place), offset, stable)
+                cut = cut_sealed_committed(self.resources.files, records, self.chain.log(place), offset, stable)
             except IndexBeingRebuilt:
                 return _NOTHING
         return CommittedRead(cut.records, cut.aborts + self._aborts_after(segment, cut.end_offset))
@@ -858,7 +858,7 @@ class Partition:
             if not log.transactions.has_all_aborts:
                 raise KafkaStorageError(f"{log.file.path} is damaged, and its aborted transactions aren't known")
             cut = cut_committed(
-                self.shared.files, region, log.indexes.offsets, log.transactions.aborts, range(offset, stable),
+                self.resources.files, region, log.indexes.offsets, log.transactions.aborts, range(offset, stable),
                 self.high_watermark, self.leader_epoch,
             )  # fmt: skip
         except (KafkaStorageError, OSError) as error:
@@ -869,32 +869,34 @@ class Partition:
         return CommittedRead(cut.records, cut.aborts, cut.end_offset == stable and (is_at_end or region.size < size))
 
     def _read_sealed(self, offset: int, max_bytes: int, minimum_one: bool) -> tuple[int, FileRegion | bytes | None]:
-        verifier = self.shared.verifier
+        verifier = self.resources.verifier
         return read_sealed(verifier, self.chain, self._read_remote, offset, max_bytes, minimum_one, self.notify)
 
     def _read_remote(
         self, segment: SealedSegment, offset: int, max_bytes: int, minimum_one: bool
     ) -> FileRegion | bytes | None:
-        return self.shared.elsewhere.read(self, segment, offset, max_bytes, minimum_one)
+        return self.resources.elsewhere.read(self, segment, offset, max_bytes, minimum_one)
 
     async def _search_remote(self, segment: SealedSegment, timestamp: int, start_offset: int) -> tuple[int, int] | None:
-        return await self.shared.elsewhere.first_since(self, segment, timestamp, start_offset)
+        return await self.resources.elsewhere.first_since(self, segment, timestamp, start_offset)
 
     def _read_open(self, offset: int, max_bytes: int, minimum_one: bool) -> FileRegion | None:
         if self.unloaded is not None:
             self.load()
         log, ends, limit = self.log, self.read_ends, self.high_position
-        shared, index = self.shared, log.indexes.offsets
-        is_fresh = self._fresh.is_fresh(offset, self.high_watermark, shared.clock.monotonic())
+        resources, index = self.resources, log.indexes.offsets
+        is_fresh = self._fresh.is_fresh(offset, self.high_watermark, resources.clock.monotonic())
         if not is_fresh:
-            max_bytes = shared.verifier.allowance(max_bytes, minimum_one)
+            max_bytes = resources.verifier.allowance(max_bytes, minimum_one)
         elif minimum_one:
-            shared.verifier.begin_response()
+            resources.verifier.begin_response()
         try:
             start = ends.get(offset)
-            region = cut_region(shared.files, log.file, index, log.place, offset, start, limit, max_bytes, minimum_one)
+            region = cut_region(
+                resources.files, log.file, index, log.place, offset, start, limit, max_bytes, minimum_one
+            )
             if not is_fresh:
-                region = shared.verifier.verified(region, index, log.place(), self.notify)
+                region = resources.verifier.verified(region, index, log.place(), self.notify)
         except OffsetInGap:
             return None
         except DamagedLog as damage:
@@ -938,7 +940,7 @@ class Partition:
         Raises KafkaStorageError if a log can't be read now.
         """
         self.load()
-        files, searches, start_offset = self.shared.files, self.shared.searches, self.log_start_offset
+        files, searches, start_offset = self.resources.files, self.resources.searches, self.log_start_offset
         try:
             found = await first_in_chain(files, searches, self.chain, self._search_remote, timestamp, start_offset)
             log = self.log
@@ -991,10 +993,10 @@ class Partition:
     async def written_ms(self, segment: SealedSegment) -> int:
         """When a sealed segment's file was written. Raises KafkaStorageError."""
         if not self.chain.holds(segment):
-            return await self.shared.elsewhere.written_ms(self, segment)
+            return await self.resources.elsewhere.written_ms(self, segment)
         path = self.log.folder.file(segment.id, LOG, segment.generation)
         try:
-            return await self.shared.searches.run(partial(self.shared.files.modified_ms, path))
+            return await self.resources.searches.run(partial(self.resources.files.modified_ms, path))
         except OSError as error:
             raise KafkaStorageError(str(error)) from error
 
@@ -1002,7 +1004,7 @@ class Partition:
         """When the open segment's file was last written. None if it has no records, or its file is missing."""
         log = self.log
         try:
-            return self.shared.files.modified_ms(log.file.path) if log.position else None
+            return self.resources.files.modified_ms(log.file.path) if log.position else None
         except FileNotFoundError:
             return None
 
@@ -1027,8 +1029,8 @@ class Partition:
         self.log_start_offset = offset
         dropped = self.chain.drop_below(offset)
         if dropped:
-            work = partial(_remove_segments, self.shared.files, self.log, dropped)
-            self.shared.removals.add(f"removing segments of {self}", work, self._config.file_delete_delay_ms)
+            work = partial(_remove_segments, self.resources.files, self.log, dropped)
+            self.resources.removals.add(f"removing segments of {self}", work, self._config.file_delete_delay_ms)
         return dropped
 
     def compacted(self, segment_id: int, segment: SealedSegment | None) -> None:
@@ -1039,12 +1041,12 @@ class Partition:
         old = self.chain.sealed[place]
         if segment is None:
             self.chain.remove(place)
-            work = partial(_remove_segments, self.shared.files, self.log, [old])
+            work = partial(_remove_segments, self.resources.files, self.log, [old])
         else:
             self.chain.replace(place, segment)
             work = partial(self.log.folder.remove_log, old.id, old.generation)
         what = f"removing generation {old.generation} of {self}:{old.id}"
-        self.shared.removals.add(what, work, self._config.file_delete_delay_ms)
+        self.resources.removals.add(what, work, self._config.file_delete_delay_ms)
 
     def moved(self, segment: SealedSegment) -> None:
         """Switch reads to a sealed segment's new holders. The inventory removes a copy that isn't needed."""
@@ -1064,8 +1066,8 @@ class Partition:
             self.unloaded = None
 
     def _load(self, point: RecoveryPoint) -> None:
-        shared, log = self.shared, self.log
-        recovery = LogRecovery(shared.files, log, self.producers, self.chain.sealed, shared.clock.now_ms())
+        resources, log = self.resources, self.log
+        recovery = LogRecovery(resources.files, log, self.producers, self.chain.sealed, resources.clock.now_ms())
         recovery.trust(point)
         if recovery.recovery.rebuilt:
             logger.warning("%s: rebuilt from the log: %s", log.file.path, ", ".join(recovery.recovery.rebuilt))

@@ -42,7 +42,7 @@ async def seal(partition: Partition) -> SealedSegment:
     """
     assert not partition.is_open, "a segment is stopped before it is sealed"
     if partition.sealed is None:
-        await partition.shared.slow_writes.settle(partition)
+        await partition.resources.slow_writes.settle(partition)
         partition.sealed = await _seal(partition)
     return partition.sealed
 
@@ -50,7 +50,7 @@ async def seal(partition: Partition) -> SealedSegment:
 async def _seal(partition: Partition) -> SealedSegment:
     if partition.is_gone:
         raise SegmentGone(f"{partition} is gone")
-    log, shared = partition.log, partition.shared
+    log, resources = partition.log, partition.resources
     try:
         partition.load()
     except KafkaStorageError as error:
@@ -61,20 +61,22 @@ async def _seal(partition: Partition) -> SealedSegment:
         await _wait_for_sync(partition)
     elif log.synced_offset < log.end_offset:  # nobody waits, but a clean stop must find no unsynced log in the chain
         log.has_final_end = True
-        shared.commit.request(log, lambda sync: None)
+        resources.commit.request(log, lambda sync: None)
     if not log.has_final_end:
-        await shared.commit.sync_file(log)  # if it fails, the journal keeps what was acknowledged
+        await resources.commit.sync_file(log)  # if it fails, the journal keeps what was acknowledged
     if log.segment.is_replicated and log.sync_error is not None:
         partition.sync_soon()  # it reports the failure, which may have happened after the journal's acknowledgement
         raise SegmentGone(f"a sync of {partition} has failed, so another member seals it")
-    now_ms = shared.clock.now_ms()
+    now_ms = resources.clock.now_ms()
     if log.is_rewound:
-        await _run(partition, partial(_rebuild, shared.files, log, partition.producers, partition.chain.sealed, now_ms))
+        await _run(
+            partition, partial(_rebuild, resources.files, log, partition.producers, partition.chain.sealed, now_ms)
+        )
     blocks = None
     if log.index_files.are_behind(log.position):
-        blocks = log.index_files.take(log.indexes, log.position, log.end_offset)
+        blocks = log.index_files.next_blocks(log.indexes, log.position, log.end_offset)
     snapshot = partition.producers.snapshot(now_ms)
-    sealed, are_producers_written = await _run(partition, partial(finish, shared.files, log, blocks, snapshot))
+    sealed, are_producers_written = await _run(partition, partial(finish, resources.files, log, blocks, snapshot))
     partition.next_producers = None if are_producers_written else snapshot
     return sealed
 
@@ -99,7 +101,7 @@ async def _run(partition: Partition, work: Callable[[], T]) -> T:
     """Run `work` on the file thread. Raises SegmentGone, before or after it."""
     if partition.is_gone:
         raise SegmentGone(f"{partition} is gone")
-    result = await partition.shared.file_thread(partition.log.folder).run(work)
+    result = await partition.resources.file_thread(partition.log.folder).run(work)
     if partition.is_gone:
         raise SegmentGone(f"{partition} is gone")
     return result

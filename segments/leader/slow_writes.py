@@ -68,7 +68,7 @@ class SlowWrites:
         self._is_slow = False
         self._last_slow_s = 0.0
 
-    def note(self, partition: object, seconds: float) -> None:
+    def report_slow(self, partition: object, seconds: float) -> None:
         """A write took longer than `SLOW_WRITE_S`, on the loop or on the thread."""
         self._counters.slow_writes += 1
         if not self._is_slow:
@@ -132,7 +132,7 @@ class SlowWrites:
         del self._in_flight[partition]
         write.handle.unpin()
         if write.seconds > SLOW_WRITE_S and len(write.batch) <= MAX_INLINE_BYTES:
-            self.note(partition, write.seconds)
+            self.report_slow(partition, write.seconds)
         try:
             outcome = _outcome(write, writing.exception())
         except Exception as error:

@@ -26,9 +26,9 @@ from walrusmq.segments.reads.reading import UnreadableRanges
 
 logger = logging.getLogger("walrusmq.segments")
 
-MAX_LOOK_BYTES = 1 << 20
+MAX_CHECK_BYTES = 1 << 20
 """How much log is checked for one consumer. It covers several batches, since many in a row may be bad."""
-MAX_LOOK_S = 0.1
+MAX_CHECK_S = 0.1
 """The time limit for unpacking records; the first batch is always unpacked. After it, only checksums are verified."""
 
 
@@ -40,45 +40,51 @@ class Unreadable(NamedTuple):
     reason: str
 
 
-def look_for_unreadable(partition: Partition, offset: int) -> None:
+def check_for_unreadable(partition: Partition, offset: int) -> None:
     """Check whether the records at `offset` are readable, because a consumer is stuck there. Raises KafkaError.
 
     Only one check runs at a time, so that clients can't flood the search thread. A stuck consumer fetches again.
     """
-    shared = partition.shared
-    if shared.looks_for_unreadable:
+    resources = partition.resources
+    if resources.is_checking_unreadable:
         return
     if partition.unreadable is not None:
         offset = partition.unreadable.past(offset)
-    region = partition.read(offset, MAX_LOOK_BYTES, minimum_one=True)
+    region = partition.read(offset, MAX_CHECK_BYTES, minimum_one=True)
     if region is None:
         return
-    shared.looks_for_unreadable = True
+    resources.is_checking_unreadable = True
     if isinstance(region, bytes):  # another node holds the segment
         read, start, end = partial(_from, region), 0, len(region)
     else:
-        read, start, end = partial(shared.files.pread, region.handle.fd), region.position, region.position + region.size
-    looking = shared.searches.run(partial(_find, read, start, end, offset))
-    looking.add_done_callback(partial(_note, partition, offset, region))
+        read, start, end = (
+            partial(resources.files.pread, region.handle.fd),
+            region.position,
+            region.position + region.size,
+        )
+    check = resources.searches.run(partial(_find, read, start, end, offset))
+    check.add_done_callback(partial(_check_ended, partition, offset, region))
 
 
 def _from(records: bytes, size: int, position: int) -> bytes:
     return records[position : position + size]
 
 
-def _note(partition: Partition, offset: int, region: FileRegion | bytes, looking: Future[Unreadable | None]) -> None:
+def _check_ended(
+    partition: Partition, offset: int, region: FileRegion | bytes, check: Future[Unreadable | None]
+) -> None:
     if not isinstance(region, bytes):
         region.handle.unpin()
-    partition.shared.looks_for_unreadable = False
-    if not looking.cancelled() and isinstance(damage := looking.exception(), DamagedLog):
+    partition.resources.is_checking_unreadable = False
+    if not check.cancelled() and isinstance(damage := check.exception(), DamagedLog):
         logger.error("%s is damaged at or after offset %d, where a consumer reads: %s", partition, offset, damage)
         if not partition.is_gone:
             partition.mark_suspect(offset)
         return
-    if looking.cancelled() or looking.exception() is not None:
-        logger.warning("%s: couldn't check the records at which a consumer is stuck: %s", partition, looking)
+    if check.cancelled() or check.exception() is not None:
+        logger.warning("%s: couldn't check the records at which a consumer is stuck: %s", partition, check)
         return
-    found = looking.result()
+    found = check.result()
     known = partition.unreadable = partition.unreadable or UnreadableRanges()
     if found is not None and found.end <= partition.high_watermark and known.past(found.start) == found.start:
         known.add(found.start, found.end)
@@ -94,7 +100,7 @@ def _note(partition: Partition, offset: int, region: FileRegion | bytes, looking
 def _find(read: Read, start: int, limit: int, offset: int) -> Unreadable | None:
     """On a thread: the unreadable stretch that begins at `offset`, if there is one. Raises DamagedLog, OSError."""
     pause = Pace().step
-    stops_s = perf_counter() + MAX_LOOK_S
+    stops_s = perf_counter() + MAX_CHECK_S
     end, reason = offset, ""
     batches = scan_verified(read, start, limit)
     try:

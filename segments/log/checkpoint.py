@@ -94,7 +94,7 @@ Points = dict[tuple[bytes, int], RecoveryPoint]
 """The exact ends of partitions by (topic id, partition)."""
 
 
-def take_marker(files: Files, folder: str) -> Points:
+def consume_marker(files: Files, folder: str) -> Points:
     """Read and remove the marker of the last shutdown, if that was clean. Raises OSError."""
     points, path = read_marker(files, folder), f"{folder}/{MARKER_FILE}"
     if files.exists(path):

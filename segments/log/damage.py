@@ -197,7 +197,7 @@ def _checksum(read: Read, position: int, end: int, checksum: int) -> int:
     return checksum
 
 
-def take_out(files: Files, path: str, ranges: Sequence[ByteRange], kept_path: str) -> None:
+def remove_ranges(files: Files, path: str, ranges: Sequence[ByteRange], kept_path: str) -> None:
     """Rewrite a log without these ranges, and save their bytes to `kept_path`. Raises OSError.
 
     A crash leaves either the old log or the new one. If the disk has no room for the copies, they are removed again.

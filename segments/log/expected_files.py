@@ -69,7 +69,7 @@ class ExpectedFiles:
         try:
             write_durably(self._files, self._path, content)
         except OSError as error:  # the disk may be full
-            self._note_failure(error)
+            self._warn_once(error)
             self._remove()
         else:
             self._end = len(content)
@@ -92,7 +92,7 @@ class ExpectedFiles:
             finally:
                 self._files.close(fd)
         except OSError as error:
-            self._note_failure(error)
+            self._warn_once(error)
         else:
             self._end += len(lines)
 
@@ -113,7 +113,7 @@ class ExpectedFiles:
             self._files.unlink(self._path)
             self._files.sync_folder(os.path.dirname(self._path))
 
-    def _note_failure(self, error: OSError) -> None:
+    def _warn_once(self, error: OSError) -> None:
         if not self._has_failed:
             logger.warning("%s can't be written, so the next start may overlook a removed file: %s", self._path, error)
         self._has_failed = True

@@ -86,10 +86,10 @@ class LogFile:
         handle.was_used = True
         return handle
 
-    def take(self, fd: int) -> None:
+    def adopt(self, fd: int) -> None:
         """Use a descriptor of this file that a thread has opened."""
         self.close()
-        self._pool.take(self, fd)
+        self._pool.adopt(self, fd)
 
     @property
     def may_be_pinned(self) -> bool:
@@ -123,7 +123,7 @@ class HandlePool:
         self._make_room()
         return self._add(file, self.files.open(file.path, create=create))
 
-    def take(self, file: LogFile, fd: int) -> None:
+    def adopt(self, file: LogFile, fd: int) -> None:
         """Add a file that is open already."""
         self._make_room()
         self._add(file, fd)

@@ -74,7 +74,7 @@ class IndexBlocks:
 
 
 class IndexFiles:
-    """Tracks the two index files. `take` is called on the loop, `write` on the file thread."""
+    """Tracks the two index files. `next_blocks` is called on the loop, `write` on the file thread."""
 
     __slots__ = (
         "_files",
@@ -136,7 +136,7 @@ class IndexFiles:
         """Whether enough log before `position` is unindexed to justify a write or a warning."""
         return position - self.covered > SMALL_REST_BYTES
 
-    def take(self, indexes: SegmentIndexes, covered: int, end_offset: int) -> IndexBlocks:
+    def next_blocks(self, indexes: SegmentIndexes, covered: int, end_offset: int) -> IndexBlocks:
         """The entries made since the last blocks, up to the batch boundary at `covered` and `end_offset`."""
         offsets, times = indexes.offsets, indexes.times
         entries = offsets.count_before(covered)

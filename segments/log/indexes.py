@@ -41,7 +41,7 @@ class SegmentIndexes:
         """The memory used by the entries."""
         return sum(part.size_bytes for part in (self.offsets, self.times, self.aborts, self.gaps) if part)
 
-    def note(self, offset: int, position: int, max_timestamp: int) -> None:
+    def add_batch(self, offset: int, position: int, max_timestamp: int) -> None:
         """Index the next batch. Call this for every batch, in order."""
         offsets = self.offsets
         if position >= offsets.next_position:
@@ -50,10 +50,10 @@ class SegmentIndexes:
         if max_timestamp > self.max_timestamp:
             self.max_timestamp = max_timestamp
 
-    def note_all(self, batches: Iterable[tuple[int, BatchHeader]]) -> None:
+    def add_batches(self, batches: Iterable[tuple[int, BatchHeader]]) -> None:
         """Index the (position, header) pairs of a scan."""
         for position, header in batches:
-            self.note(header.base_offset, position, header.max_timestamp)
+            self.add_batch(header.base_offset, position, header.max_timestamp)
 
 
 class OffsetIndex:

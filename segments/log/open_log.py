@@ -139,13 +139,13 @@ class OpenLog:
         return not (self.position or self.has_file or self.folders_to_sync or self.file_error)
 
     def make_file(self) -> tuple[tuple[str, ...], int]:
-        """On the file thread: make the file. Returns what `take_file` needs. Raises OSError."""
+        """On the file thread: make the file. Returns what `adopt_file` needs. Raises OSError."""
         return self.folder.create(self.file.path), self._files.open(self.file.path, create=True)
 
-    def take_file(self, folders_to_sync: tuple[str, ...], fd: int) -> None:
+    def adopt_file(self, folders_to_sync: tuple[str, ...], fd: int) -> None:
         """Write to the file that `make_file` has made."""
         self.folders_to_sync = folders_to_sync
-        self.file.take(fd)
+        self.file.adopt(fd)
 
     def write(self, batch: memoryview) -> None:
         """Write a batch at `position`. It is part of the log after `advance`. Raises OSError, and undoes the write."""
@@ -190,7 +190,7 @@ class OpenLog:
         """Move the end past a batch that was written at `position`."""
         position, offset, indexes = self.position, self.end_offset, self.indexes
         if position >= indexes.offsets.next_position:
-            indexes.note(offset, position, max_timestamp)
+            indexes.add_batch(offset, position, max_timestamp)
         elif max_timestamp > indexes.max_timestamp:
             indexes.max_timestamp = max_timestamp
         self.position = position + size

@@ -40,7 +40,7 @@ MAX_PRODUCERS_IN_ALL = 500_000
 
 Beyond it, a partition can add one only if it has less than its share.
 """
-FORGOTTEN_SHARE = 10
+EVICT_ONE_IN = 10
 """At the limit, one in this many producers is evicted: few enough to do little harm, and enough to happen rarely."""
 MARKER_KEPT_MS = 60_000
 """How long a producer stays after a marker, whatever the limits. Tickets for that transaction expire sooner."""
@@ -326,7 +326,7 @@ class Producers:
         """Remember a batch that was appended. `sender` is who sent it, as `sender_id`."""
         state = self._states.get(producer_id)
         if self._refusals:
-            self._note_retry(producer_id, epoch, batch.base_sequence)
+            self._clear_refusal(producer_id, epoch, batch.base_sequence)
         if state is None:
             state = self._add(producer_id, epoch, sender, now_ms)
         batches = state.batches
@@ -339,7 +339,7 @@ class Producers:
         state.next_sequence = (batch[1] + 1) & MAX_SEQUENCE
         state.last_seen_ms = now_ms
 
-    def note_open(self, producer_id: int) -> None:
+    def mark_transaction_open(self, producer_id: int) -> None:
         """After `record`: the batch was transactional."""
         state = self._states[producer_id]
         if not state.transactions.is_open:
@@ -368,7 +368,7 @@ class Producers:
             )
             self.record(header.producer_id, header.producer_epoch, batch, now_ms)
             if header.attributes & TRANSACTIONAL:
-                self.note_open(header.producer_id)
+                self.mark_transaction_open(header.producer_id)
 
     def snapshot(self, now_ms: int) -> Snapshot:
         """The current state, without producers that have expired."""
@@ -401,7 +401,7 @@ class Producers:
         """Drop all state, because the partition is gone."""
         self.restore([])
 
-    def _note_retry(self, producer_id: int, epoch: int, base_sequence: int) -> None:
+    def _clear_refusal(self, producer_id: int, epoch: int, base_sequence: int) -> None:
         refusal = self._refusals.get(producer_id)
         if refusal is not None and (refusal.epoch != epoch or refusal.base_sequence == base_sequence):
             del self._refusals[producer_id]
@@ -441,7 +441,7 @@ class Producers:
             state = states[producer_id]
             return state.last_seen_ms > expired, rank[state.sender], state.last_seen_ms
 
-        requested = 1 + len(states) // FORGOTTEN_SHARE
+        requested = 1 + len(states) // EVICT_ONE_IN
         self._forget(
             producer_id
             for place, producer_id in enumerate(sorted(states, key=order))
@@ -455,7 +455,7 @@ class Producers:
         senders = {each: states[each].sender if each in states else UNKNOWN_SENDER for each in self._refusals}
         ((maximum, count),) = Counter(senders.values()).most_common(1)
         theirs = (producer_id for producer_id, sender in senders.items() if sender == maximum)
-        for producer_id in islice(theirs, 1 + count // FORGOTTEN_SHARE):
+        for producer_id in islice(theirs, 1 + count // EVICT_ONE_IN):
             del self._refusals[producer_id]
 
     def _forget(self, producer_ids: Iterable[int]) -> None:

@@ -27,7 +27,7 @@ from walrusmq.segments.log.damage import (
     find_damage,
     is_whole,
     may_be_unwritten,
-    take_out,
+    remove_ranges,
 )
 from walrusmq.segments.log.index_files import IndexFiles
 from walrusmq.segments.log.indexes import MAX_RELATIVE_OFFSET, SegmentIndexes
@@ -158,7 +158,7 @@ class LogRecovery:
         log, size, point = self._log, self._files.size_of(self._path), self._gather_proofs()
         end = min(size or 0, sys.maxsize if limit is None else limit)
         if size is None:
-            self._note(self._judge(None, 0), 0)
+            self._record_verdict(self._judge(None, 0), 0)
             self._load_producers()
             self._files.sync_folder(self._folder.path)
             log.skip_to(0 if log.segment.is_replicated else self._synced_offset)
@@ -176,7 +176,7 @@ class LogRecovery:
             is_followed = bool(damage) and not self._may_be_torn(read, damage[0])
             if not damage and self._misplaced_last(read, end) is not None:
                 is_followed = not self._may_be_torn(read, ByteRange(log.position, log.position + HEADER_BYTES))
-            self._note(self._judge(end, log.position, is_followed=is_followed), end)
+            self._record_verdict(self._judge(end, log.position, is_followed=is_followed), end)
             damage = self._unusable(read, damage, end) if limit is None else []
             if damage:
                 missing = self._describe_missing(read, damage, end)
@@ -217,7 +217,7 @@ class LogRecovery:
         if size is None:
             return
         if is_kept and log.position < size:
-            take_out(self._files, self._path, [ByteRange(log.position, size)], self._folder.path_aside(self._path))
+            remove_ranges(self._files, self._path, [ByteRange(log.position, size)], self._folder.path_aside(self._path))
         fd = self._files.open(self._path)
         try:
             self._finish(fd, log.checkpoint_position, size)
@@ -300,7 +300,7 @@ class LogRecovery:
         kept_path = self._folder.path_aside(self._path)
         damaged_at, last_offset, reason = log.position, log.end_offset - 1, recovery.cut_reason
         reaches_end = damage[-1].end == files.size_of(self._path)
-        take_out(files, self._path, damage, kept_path)
+        remove_ranges(files, self._path, damage, kept_path)
         if damaged_at < self._synced_bytes:
             self._remove_proofs()
         recovery.cut_bytes, recovery.cut_reason = 0, ""
@@ -351,7 +351,7 @@ class LogRecovery:
         if has_failed:
             self._folder.unmark_unsynced(segment_id)
 
-    def _note(self, verdict: Verdict, size: int) -> None:
+    def _record_verdict(self, verdict: Verdict, size: int) -> None:
         """Record the verdict, and log a short or missing file.
 
         For a replicated segment, other copies may have the records, so the caller of `scan_prefix` reports it.
@@ -410,7 +410,7 @@ class LogRecovery:
                 marker = marker_at(read, position, header)
                 if not position:
                     log.started_ms = started_ms(header.max_timestamp, self._now_ms)
-                log.indexes.note(header.base_offset, position, header.max_timestamp)
+                log.indexes.add_batch(header.base_offset, position, header.max_timestamp)
                 log.transactions.observe(header, marker)
                 self._producers.observe(header, self._now_ms, marker)
                 log.position = position + header.size_bytes
@@ -430,6 +430,6 @@ def _complete_indexes(indexes: SegmentIndexes, read: Read, place: LogPlace, path
     """Complete the indexes from the log. At damage, this stops and logs an error, and a read has it repaired."""
     offset, begin = indexes.offsets.floor_position(place.size_bytes)
     try:
-        indexes.note_all(scan_log(read, begin, place.size_bytes, offset, place))
+        indexes.add_batches(scan_log(read, begin, place.size_bytes, offset, place))
     except DamagedLog as damage:
         logger.error("%s is damaged though it was synced, and that part can't be read: %s", path, damage)

@@ -19,7 +19,7 @@ from walrusmq.protocol.records.scan import DamagedLog, Read
 from walrusmq.runtime.background import Background, Pace
 from walrusmq.runtime.files import Files
 from walrusmq.segments.log.abort_files import find_aborts, read_aborts, write_aborts
-from walrusmq.segments.log.damage import ByteRange, describe_missing, find_damage, take_out
+from walrusmq.segments.log.damage import ByteRange, describe_missing, find_damage, remove_ranges
 from walrusmq.segments.log.gaps import Gaps, load_gaps
 from walrusmq.segments.log.handles import LogFile
 from walrusmq.segments.log.index_files import IndexFiles
@@ -197,7 +197,7 @@ class SealedLog:
             self._is_rebuilding = True
             self._background.run(rebuild).add_done_callback(self._rebuild_ended)
             raise IndexBeingRebuilt(f"the index of {self.file.path} is being rebuilt")
-        return self._take(rebuild()) or self._load()
+        return self._apply_rebuild(rebuild()) or self._load()
 
     def _load_aborts(self) -> Aborts:
         segment = self.segment
@@ -263,7 +263,7 @@ class SealedLog:
             rebuilt = _Rebuilt(indexes, self.end_offset, self.size_bytes, self._complete(indexes))
         try:
             if rebuilt.damage is None and index_files.are_behind(rebuilt.size_bytes):
-                index_files.write(index_files.take(rebuilt.indexes, rebuilt.size_bytes, rebuilt.end_offset))
+                index_files.write(index_files.next_blocks(rebuilt.indexes, rebuilt.size_bytes, rebuilt.end_offset))
         except OSError as error:
             logger.warning("%s: its index couldn't be written: %s", self.file.path, error)
         return rebuilt
@@ -275,7 +275,7 @@ class SealedLog:
         try:
             with self._reading() as read:
                 for position, header in scan_log(read, begin, self.size_bytes, offset, place):
-                    indexes.note(header.base_offset, position, header.max_timestamp)
+                    indexes.add_batch(header.base_offset, position, header.max_timestamp)
                     self._yield_to_loop(pace)
         except DamagedLog as damage:
             return str(damage)
@@ -303,7 +303,7 @@ class SealedLog:
             with self._reading() as read:
                 for position, header in scan_log(read, 0, size_bytes, end_offset, place):
                     self._yield_to_loop(pace)
-                    indexes.note(header.base_offset, position, header.max_timestamp)
+                    indexes.add_batch(header.base_offset, position, header.max_timestamp)
                     end_offset, end_position = header.last_offset + 1, position + header.size_bytes
         except DamagedLog as found:
             if not self._may_salvage:
@@ -325,13 +325,13 @@ class SealedLog:
         """Remove the damaged ranges, log the report, and verify the log again."""
         path = self.file.path
         kept_path = self._folder.path_aside(path)
-        take_out(self._files, path, damage, kept_path)
+        remove_ranges(self._files, path, damage, kept_path)
         lost_bytes = sum(batch_range.end - batch_range.start for batch_range in damage)
         logger.error("%s. The %d damaged bytes are kept in %s. %s", report, lost_bytes, kept_path, DELETE_ADVICE)
         self._folder.remove_file(self.segment.id, GAPS, self.segment.generation)
         return self._verify(self._files.size_of(path) or 0, None)
 
-    def _take(self, rebuilt: _Rebuilt) -> SegmentIndexes | None:
+    def _apply_rebuild(self, rebuilt: _Rebuilt) -> SegmentIndexes | None:
         if rebuilt.damage is not None:
             self._damage, self._must_verify = rebuilt.damage, True
             return None
@@ -347,7 +347,7 @@ class SealedLog:
         error = future.exception()
         if error is not None:
             logger.error("%s: its index couldn't be rebuilt: %s", self.file.path, error)
-        elif (indexes := self._take(future.result())) is not None:
+        elif (indexes := self._apply_rebuild(future.result())) is not None:
             self._cache.put(self, indexes)
         else:
             try:

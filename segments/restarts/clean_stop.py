@@ -35,7 +35,9 @@ class CleanStop:
             if log.transactions.aborts:
                 self._with_aborts.append(log)
             if unloaded is None and log.index_files.are_behind(log.position):
-                self._blocks.append((log.index_files, log.index_files.take(log.indexes, log.position, log.end_offset)))
+                self._blocks.append(
+                    (log.index_files, log.index_files.next_blocks(log.indexes, log.position, log.end_offset))
+                )
 
     def write(self, files: Files, data_folder: str, unrecovered: Iterable[PartitionFolder]) -> None:
         """Leave the marker. The last logs of ``unrecovered`` folders may be unsynced since an earlier crash."""

@@ -30,12 +30,12 @@ class Restored(NamedTuple):
 
 
 def may_have_lost_power(files: Files, folder: str) -> bool:
-    """Whether the machine may have lost power since the last `note_use`. Raises OSError."""
+    """Whether the machine may have lost power since the last `record_use`. Raises OSError."""
     boot_id, last_use = files.boot_id(), _last_use(files, folder)
     return not boot_id or last_use is None or last_use[0] != boot_id
 
 
-def note_use(files: Files, folder: str) -> None:
+def record_use(files: Files, folder: str) -> None:
     """Record this start, once the node has registered with what it found. Raises OSError."""
     use = files.boot_id(), str(files.folder_id(f"{folder}/{TOPICS_FOLDER}"))
     if use != _last_use(files, folder):

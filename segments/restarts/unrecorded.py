@@ -55,7 +55,7 @@ class FoundSegments:
         self._later: deque[tuple[int, BatchHeader]] = deque()
         """The id and the first batch of each segment after the open one."""
 
-    def look(self, sealed: Sequence[SealedSegment], opened: OpenSegment) -> list[SealedSegment]:
+    def list_logs(self, sealed: Sequence[SealedSegment], opened: OpenSegment) -> list[SealedSegment]:
         """List the folder, once. Returns the sealed segments that are here in another generation. Raises OSError."""
         recorded = {(opened.id, 0), *((segment.id, segment.generation) for segment in sealed)}
         for log in sorted(self._folder.logs() if self._folder.is_made else ()):
@@ -110,7 +110,7 @@ class FoundSegments:
         return finish(self._files, log, None, producers.snapshot(self._now_ms))[0], log.transactions.still_open()
 
     def other_generation(self, sealed: Sequence[SealedSegment], segment: SealedSegment) -> SealedSegment:
-        """The metadata of the generation that is here, for a segment that `look` has returned. Raises OSError."""
+        """The metadata of the generation that is here, for a segment that `list_logs` has returned. Raises OSError."""
         generation = found = min(self._generations[segment.id])
         if generation < segment.generation:  # the next one to be recorded must have a greater number
             generation = segment.generation + 1

@@ -142,7 +142,7 @@ def first_timestamp(files: Files, folder: PartitionFolder, segment: SealedSegmen
 
 
 class CompactedFiles:
-    """One partition's files in one round. `note` reads the new records, then `compact` rewrites each segment.
+    """One partition's files in one round. `collect_keys` reads the new records, then `compact` rewrites each segment.
 
     Every call may raise OSError, DamagedLog, and WorkStopped once its pace was stopped.
     """
@@ -158,7 +158,7 @@ class CompactedFiles:
         self._rules = rules
         self._pace = pace
 
-    def note(self, segments: Sequence[SealedSegment], from_offset: int, newest: NewestOffsets) -> None:
+    def collect_keys(self, segments: Sequence[SealedSegment], from_offset: int, newest: NewestOffsets) -> None:
         """Collect keys from an offset on, until the key map is full."""
         for segment in segments:
             self._enter(segment)
@@ -169,7 +169,7 @@ class CompactedFiles:
                     newest.settle()
                     return
                 keys = batch_keys(data, self._rules.max_unpacked_bytes, self._pace.step)
-                newest.note(header, () if self._outcomes.is_aborted(header) else keys)
+                newest.add_keys(header, () if self._outcomes.is_aborted(header) else keys)
         newest.settle()
 
     def compact(
@@ -273,7 +273,7 @@ class _Writer:
         self._next_offset = header.last_offset + 1
         if header.max_timestamp > self._indexes.max_timestamp:
             self._max_timestamp_offset = header.base_offset
-        self._indexes.note(header.base_offset, self._position + self._waiting_bytes, header.max_timestamp)
+        self._indexes.add_batch(header.base_offset, self._position + self._waiting_bytes, header.max_timestamp)
         if header.record_count:
             self._max_timestamp = max(self._max_timestamp, header.max_timestamp)
         self._waiting.append(kept.data)
@@ -294,7 +294,7 @@ class _Writer:
         files.sync_folder(self._folder.path)
         index_files = IndexFiles(files, self._folder, segment.id, self._generation)
         if index_files.are_behind(self._position):
-            index_files.write(index_files.take(self._indexes, self._position, segment.end_offset))
+            index_files.write(index_files.next_blocks(self._indexes, self._position, segment.end_offset))
         aborts = self._aborts.aborts
         if aborts:
             path = self._folder.file(segment.id, ABORTS, self._generation)

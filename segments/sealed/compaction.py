@@ -1,8 +1,8 @@
 """Compaction of a partition's sealed segments: only the last value of each key is kept (Kafka's cleaner).
 
 This module does no I/O. `plan_cleaning` says which segments are due. Then batches go in and batches come out, one at a
-time, in two passes: `NewestOffsets.note` collects the keys, and `compacted` rewrites each segment. Offsets, their order
-and a batch's producer fields stay.
+time, in two passes: `NewestOffsets.add_keys` collects the keys, and `compacted` rewrites each segment. Offsets, their
+order and a batch's producer fields stay.
 
 Only segments below the last stable offset are compacted. Aborted records are dropped, and replace nothing. A marker
 stays as long as its transaction has records, and is then treated like a tombstone.
@@ -45,7 +45,7 @@ class CleaningPlan(NamedTuple):
 
     dirty: list[SealedSegment]
     """The sealed segments that were added since the last round and are old enough."""
-    dirty_share: float
+    dirty_ratio: float
     """Their share of the bytes that the round would process."""
 
 
@@ -92,7 +92,7 @@ class NewestOffsets:
         """Whether there is room for as many keys as a batch may have."""
         return not self._by_key or len(self._by_key) + header.record_count <= self.max_keys
 
-    def note(self, header: BatchHeader, keys: Iterable[tuple[int, bytes | None]]) -> None:
+    def add_keys(self, header: BatchHeader, keys: Iterable[tuple[int, bytes | None]]) -> None:
         """Record the offsets and keys of the next batch. `keys` may raise KafkaError."""
         if not self.end_offset:
             self.start_offset = header.base_offset

@@ -17,7 +17,7 @@ from walrusmq.runtime.background import Pace
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import read_exactly, write_exactly, write_whole
 from walrusmq.segments.log.abort_files import write_aborts
-from walrusmq.segments.log.damage import ByteRange, take_out
+from walrusmq.segments.log.damage import ByteRange, remove_ranges
 from walrusmq.segments.log.gaps import Gaps, decode_gaps, load_gaps
 from walrusmq.segments.log.index_files import IndexFiles
 from walrusmq.segments.log.indexes import SegmentIndexes
@@ -91,7 +91,7 @@ def set_aside_surplus(files: Files, folder: PartitionFolder, segment_id: int, en
         start = next((at for at, header in headers if header.base_offset >= end_offset), None)
     if start is not None:
         kept_path, written_ms = folder.path_aside(path), files.modified_ms(path)
-        take_out(files, path, [ByteRange(start, size)], kept_path)
+        remove_ranges(files, path, [ByteRange(start, size)], kept_path)
         files.set_modified_ms(path, written_ms)
         logger.error(
             "%s (%s) has records from offset %d on, where the segment was sealed after an outage without this node's "
@@ -228,7 +228,7 @@ class LogCopy:
             folder.sync_log(fd, segment.id)
         index_files = IndexFiles(files, folder, segment.id, segment.generation)
         if index_files.are_behind(self.position):
-            index_files.write(index_files.take(self._indexes, self.position, segment.end_offset))
+            index_files.write(index_files.next_blocks(self._indexes, self.position, segment.end_offset))
         if segment.abort_count:
             path = folder.file(segment.id, ABORTS, segment.generation)
             write_aborts(files, path, self._aborts.aborts, self.position, segment.end_offset)
@@ -260,7 +260,7 @@ class LogCopy:
                     break
                 if segment.abort_count:
                     self._aborts.observe(header, marker_at(read, at, header))
-                self._indexes.note(header.base_offset, at, header.max_timestamp)
+                self._indexes.add_batch(header.base_offset, at, header.max_timestamp)
                 self.position, self._next_offset = after, header.last_offset + 1
                 if after >= enough:
                     break

@@ -148,7 +148,7 @@ class _History:
                 await asyncio.sleep(0.001)
                 await self.store.background.run(lambda: None)
             case "flush":
-                self.store.shared.commit._flush()
+                self.store.resources.commit._flush()
             case "roll" if partition.log_end_offset > partition.log.segment.first_offset:
                 await self._roll(model, partition)
             case "trim" if model.acknowledged:

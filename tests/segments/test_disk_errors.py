@@ -300,12 +300,12 @@ async def test_an_older_sync_never_moves_the_synced_end_back(tmp_path: Path) -> 
         append(busy, "x")
         await until(lambda: store.counters.sync_began_at)
         append(partition, "a")
-        await until(lambda: store.shared.commit._queue.qsize() == 1)
+        await until(lambda: store.resources.commit._queue.qsize() == 1)
         partition.config = LogConfig(flush_messages=1)
         append(partition, "b")
-        await until(lambda: store.shared.commit._queue.qsize() == 2)
+        await until(lambda: store.resources.commit._queue.qsize() == 2)
     assert await acknowledged(partition, 2) is None
-    await until(lambda: not store.shared.handles.pinned)
+    await until(lambda: not store.resources.handles.pinned)
     disk.fail("fdatasync")
     append(partition, "c")
     await until(lambda: partition.log.is_rewound)
@@ -345,7 +345,7 @@ async def test_a_sync_that_fails_after_the_seal_does_not_move_the_sealed_end(tmp
         await asyncio.sleep(0)
         log.sync_error = OSError(errno.EIO, "Input/output error")
     sealed = await sealing
-    await until(lambda: not store.shared.handles.pinned)
+    await until(lambda: not store.resources.handles.pinned)
     image.roll(sealed)
     partition.open_next(image.open, sealed)
     assert append(partition, "b").base_offset == 1

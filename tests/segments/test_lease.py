@@ -16,12 +16,12 @@ async def test_an_append_needs_an_unexpired_lease(tmp_path: Path) -> None:
     store = a_store(tmp_path, clock=clock)
     partition = a_partition(store)
     append(partition, "alone")
-    store.shared.lease.valid_until_s = clock.monotonic() + 3
+    store.resources.lease.valid_until_s = clock.monotonic() + 3
     append(partition, "in time")
     clock.ms += 3_000
     with pytest.raises(NotLeaderOrFollower):
         append(partition, "late")
-    store.shared.lease.valid_until_s = clock.monotonic() + 3
+    store.resources.lease.valid_until_s = clock.monotonic() + 3
     append(partition, "again")
     await store.stop()
     store = a_store(tmp_path)
@@ -35,7 +35,7 @@ async def test_without_a_lease_no_offset_is_reported_as_out_of_range(tmp_path: P
     store = a_store(tmp_path, clock=clock)
     partition = a_partition(store)
     append(partition, "a")
-    store.shared.lease.valid_until_s = clock.monotonic() + 3
+    store.resources.lease.valid_until_s = clock.monotonic() + 3
     with pytest.raises(OffsetOutOfRange):
         partition.read(2, 1000, minimum_one=True)
     clock.ms += 3_000
@@ -50,10 +50,10 @@ async def test_a_batch_after_a_refused_one_is_not_treated_as_a_gap(tmp_path: Pat
     store = a_store(tmp_path, clock=clock)
     partition = a_partition(store)
     append(partition, "a", producer=Producer(7, 0, 0))
-    store.shared.lease.valid_until_s = clock.monotonic()
+    store.resources.lease.valid_until_s = clock.monotonic()
     with pytest.raises(NotLeaderOrFollower):
         append(partition, "b", producer=Producer(7, 0, 1))
-    store.shared.lease.valid_until_s = clock.monotonic() + 3
+    store.resources.lease.valid_until_s = clock.monotonic() + 3
     with pytest.raises(NotLeaderOrFollower):
         append(partition, "c", producer=Producer(7, 0, 2))
     assert [append(partition, value, producer=Producer(7, 0, sequence)).base_offset

@@ -123,7 +123,9 @@ class FakeNode:
         self.producer_ids = ProducerIds()
         self.slicer = TimeSlicer()
         self.shared_work = SharedWork()
-        self.store: Any = SimpleNamespace(shared=SimpleNamespace(lease=SimpleNamespace(is_valid=True, valid_until_s=0)))
+        self.store: Any = SimpleNamespace(
+            resources=SimpleNamespace(lease=SimpleNamespace(is_valid=True, valid_until_s=0))
+        )
         self.store.was_offered = lambda *_: False
         self.disconnected: set[int] = set()
         self.failovers = FailoverWaits(self.image, lambda node_id: node_id not in self.disconnected, self.slicer)

@@ -63,7 +63,7 @@ class Journaled:
         return outcomes
 
     async def flush(self) -> None:
-        await self.store.background.run(self.store.shared.commit.journal.flush)
+        await self.store.background.run(self.store.resources.commit.journal.flush)
 
     async def roll(self, index: int) -> Path:
         """Seal the open segment, and return its file."""

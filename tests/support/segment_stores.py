@@ -14,7 +14,7 @@ from walrusmq.runtime.system import native
 from walrusmq.segments.leader.partition import Appended, Partition
 from walrusmq.segments.leader.sealing import seal
 from walrusmq.segments.log_config import LogConfig
-from walrusmq.segments.restarts.folder_use import note_use
+from walrusmq.segments.restarts.folder_use import record_use
 from walrusmq.segments.segment import OpenSegment, OpenTransaction, SealedSegment
 from walrusmq.segments.store import SegmentStore
 
@@ -66,7 +66,7 @@ def a_store(
     """A store that has started."""
     store = SegmentStore(str(folder), files or OsFiles(), clock or StillClock(), **settings)  # type: ignore[arg-type]
     store.start(is_restored=is_restored)
-    note_use(store.files, store.folder)
+    record_use(store.files, store.folder)
     return store
 
 
@@ -122,7 +122,7 @@ async def roll(partition: Partition, image: Image, *, leader_epoch: int | None =
 async def removals_done(store: SegmentStore) -> None:
     """Wait until the files that are due for immediate removal are gone."""
     await store.background.run(lambda: None)
-    await store.shared.removals._background.run(lambda: None)
+    await store.resources.removals._background.run(lambda: None)
 
 
 def read_bytes(partition: Partition, offset: int, max_bytes: int = 1 << 20, *, minimum_one: bool = True) -> bytes:

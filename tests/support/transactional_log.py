@@ -24,7 +24,7 @@ MAX_EMPTY_FETCHES = 200
 def write(partition: Partition, producer_id: int, *values: bytes, key: bytes | None = None) -> Appended:
     """Append a producer's next transactional batch."""
     partition.load()
-    now_ms, producers = partition.shared.clock.now_ms(), partition.producers
+    now_ms, producers = partition.resources.clock.now_ms(), partition.producers
     batches = next((each.batches for each in producers.snapshot(now_ms) if each.producer_id == producer_id), ())
     producer = Producer(
         producer_id, max(producers.epoch_of(producer_id), 0), batches[-1].last_sequence + 1 if batches else 0
@@ -41,7 +41,7 @@ def end(partition: Partition, producer_id: int, *, is_commit: bool, bumps_epoch:
     producers = partition.producers
     epoch = max(producers.epoch_of(producer_id), 0) + bumps_epoch
     marker = Marker(producer_id, epoch, next_number(producers.closed_number(producer_id)), is_commit)
-    now_ms = partition.shared.clock.now_ms()
+    now_ms = partition.resources.clock.now_ms()
     return partition.append(memoryview(bytearray(encode_marker(marker, now_ms))), now_ms, origin=MARKER)
 
 

@@ -244,7 +244,7 @@ class Host:
         node = Node(settings, files=self._disk, clock=self.clock, new_route=self.plan.new_route)
         if self.last_node is not None:
             node.registry.ids_before_reset |= self.last_node.registry.ids_before_reset
-        node.store.shared.clients_now_ms = self.clock._clients_now_ms
+        node.store.resources.clients_now_ms = self.clock._clients_now_ms
         await node.start()
         self._ending = node  # in case the next step fails
         await self.security.set_up(node, is_founder=is_founder)

@@ -85,7 +85,7 @@ def addresses_of(node_ids: Iterable[int], context: Context) -> list[NodeAddress]
 
 def is_cut_off(context: Context) -> bool:
     """Whether no controller answers this node, while the client could turn to another."""
-    return not context.node.store.shared.lease.is_valid and context.only_broker() is None
+    return not context.node.store.resources.lease.is_valid and context.only_broker() is None
 
 
 def leader_hint(context: Context, topic: TopicKey, index: int) -> Leader:

@@ -128,7 +128,7 @@ class FetchReader:
         """Everything that an idle partition's answer depends on, and that its watcher isn't told about."""
         node = self._context.node
         client = self._context.access.identity, self._is_committed_only, self._is_replica
-        return node.image.applied_index, node.store.shared.lease.is_valid, client
+        return node.image.applied_index, node.store.resources.lease.is_valid, client
 
     def _end_of(self, partition: Partition) -> int:
         return partition.last_stable_offset if self._is_committed_only else partition.high_watermark

@@ -102,8 +102,8 @@ def _check_last_served(wanted: WantedPartition, context: Context) -> None:
 
 
 def _check_records(wanted: WantedPartition, offset: int) -> None:
-    from walrusmq.segments.leader.unreadable import look_for_unreadable
+    from walrusmq.segments.leader.unreadable import check_for_unreadable
 
     if wanted.watched is not None:
         with suppress(KafkaError):  # there is nothing left to check
-            look_for_unreadable(wanted.watched, offset)
+            check_for_unreadable(wanted.watched, offset)

@@ -56,7 +56,7 @@ def stands_in(context: Context, topic: TopicKey, index: int) -> bool:
     known = node.image.topic(topic)
     if known is None or not 0 <= index < len(known.partitions):
         return False
-    if node.led.moves.is_redirecting or not node.store.shared.lease.is_valid:
+    if node.led.moves.is_redirecting or not node.store.resources.lease.is_valid:
         return False
     partition = known.partitions[index]
     return (

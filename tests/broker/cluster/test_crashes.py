@@ -102,7 +102,7 @@ async def test_a_member_never_serves_with_the_endless_lease_of_a_single_node(tmp
             async with running_node(
                 tmp_path / "2", internal_listen=free_address(), join=join, lease_ms=LEASE_MS
             ) as two:
-                leases = [two.store.shared.lease]
+                leases = [two.store.resources.lease]
             async with again(two, lease_ms=LEASE_MS) as two:
-                leases.append(two.store.shared.lease)
+                leases.append(two.store.resources.lease)
                 assert all(each.valid_until_s <= each.now_s() + LEASE_MS / 1000 for each in leases)

@@ -72,7 +72,7 @@ async def test_a_node_without_a_lease_names_no_leader(tmp_path: Path) -> None:
         await with_another(node)
         mine = CreateTopic(topic_id=b"m" * 16, name="mine", partitions=[NewPartition(assigned=[node.node_id])])
         await node.proposer.propose(mine)
-        node.store.shared.lease.valid_until_s = 0
+        node.store.resources.lease.valid_until_s = 0
         (part,) = (await wire.ask(produce("mine", batch_of(b"x")), 12)).responses[0].partition_responses
         assert (part.error_code, part.current_leader.leader_id) == (NOT_LED, -1)
         request = fetch("theirs", 0)

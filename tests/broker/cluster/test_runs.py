@@ -163,7 +163,7 @@ async def test_a_node_gives_up_its_lease_before_it_reports_a_loss(tmp_path: Path
         await one.kill()
         await two.kill()
         report = asyncio.create_task(three.cluster.report_loss())
-        await until(lambda: not three.store.shared.lease.is_valid)
+        await until(lambda: not three.store.resources.lease.is_valid)
         assert "no controller has answered" not in caplog.text
         await three.stop()
         await asyncio.wait([report])

@@ -54,7 +54,7 @@ class Single:
             topic_id = await create_topic(wire, "t", 2)
             for index in (0, 1) if through_journal else ():  # so that both files are made before the first round
                 partition = node.led.get("t", index) or node.led._open(node.image.topics[topic_id], index)
-                partition.log.take_file(*partition.log.make_file())
+                partition.log.adopt_file(*partition.log.make_file())
             for value in VALUES:
                 request = produce("t", batch_of(value))
                 if through_journal:

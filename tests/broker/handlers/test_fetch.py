@@ -237,7 +237,7 @@ async def test_file_handles_are_released_after_each_response(tmp_path: Path) -> 
             for offset in range(100):
                 request = fetch("rolls", offset, max_wait_ms=max_wait_ms, min_bytes=1 << 20)
                 assert found_in(only_partition(await wire.ask(request, 12)))
-        assert len(node.store.shared.handles) <= 16
+        assert len(node.store.resources.handles) <= 16
 
 
 @pytest.mark.usefixtures("large_responses")

@@ -34,7 +34,7 @@ async def test_an_invalid_segment_offer_is_rejected_and_leaves_no_files(tmp_path
 
         async def outcome(**wrong: Any) -> int:
             good = {"topic_id": topic_id, "partition": 0, "segment_id": 2, "producers": encode_snapshot([])}
-            return (await for_others.take_offer(OfferSegmentRequest(**good | wrong), PEER)).error_code
+            return (await for_others.accept_offer(OfferSegmentRequest(**good | wrong), PEER)).error_code
 
         assert await outcome(topic_id=bytes(16)) == ErrorCode.UNKNOWN_TOPIC_ID
         assert await outcome(partition=1) == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
@@ -62,8 +62,8 @@ async def test_a_partition_whose_epoch_is_unknown_lets_no_request_overtake_the_o
             return HandOverBatchesRequest(partitions=parts)
 
         peers = PeerRequests(node._parts, node.store, node.led, has_applied)
-        first = asyncio.create_task(peers.take_over(request(epoch + 1, epoch), PEER))
-        (later,) = (await asyncio.create_task(peers.take_over(request(epoch), PEER))).partitions
+        first = asyncio.create_task(peers.append_forwarded(request(epoch + 1, epoch), PEER))
+        (later,) = (await asyncio.create_task(peers.append_forwarded(request(epoch), PEER))).partitions
         is_applied.set()
         refused, earlier = (await first).partitions
         assert (refused.error_code, refused.outcomes) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, [])

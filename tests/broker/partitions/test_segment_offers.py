@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from support.embedded import Wire, create_topic, running_node
 
-from walrusmq.broker.partitions.segment_offers import Offer, take_offer
+from walrusmq.broker.partitions.segment_offers import Offer, accept_offer
 from walrusmq.protocol.errors import KafkaStorageError, NotLeaderOrFollower
 from walrusmq.runtime.disk_space import EXHAUSTED_BYTES, FULL_BYTES, DiskSpace
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
@@ -19,7 +19,7 @@ async def test_a_node_that_may_not_lead_still_follows_until_its_disk_is_exhauste
         topic_id = await create_topic(wire, "t")
 
         async def take(must_lead):
-            return await take_offer(node._parts, node.store, Offer(topic_id, 0, 2, 0, encode_snapshot([]), must_lead))
+            return await accept_offer(node._parts, node.store, Offer(topic_id, 0, 2, 0, encode_snapshot([]), must_lead))
 
         leave(FULL_BYTES)
         assert (await take(must_lead=True), await take(must_lead=False)) == (True, True)

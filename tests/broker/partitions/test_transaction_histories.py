@@ -92,7 +92,7 @@ class History:
         values = [b"%d" % (self.values + each) for each in range(self.chance.randint(1, 3))]
         self.values += len(values)
         if producer_id == PLAIN:
-            now_ms = partition.shared.clock.now_ms()
+            now_ms = partition.resources.clock.now_ms()
             batch = encode_batch([Record(at, now_ms, key, value) for at, value in enumerate(values)])
             appended = partition.append(memoryview(bytearray(batch)), now_ms)
         else:

@@ -35,7 +35,7 @@ def batch_at(offset):
 
 def is_idle(node):
     inventory = node.partitions.sealed.inventory
-    return not (inventory._listings or inventory._looks)
+    return not (inventory._listings or inventory._checks)
 
 
 async def test_a_node_that_lost_its_topics_is_refilled(tmp_path):
@@ -91,7 +91,7 @@ async def test_every_holder_removes_what_retention_has_dropped(tmp_path, how):
         await one.proposer.propose(MoveLogStart(topic_id=one.image.topics_by_name["t"].id, log_start_offset=10))
         if how == "by a snapshot":
             await until(lambda: len(sealed(three)) == 1)
-            three.partitions.sealed.look_at_all()
+            three.partitions.sealed.check_all()
         if how == "down":
             async with again(three, **SETTINGS):
                 await until(lambda: not first.exists())
@@ -118,7 +118,7 @@ async def test_a_confirmed_copy_stays_until_the_segment_changes(tmp_path):
         changes = one.partitions.sealed.changes
         current = find_sealed(one.image, SegmentName(one.image.topics_by_name["t"].id, 0, sealed(one)[0].id))
         await changes.ask(current, [2])
-        two.partitions.sealed.look_at_all()
+        two.partitions.sealed.check_all()
         await until(lambda: is_idle(two))
         assert log_of(two).exists()
         await changes.record(current, [1])
@@ -176,7 +176,7 @@ async def test_a_log_that_a_follower_writes_after_the_seal_is_removed(tmp_path):
             log.parent.mkdir(exist_ok=True)
             log.write_bytes(batch_at(0))
 
-        written = two.store.shared.file_thread(folder).run(write_late)
+        written = two.store.resources.file_thread(folder).run(write_late)
         await write_segment(nodes)
         await copied(nodes, 1)
         looked_s = time.monotonic() + 0.2

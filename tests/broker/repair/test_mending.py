@@ -180,7 +180,7 @@ async def test_a_damaged_copy_is_not_given_up_while_the_other_holder_is_down(tmp
         await two.stop()
         await until(lambda: not one.image.is_live(2))
         flip(log_of(one), in_batch(one, 3))
-        await until(lambda: one.store.counters.damaged_copies and not one.partitions.sealed.inventory._looks)
+        await until(lambda: one.store.counters.damaged_copies and not one.partitions.sealed.inventory._checks)
         assert (holders(one), sealed(one)[0].generation) == ([{1, 2}], 0)
         async with again(two, **SCRUBBING):
             await until(lambda: content(log_of(one)) == content(log_of(two)))

@@ -201,7 +201,7 @@ async def test_an_earlier_release_is_sent_no_request_that_it_does_not_know(tmp_p
     async def refuse(*_):
         raise UnknownTopicId("there is no such topic")
 
-    monkeypatch.setattr(BeforeCopies, "take_pushed", refuse)
+    monkeypatch.setattr(BeforeCopies, "store_pushed", refuse)
     async with three_nodes(tmp_path, feature_level_max=1, **SETTINGS) as nodes:
         copies = nodes[0].partitions.sealed
         await create(nodes, leader=2, cleanup_policy="compact")

@@ -91,5 +91,5 @@ async def test_after_a_failed_sync_the_leader_confirms_nothing_more(leader):
 async def test_only_a_replicated_partition_may_be_deposed_and_only_without_a_lease(leader):
     replicated, alone = leader.open(), a_partition(leader.store, index=1)
     assert (replicated.may_be_deposed, alone.may_be_deposed) == (False, False)
-    leader.store.shared.lease.valid_until_s = 0
+    leader.store.resources.lease.valid_until_s = 0
     assert (replicated.may_be_deposed, alone.may_be_deposed) == (True, False)

@@ -87,7 +87,7 @@ async def test_a_leader_without_a_lease_tells_no_offsets_and_coordinates_no_grou
         group = next(each for each, leader in leaders.items() if leader == 2)
         await coordinator.wait_for_load(group)
         assert coordinator.group(group) is None
-        nodes[2].store.shared.lease.now_s = lambda: float("inf")
+        nodes[2].store.resources.lease.now_s = lambda: float("inf")
         request = ListOffsetsRequest(
             replica_id=-1, topics=[ListOffsetsTopic(name="t", partitions=[ListOffsetsPartition(timestamp=-1)])]
         )

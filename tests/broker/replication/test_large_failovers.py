@@ -26,7 +26,7 @@ async def offer_to_node_two(nodes):
     producers = encode_snapshot(led.producers.snapshot(nodes[1].clock.now_ms()))
     question = Question(step=Step.OFFER, topic_id=led.topic_id, segment_id=1, next_first_offset=1, producers=producers)
     questions = nodes[1].partitions._replication.seals._requests
-    return lambda: questions.ask(2, question), nodes[2].store.shared.file_thread(led.log.folder)
+    return lambda: questions.ask(2, question), nodes[2].store.resources.file_thread(led.log.folder)
 
 
 async def test_a_node_with_a_long_queue_is_waited_for_and_does_the_work_once(tmp_path, monkeypatch):

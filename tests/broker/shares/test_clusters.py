@@ -111,7 +111,7 @@ async def test_records_on_another_node_are_read_once_for_many_fetches_and_copied
         await put(nodes, "t", *values[first : first + 2])
     await roll(nodes, "t", 2)
     await producer.end(commits=False)
-    remote, pieces = two.led.get("t", 0).shared.elsewhere, []
+    remote, pieces = two.led.get("t", 0).resources.elsewhere, []
     read = remote.read
     monkeypatch.setattr(remote, "read", lambda *how: pieces.append(read(*how)) or pieces[-1])
     async with await Sharer.at(two) as a:
@@ -145,7 +145,7 @@ async def test_a_leader_without_its_lease_neither_delivers_nor_renews(
     async with await Sharer.at(two) as a:
         await a.take(1, max_records=1, share_acquire_mode=1)
         with monkeypatch.context() as patch:
-            patch.setattr(two.led.get("t", 0).shared.lease, "now_s", lambda: float("inf"))
+            patch.setattr(two.led.get("t", 0).resources.lease, "now_s", lambda: float("inf"))
             assert await a.acknowledge((0, 0, RENEW)) == ErrorCode.NOT_LEADER_OR_FOLLOWER
             (part,) = parts_of(await a.fetch())
             assert (part.error_code, part.acquired_records) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, [])

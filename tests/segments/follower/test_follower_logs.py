@@ -68,7 +68,7 @@ class Follower:
 
 async def take(copy: FollowerLog, *batches: bytes) -> KafkaError | None:
     for batch in batches:
-        copy.take(copy.taken_position, batch)
+        copy.append(copy.received_position, batch)
     if copy.failure is not None or copy.is_stored:
         return copy.failure
     stored: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
@@ -81,7 +81,7 @@ async def test_what_a_follower_has_acknowledged_survives_a_power_loss(tmp_path: 
     node = Follower(tmp_path, seed)
     copy = node.follow()
     assert await take(copy, *BATCHES[:2]) is None
-    copy.take(copy.taken_position, BATCHES[2])
+    copy.append(copy.received_position, BATCHES[2])
     await node.crash(loses_power=True)
     copy = await node.recovered()
     assert node.path.read_bytes() in (b"".join(BATCHES[:2]), b"".join(BATCHES))
@@ -184,10 +184,10 @@ async def test_an_offer_syncs_the_name_of_its_folder_unless_the_log_has(tmp_path
     await asyncio.gather(take(copy, BATCHES[1]), take(other, BATCHES[1]))  # two logs in one round share the journal
     if not is_in_journal:
         await copy.finish(copy.log.position)
-    assert node.store.shared.commit.journal.has(copy.log) == is_in_journal
+    assert node.store.resources.commit.journal.has(copy.log) == is_in_journal
     synced, sync_folder = [], node.disk.sync_folder
     node.disk.sync_folder = lambda path: (synced.append(Path(path)), sync_folder(path))
-    await node.store.take_offer("t", *KEY, 2, 2, encode_snapshot(copy.producers.snapshot(0)))
+    await node.store.accept_offer("t", *KEY, 2, 2, encode_snapshot(copy.producers.snapshot(0)))
     assert node.path.parent in synced
     assert (tmp_path / "topics" in synced) == is_in_journal
     await node.store.stop()
@@ -197,7 +197,7 @@ async def test_of_two_offers_the_one_that_was_recorded_counts_also_after_a_crash
     node = Follower(tmp_path, segment=OpenSegment(2, 1, 1, 10, (1, 2), is_synced=True))
     for first_offset in (10, 20):
         producers = [ProducerSnapshot(first_offset, 0, 2**60, (ProducerBatch(0, 0, 0, 1, 0),))]
-        await node.store.take_offer("t", *KEY, 2, first_offset, encode_snapshot(producers))
+        await node.store.accept_offer("t", *KEY, 2, first_offset, encode_snapshot(producers))
     assert [each.producer_id for each in node.follow().producers.snapshot(0)] == [10]
     await node.store.background.drained()
     await node.crash()

@@ -410,7 +410,7 @@ def taken_over(store: SegmentStore, config: LogConfig = PLAIN) -> Partition:
 
 async def set_aside(store: SegmentStore, batches: int) -> None:
     """Wait until this many batches wait for their producers' earlier ones."""
-    lines = store.appends._lines
+    lines = store.appends._queues
     await until(lambda: sum(len(each) for line in lines.values() for each in line.early.values()) == batches)
 
 
@@ -424,7 +424,7 @@ async def test_a_batch_waits_for_the_earlier_ones_that_the_previous_leader_hands
     if situation == "nothing queued":
         await offset(send(store, partition, "first"))
     if situation == "slow disk":
-        store.slow_writes.note(partition, 1.0)
+        store.slow_writes.report_slow(partition, 1.0)
     start = partition.log_end_offset
     early = [send(store, partition, text, producer=Producer(7, 0, number)) for number, text in enumerate("cd", 2)]
     await set_aside(store, 2)

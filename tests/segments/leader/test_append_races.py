@@ -58,7 +58,7 @@ class _History:
         await self.threads.until(lambda: all(each.done() for each in (stopping, *self.rollovers.values())), "the stop")
         await asyncio.gather(stopping, *self.rollovers.values())
         assert all(each.outcomes == 1 for each in self.model.attempts), "every append has exactly one outcome"
-        assert (store.appends.waiting_batches, store.appends.waiting_bytes, store.shared.handles.pinned) == (0, 0, 0)
+        assert (store.appends.waiting_batches, store.appends.waiting_bytes, store.resources.handles.pinned) == (0, 0, 0)
         for attempt in self.model.attempts:
             if (end == "power" or store.counters.failed_syncs) and not attempt.is_synced:
                 attempt.acknowledged_offset = None
@@ -83,10 +83,10 @@ class _History:
             case "send":
                 self.model.send(store.appends, partition)
             case "slow":
-                store.slow_writes.note(partition, 1.0)
+                store.slow_writes.report_slow(partition, 1.0)
                 store.slow_writes._is_slow = chance.random() < 0.7
             case "lease":
-                store.shared.lease.valid_until_s = chance.choice([0.0, ENDLESS, ENDLESS, ENDLESS])
+                store.resources.lease.valid_until_s = chance.choice([0.0, ENDLESS, ENDLESS, ENDLESS])
             case "roll":
                 self._begin_rollover(partition, "manual")
             case "config":

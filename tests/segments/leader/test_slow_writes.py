@@ -42,7 +42,7 @@ from walrusmq.segments.log_config import LogConfig, TimestampType
 
 
 def be_slow(partition: Partition) -> None:
-    partition.shared.slow_writes.note(partition, 1.0)
+    partition.resources.slow_writes.report_slow(partition, 1.0)
 
 
 async def turns() -> None:
@@ -70,7 +70,7 @@ async def test_a_slow_write_moves_the_writes_of_all_partitions_to_the_thread(
     assert await offset(send(store, other, "c")) == 2
     assert store.counters.slow_writes == 3, "the thread counts too"
     monkeypatch.setattr(slow_writes, "CALM_S", 0.0)
-    await until(lambda: not store.appends._lines)
+    await until(lambda: not store.appends._queues)
     assert send(store, other, "d").done(), "no write was slow for a while"
     await store.stop()
 
@@ -105,10 +105,10 @@ async def test_a_failed_write_is_refused_and_leaves_nothing_behind(tmp_path: Pat
     assert await offset(kept) == 1
     disk.room = 10
     assert isinstance(await refusal(send(store, partition, "x" * 100)), KafkaStorageError)
-    assert store.shared.refused_writes
+    assert store.resources.refused_writes
     disk.heal()
     assert await offset(send(store, partition, "b")) == 2
-    assert not store.shared.refused_writes
+    assert not store.resources.refused_writes
     assert await acknowledged(partition, 3) is None
     assert values(read_all(partition)) == [b"a", b"kept", b"b"]
     assert store.counters.failed_writes == 2
@@ -180,7 +180,7 @@ async def test_a_topic_can_be_deleted_while_a_write_is_stuck(tmp_path: Path) -> 
 
 
 def lose_the_lease(partition: Partition) -> None:
-    partition.shared.lease.valid_until_s = 0.0
+    partition.resources.lease.valid_until_s = 0.0
 
 
 def lower_the_size_limit(partition: Partition) -> None:

@@ -14,7 +14,7 @@ from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import parse_header
 from walrusmq.protocol.records.record_bytes import pack
 from walrusmq.segments.leader.partition import Partition
-from walrusmq.segments.leader.unreadable import look_for_unreadable
+from walrusmq.segments.leader.unreadable import check_for_unreadable
 from walrusmq.segments.log_config import Durability, LogConfig
 
 NEVER = LogConfig(durability=Durability.NEVER)
@@ -34,8 +34,8 @@ def first_offset(partition: Partition, offset: int) -> int:
 
 
 async def look(partition: Partition, offset: int) -> None:
-    look_for_unreadable(partition, offset)
-    await partition.shared.searches.run(lambda: None)
+    check_for_unreadable(partition, offset)
+    await partition.resources.searches.run(lambda: None)
 
 
 @pytest.mark.parametrize("codec", [Codec.NONE, Codec.GZIP])

@@ -14,9 +14,9 @@ from walrusmq.runtime.files import OsFiles
 from walrusmq.segments.log.checkpoint import (
     MARKER_FILE,
     RecoveryPoint,
+    consume_marker,
     leave_marker,
     read_checkpoint,
-    take_marker,
     write_checkpoint,
 )
 from walrusmq.segments.log.partition_folder import CHECKPOINT, PartitionFolder
@@ -70,9 +70,9 @@ def test_a_truncated_checkpoint_is_ignored(tmp_path: Path) -> None:
 def test_a_marker_can_only_be_read_once(tmp_path_factory, found: dict[tuple[bytes, int], RecoveryPoint]) -> None:  # type: ignore[no-untyped-def]
     folder = tmp_path_factory.mktemp("data")
     leave_marker(files, str(folder), found)
-    assert take_marker(files, str(folder)) == found
+    assert consume_marker(files, str(folder)) == found
     assert not (folder / MARKER_FILE).exists()
-    assert take_marker(files, str(folder)) == {}
+    assert consume_marker(files, str(folder)) == {}
 
 
 def test_a_truncated_marker_is_ignored_and_removed(tmp_path: Path) -> None:
@@ -81,7 +81,7 @@ def test_a_truncated_marker_is_ignored_and_removed(tmp_path: Path) -> None:
     whole = path.read_bytes()
     for size in range(len(whole)):
         path.write_bytes(whole[:size])
-        assert take_marker(files, str(tmp_path)) == {}
+        assert consume_marker(files, str(tmp_path)) == {}
         assert not path.exists()
 
 
@@ -91,4 +91,4 @@ def test_a_power_cut_neither_loses_a_marker_nor_brings_it_back(tmp_path: Path, s
     leave_marker(disk, str(tmp_path), left)
     for expected in (left, {}):
         disk.power_on()
-        assert take_marker(disk, str(tmp_path)) == expected
+        assert consume_marker(disk, str(tmp_path)) == expected

@@ -161,6 +161,6 @@ async def test_data_after_a_hole_left_by_a_power_loss_is_set_aside(
 def test_a_power_cut_after_a_repair_leaves_the_old_log_or_the_new(tmp_path: Path, seed: int) -> None:
     disk, log = CrashDisk(tmp_path, seed), tmp_path / "log"
     log.write_bytes(b"good BAD good")
-    damage.take_out(disk, str(log), [ByteRange(5, 9)], str(tmp_path / "kept"))
+    damage.remove_ranges(disk, str(log), [ByteRange(5, 9)], str(tmp_path / "kept"))
     disk.power_on()
     assert log.read_bytes() in (b"good BAD good", b"good good")

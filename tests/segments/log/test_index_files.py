@@ -29,7 +29,7 @@ class Segment:
 
     def grow(self, batches: int) -> None:
         for number in range(self.batches, self.batches + batches):
-            self.indexes.note(FIRST_OFFSET + 10 * number, number * INDEX_INTERVAL_BYTES, number % 7)
+            self.indexes.add_batch(FIRST_OFFSET + 10 * number, number * INDEX_INTERVAL_BYTES, number % 7)
         self.batches += batches
 
     @property
@@ -37,7 +37,7 @@ class Segment:
         return self.batches * INDEX_INTERVAL_BYTES
 
     def write(self) -> None:
-        self.files.write(self.files.take(self.indexes, self.position, FIRST_OFFSET + 10 * self.batches))
+        self.files.write(self.files.next_blocks(self.indexes, self.position, FIRST_OFFSET + 10 * self.batches))
 
     def path(self, suffix: str) -> Path:
         return Path(self.folder.file(1, suffix))
@@ -84,8 +84,8 @@ def test_blocks_beyond_the_trusted_end_are_ignored_and_overwritten(segment: Segm
     assert covered == trusted
     assert max(indexes.offsets.positions) < trusted
     for number in range(5, 7):
-        indexes.note(FIRST_OFFSET + 10 * number, number * INDEX_INTERVAL_BYTES, 1)
-    again.write(again.take(indexes, 7 * INDEX_INTERVAL_BYTES, FIRST_OFFSET + 70))
+        indexes.add_batch(FIRST_OFFSET + 10 * number, number * INDEX_INTERVAL_BYTES, 1)
+    again.write(again.next_blocks(indexes, 7 * INDEX_INTERVAL_BYTES, FIRST_OFFSET + 70))
     found, covered = segment.load(7 * INDEX_INTERVAL_BYTES)
     assert covered == 7 * INDEX_INTERVAL_BYTES
     assert columns(found) == columns(indexes)

@@ -76,7 +76,7 @@ times = st.integers(-1, 50)
 def test_a_time_search_never_starts_after_a_matching_batch(timestamps: list[int], wanted: int) -> None:
     indexes = SegmentIndexes(100)
     for number, timestamp in enumerate(timestamps):
-        indexes.note(100 + number, number * INDEX_INTERVAL_BYTES, timestamp)
+        indexes.add_batch(100 + number, number * INDEX_INTERVAL_BYTES, timestamp)
     start = indexes.times.start_for(wanted)
     assert all(timestamp < wanted for timestamp in timestamps[: start - 100])
     assert indexes.offsets.floor(start)[0] == start, "the offset index knows that batch"

@@ -50,7 +50,7 @@ async def a_chain_of_three(folder: Path) -> tuple[SegmentStore, Partition, Image
 @pytest.mark.parametrize("lost", [[4], [4, 3], [4, 3, 2]])
 async def test_a_lost_file_is_rebuilt_from_earlier_segments(tmp_path: Path, lost: list[int]) -> None:
     store, partition, image, states = await a_chain_of_three(tmp_path)
-    folder, files = partition.log.folder, partition.shared.files
+    folder, files = partition.log.folder, partition.resources.files
     for segment_id in lost:
         files.unlink(folder.file(segment_id, PRODUCERS))
     producers = Producers()
@@ -66,7 +66,7 @@ async def test_an_unreadable_segment_is_skipped_with_a_logged_error(
     tmp_path: Path, damage: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     store, partition, image, _ = await a_chain_of_three(tmp_path)
-    folder, files = partition.log.folder, partition.shared.files
+    folder, files = partition.log.folder, partition.resources.files
     files.unlink(folder.file(4, PRODUCERS))
     path = folder.file(3, "log")
     if damage == "removed":

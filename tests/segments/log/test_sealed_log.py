@@ -143,13 +143,13 @@ async def test_a_large_index_is_rebuilt_in_the_background(tmp_path: Path, monkey
 async def test_unused_indexes_are_evicted_from_memory(tmp_path: Path) -> None:
     image, _ = await a_chain(tmp_path)
     store = a_store(tmp_path)
-    store.shared.index_cache._max_bytes = 2500
+    store.resources.index_cache._max_bytes = 2500
     partition = a_partition(store, image)
     for _ in range(2):
         assert len(read_all(partition)) == 12
-        assert len(store.shared.index_cache) == 2
+        assert len(store.resources.index_cache) == 2
     partition.move_log_start(12)
-    assert store.shared.index_cache.size_bytes == len(store.shared.index_cache) == 0
+    assert store.resources.index_cache.size_bytes == len(store.resources.index_cache) == 0
     await store.stop()
 
 
@@ -174,7 +174,7 @@ class Log(SimpleNamespace):
 def indexes(entries: int) -> SegmentIndexes:
     made = SegmentIndexes(0)
     for number in range(entries + 1):
-        made.note(number, number * 4096, number)
+        made.add_batch(number, number * 4096, number)
     assert made.size_bytes == entries * 24
     return made
 

@@ -22,7 +22,7 @@ def marker(producer_id: int, *, is_commit: bool = False, epoch: int = 0, number:
 def opening(producers: Producers, producer_id: int, now_ms: int = 0) -> None:
     assert producers.check(producer_id, 0, 0, 0, now_ms) is None
     producers.record(producer_id, 0, ProducerBatch(0, 0, producer_id, producer_id + 1, 0), now_ms)
-    producers.note_open(producer_id)
+    producers.mark_transaction_open(producer_id)
 
 
 def test_a_lookup_finds_exactly_the_aborts_that_overlap_a_range(chance: random.Random) -> None:

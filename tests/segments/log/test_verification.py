@@ -189,7 +189,7 @@ async def test_the_reads_of_one_response_share_a_budget(tmp_path, monkeypatch):
     fill(partition)
     sizes = [len(read_bytes(partition, 0, minimum_one=is_first)) for is_first in (True, False, False, True)]
     assert sizes == [3 * SIZE, 2 * SIZE, 0, 3 * SIZE]
-    assert store.shared.handles.pinned == 0
+    assert store.resources.handles.pinned == 0
     await store.stop()
 
 
@@ -209,5 +209,5 @@ async def test_a_batch_beyond_the_budget_is_verified_on_a_thread(tmp_path, monke
             read_bytes(partition, 0)
     else:
         assert len(read_batches(partition, 0)) == 1
-    assert store.shared.handles.pinned == 0
+    assert store.resources.handles.pinned == 0
     await store.stop()

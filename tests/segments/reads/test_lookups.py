@@ -102,7 +102,7 @@ async def test_the_log_may_start_in_the_middle_of_a_batch(tmp_path: Path) -> Non
 async def held_searches(store: SegmentStore) -> AsyncIterator[None]:
     """Block the search thread, as another slow search would."""
     may_go_on = threading.Event()
-    holding = store.shared.searches.run(lambda: may_go_on.wait(PATIENCE_S))
+    holding = store.resources.searches.run(lambda: may_go_on.wait(PATIENCE_S))
     yield
     may_go_on.set()
     assert await holding
@@ -118,9 +118,9 @@ async def test_a_slow_search_blocks_nothing_and_keeps_its_file_open(tmp_path: Pa
         await append_durably(other, "meanwhile")
         await roll(partition, image)
         assert not searching.done()
-        assert store.shared.handles.pinned
+        assert store.resources.handles.pinned
     assert await searching == (2, 1)
-    await until(lambda: not store.shared.handles.pinned)  # the sealed log may still be syncing
+    await until(lambda: not store.resources.handles.pinned)  # the sealed log may still be syncing
     await store.stop()
 
 

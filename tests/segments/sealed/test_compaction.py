@@ -51,7 +51,7 @@ def noted(batches: list[bytes], newest: NewestOffsets | None = None) -> NewestOf
         header = decode_batch(batch).header
         if not newest.has_room_for(header):
             break
-        newest.note(header, batch_keys(batch))
+        newest.add_keys(header, batch_keys(batch))
     newest.settle()
     return newest
 
@@ -70,7 +70,7 @@ def compact_bytes(batches: list[bytes]) -> list[bytes]:
     """As `compact`, for batches that can't be decoded."""
     newest = NewestOffsets()
     for batch in batches:
-        newest.note(parse_header(batch), batch_keys(batch))
+        newest.add_keys(parse_header(batch), batch_keys(batch))
     newest.settle()
     return [bytes(each.data) for each in compacted(batches, newest, rules(), parse_header(batches[-1]).last_offset)]
 

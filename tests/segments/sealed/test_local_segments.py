@@ -40,7 +40,7 @@ async def test_a_batch_with_a_damaged_header_is_not_sent(tmp_path: Path) -> None
 async def test_the_producers_of_an_accepted_offer_survive_a_power_cut(tmp_path: Path, seed: int) -> None:
     disk = CrashDisk(tmp_path, seed)
     store = a_store(tmp_path, disk)
-    await store.take_offer(
+    await store.accept_offer(
         "t", TOPIC_ID, 0, 2, 10, encode_snapshot([ProducerSnapshot(7, 0, 0, (ProducerBatch(0, 9, 0, 10, 0),))])
     )
     disk.power_off()

@@ -109,7 +109,7 @@ async def test_a_failed_flush_of_the_drive_counts_as_a_failed_sync_of_each_log_t
         raise OSError(errno.EIO, "the drive has lost its cache")
 
     await node.write(0, 1)
-    flush = node.store.shared.commit.journal.flush
+    flush = node.store.resources.commit.journal.flush
     with monkeypatch.context() as patch:
         patch.setattr(journal.system, "sync_batch", failing_batch)
         with pytest.raises(OSError, match="lost its cache"):
@@ -132,7 +132,7 @@ async def test_a_clean_stop_leaves_everything_in_the_logs_and_no_journal(node):
 async def test_the_logs_are_synced_some_time_after_the_last_append(node, monkeypatch):
     monkeypatch.setattr(commit, "FLUSH_S", 0.01)
     await node.write(0, 1)
-    await until(lambda: node.store.shared.commit.journal.is_empty)
+    await until(lambda: node.store.resources.commit.journal.is_empty)
     await node.cut_power()
     for path in node.folder.glob("topics/journal-*"):
         path.unlink()
@@ -242,7 +242,7 @@ async def test_a_deleted_topic_stays_deleted(node, monkeypatch, has_flushed):
         node.store.remove(TOPIC_ID, index)
     await removals_done(node.store)
     if has_flushed:
-        await until(lambda: node.store.shared.commit.journal.is_empty)
+        await until(lambda: node.store.resources.commit.journal.is_empty)
     await node.kill()
     node.start()
     assert node.store.has_folders != has_flushed
@@ -299,7 +299,7 @@ async def test_a_journal_that_an_earlier_release_has_ignored_is_void_unless_it_w
     await node.kill()
     path.write_bytes(b"written since")
     (node.folder / MARKER_FILE).touch()
-    SegmentStore(str(node.folder), node.disk, node.store.shared.clock).start(is_restored=is_restored)
+    SegmentStore(str(node.folder), node.disk, node.store.resources.clock).start(is_restored=is_restored)
     assert path.read_bytes() == (whole if is_restored else b"written since")
     assert node.journal_sizes() == []
 
@@ -378,7 +378,7 @@ async def follow(node, *indexes):
     for data in batches:
         with node.disk.held("fdatasync"):
             for follower in followers:
-                follower.take(follower.taken_position, data)
+                follower.append(follower.received_position, data)
             for follower in followers:
                 await follower.written()
         syncs(node)
@@ -388,7 +388,7 @@ async def follow(node, *indexes):
 
 async def test_followers_share_the_journal_and_keep_what_they_acknowledged(node):
     followers, whole = await follow(node, *range(5))
-    assert all(node.store.shared.commit.journal.has(follower.log) for follower in followers)
+    assert all(node.store.resources.commit.journal.has(follower.log) for follower in followers)
     await survives_a_power_loss(node)
     assert [read_file(node.disk, follower.log.file.path) for follower in followers] == [whole] * 5
 
@@ -396,7 +396,7 @@ async def test_followers_share_the_journal_and_keep_what_they_acknowledged(node)
 async def test_a_follower_confirms_a_segment_only_once_its_own_file_is_synced(node):
     (follower, _), whole = await follow(node, 0, 1)
     await follower.finish(len(whole))
-    assert not node.store.shared.commit.journal.has(follower.log)
+    assert not node.store.resources.commit.journal.has(follower.log)
     await node.cut_power()
     for path in node.folder.glob("topics/journal-*"):
         path.unlink()

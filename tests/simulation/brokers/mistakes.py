@@ -123,7 +123,9 @@ OPEN_SEGMENTS = (
                 "return is_member and",
                 "return me not in self._image.current_members(partition) or",
             ),
-            Edit(f"{FAILOVER}._look", "me in partition.open.members", "me in image.current_members(partition)"),
+            Edit(
+                f"{FAILOVER}._start_closing", "me in partition.open.members", "me in image.current_members(partition)"
+            ),
             IGNORES_RESTARTS,
         ),
     ),
@@ -133,7 +135,7 @@ OPEN_SEGMENTS = (
         checks.KEEPS_OFFSET,
         (
             Edit(
-                f"{FOLLOWERS}._take",
+                f"{FOLLOWERS}._store_frame",
                 "if follower is None:",
                 "known = self._store.followed.get((chunk.topic_id, chunk.partition))\n"
                 "            if known and known.log.position >= chunk.position + len(chunk.batches):\n"
@@ -230,7 +232,7 @@ OPEN_SEGMENTS = (
         (
             Edit("broker.replication.close_requests:CloseRequests._send", "if response.has_advanced:", "if False:"),
             Edit(f"{CLOSE_HANDLER}._begin", "(segment, closer, work)", "object()"),
-            Edit("segments.follower.offers:Offers.take", "if snapshot and self", "if False and self"),
+            Edit("segments.follower.offers:Offers.accept", "if snapshot and self", "if False and self"),
             Edit("broker.partitions.rollovers:Rollovers.__init__", "CLOSES_AT_ONCE", "10_000"),
         ),
     ),
@@ -341,7 +343,7 @@ ONE_COPY = (
         (
             Edit(
                 "broker.partitions.rollovers:Rollovers._next_leader",
-                "partition.producers.snapshot(partition.shared.clock.now_ms())",
+                "partition.producers.snapshot(partition.resources.clock.now_ms())",
                 "[]",
             ),
         ),

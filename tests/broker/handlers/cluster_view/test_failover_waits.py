@@ -93,7 +93,7 @@ async def test_a_node_without_a_lease_vanishes_for_librdkafka_only_after_a_while
 
     node = with_topics()
     context: Any = FakeContext(node, 12)
-    context.connection.is_librdkafka, node.store.shared.lease.is_valid = True, False
+    context.connection.is_librdkafka, node.store.resources.lease.is_valid = True, False
     assert await brokers() == [2]
     node.apply(CreateTopic(topic_id=b"t" * 16, name="__transaction_state", partitions=[NewPartition(assigned=[2])]))
     assert await brokers() == [1, 2]

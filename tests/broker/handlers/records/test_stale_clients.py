@@ -362,7 +362,7 @@ async def test_a_node_that_never_led_refuses_and_so_does_one_without_a_lease(
             return {*answers, (await latest(other, "still"))[0]}
 
     assert (await codes(first), await codes(never)) == ({0}, {NOT_LEADER})
-    monkeypatch.setattr(first.store.shared.lease, "now_s", lambda: float("inf"))
+    monkeypatch.setattr(first.store.resources.lease, "now_s", lambda: float("inf"))
     assert await codes(first) == {NOT_LEADER}
 
 
