@@ -31,7 +31,8 @@ class EventQueue:
     def after(self, delay_us: int, action: Action) -> None:
         """Schedule an action after a delay."""
         assert delay_us >= 0, "time doesn't go back"
-        self.at(self.now_us + delay_us, action)
+        self._sequence += 1
+        heapq.heappush(self._planned, (self.now_us + delay_us, self._sequence, action))
 
     def run_next(self, until_us: int) -> bool:
         """Run the next action that is due by ``until_us``. If there is none, advance to that time and return False."""

@@ -367,9 +367,9 @@ class Checks:
         for topic, place, partition in self.image.partitions():
             sealed, opened = self._chains.get((topic.name, place), ({}, partition.open))
             for segment in partition.sealed:
-                if (before := sealed.get(segment.id)) != segment:
+                if (before := sealed.get(segment.id)) is not segment and before != segment:
                     self._check_sealed(topic, place, before, segment)
-            if partition.open != opened:
+            if partition.open is not opened and partition.open != opened:
                 self._rolled_over((topic.name, place), opened, partition.open)
             self._chains[topic.name, place] = {segment.id: segment for segment in partition.sealed}, partition.open
 

@@ -73,6 +73,7 @@ class Process(asyncio.AbstractEventLoop):
         self._due: list[_Call] = []
         self._has_turn = False
         self._frozen_until_us = 0
+        self._enter_turn = partial(self.enter, self._turn)
 
     def die(self) -> None:
         """Run nothing more."""
@@ -95,15 +96,12 @@ class Process(asyncio.AbstractEventLoop):
     def arrive(self, callback: Callable[..., Any], *arguments: Any) -> None:
         """Call back for something that a socket has reported."""
         self._arrived.append(_Call(callback, arguments, None))
-        self._wake()
+        if not self._has_turn:
+            self._wake()
 
     def _wake(self) -> None:
-        if not self._has_turn:
-            self._has_turn = True
-            self._events.after(TURN_US, self._enter_turn)
-
-    def _enter_turn(self) -> None:
-        self.enter(self._turn)
+        self._has_turn = True
+        self._events.after(TURN_US, self._enter_turn)
 
     def _turn(self) -> None:
         calls, self._soon, self._has_turn = self._soon, [], False
@@ -139,8 +137,8 @@ class Process(asyncio.AbstractEventLoop):
     def time(self) -> float:
         return self.machine.monotonic()
 
-    def get_debug(self) -> bool:
-        return False
+    get_debug = staticmethod(bool)
+    """Returns False. Every new future calls it, and a builtin is cheaper than a method."""
 
     def is_running(self) -> bool:
         return True
@@ -151,7 +149,8 @@ class Process(asyncio.AbstractEventLoop):
     def call_soon(self, callback: Any, *arguments: Any, context: contextvars.Context | None = None) -> Any:
         call = _Call(callback, arguments, context)
         self._soon.append(call)
-        self._wake()
+        if not self._has_turn:
+            self._wake()
         return call
 
     call_soon_threadsafe = call_soon

@@ -41,6 +41,7 @@ class Thread:
         self._target = partial(target, *args)
         self._stack = _Stack(self._run, parent=self._process.world.stack)
         self._stack.thread = self
+        self._resume = partial(self._process.enter, self._stack.switch)
 
     def start(self) -> None:
         self._process.threads.append(self)
@@ -52,7 +53,7 @@ class Thread:
     def wake(self, delay_us: int = 0) -> None:
         """Continue after this delay, once the thread gets the CPU."""
         world = self._process.world
-        world.events.after(delay_us + world.timing.choice(WAKE_US), partial(self._process.enter, self._stack.switch))
+        world.events.after(delay_us + world.timing.choice(WAKE_US), self._resume)
 
     def unwind(self) -> None:
         """Free the stack, after the run."""
