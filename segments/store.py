@@ -97,7 +97,7 @@ class SegmentStore:
         self._has_lost_power = may_have_lost_power(self.files, self.folder)
         self.resources.commit.journal.start(
             self._topics_folder, is_outdated=was_clean, is_copy=is_restored, has_lost_power=self._has_lost_power,
-            note_loss=self._handle_journal_loss,
+            on_loss=self._handle_journal_loss,
         )  # fmt: skip
         self._clean_points = consume_marker(self.files, self.folder)
         others = {SET_ASIDE, *STAMP_FILES, *RUN_FILES, *JOURNAL_FILES}
@@ -132,7 +132,7 @@ class SegmentStore:
 
     def limit_stop(self, seconds: float) -> None:
         """A stop has begun. Logs that aren't synced after this time leave their last records in the journal."""
-        self.resources.commit.journal.flushes_until_s = perf_counter() + seconds
+        self.resources.commit.journal.limit_flushing(seconds)
 
     async def stop(self) -> None:
         """Sync everything, record the exact ends for the next start, and release all files and threads."""

@@ -1,4 +1,5 @@
 """Makes appended batches durable.
 
-The thread in ``commit`` runs ``sync_rounds``, in which many partitions share a sync of the ``journal``.
+``commit`` has the thread that syncs logs, and ``sync_rounds`` decides how it syncs each one. The ``journal`` lets small
+appends to many partitions share a single sync.
 """

@@ -1,8 +1,18 @@
 """Group commit: the thread that syncs appended batches, and the callbacks that wait for it.
 
-The loop passes each log's current end to the thread, which then syncs. So everything up to that end is durable when it
-reports back. While one round runs, the next one accumulates, so thousands of batches share a sync. If a round has small
-appends to several logs, they share one sync of the `journal`, and their own files are synced later.
+A sync goes through three steps:
+
+1. On the event loop, a partition writes a batch to its log and calls `CommitThread.request`. In its next iteration,
+   the loop records where each requested log ends, and hands those ends to the thread.
+2. The thread takes everything that has been handed over, and syncs it in one *round* (``sync_rounds.py``). Requests
+   that arrive meanwhile form the next round, so under load many batches share one sync.
+3. Back on the loop, each partition's callback learns up to which end its log is durable.
+
+The end is recorded before the sync begins, and only that end is reported. A batch that is written during a sync may
+have missed it, and must not be acknowledged yet.
+
+If a round has small appends to several logs, they share one sync of the `journal`. A second thread later *flushes* the
+journal: it syncs the logs' own files, so that the journal can be emptied.
 """
 
 from __future__ import annotations
@@ -32,14 +42,14 @@ MAX_PINNED = 256
 MAX_RECENT_BYTES = 32 << 20
 """The limit on the copies of batches that pending syncs hold. Beyond it, the thread reads them from their logs."""
 FLUSH_S = 10.0
-"""How long a log's file may stay unsynced because of the journal. Linux writes it back after 30 s by itself, and might
-forget a failure of that."""
+"""How long a log's file may stay unsynced because of the journal. After 30 s, Linux writes the file back by itself,
+and a later sync might not report an error from that write."""
 FINAL_SYNCS_AT_ONCE = 16
-"""How many ending logs a round syncs. A failover ends thousands, and new batches must not wait for them all."""
+"""How many logs a round syncs for sealing. A failover seals thousands, and new batches must not wait for them all."""
 
 
 class _Need(Enum):
-    """Who waits for a sync."""
+    """Who waits for a sync, in falling order of priority."""
 
     PRODUCER = auto()
     SEAL = auto()
@@ -50,7 +60,11 @@ _Handed = tuple[list[LogSync], _Need]
 
 
 class CommitThread:
-    """Syncs logs for their partitions. Everything but `_run` and what it calls happens on the event loop's thread."""
+    """Syncs the open logs of one node. Only `_run`, and the functions that it calls, run on the commit thread.
+
+    ``files`` is the file system, and ``interval_ms`` is the setting ``fsync.interval.ms``. ``counters`` gets the
+    metrics. ``slicer`` spreads the callbacks of a large round over several iterations of the event loop.
+    """
 
     def __init__(self, files: Files, interval_ms: int, counters: StoreCounters, slicer: TimeSlicer) -> None:
         self._slicer = slicer
@@ -58,23 +72,35 @@ class CommitThread:
         self._counters = counters
         self._rounds = SyncRounds(files, counters, self._report_soon)
         self.journal = self._rounds.journal
-        """The store starts it. Until then, each file is synced by itself."""
+        """Until the store has started the journal, each log is synced separately."""
         self._flusher = Background("walrus-journal")
         self._flush_timer: asyncio.TimerHandle | None = None
+        """Starts the next flush of the journal. It is never set while a flush runs."""
         self._is_flushing = False
         self._queue: SimpleQueue[_Handed | None] = SimpleQueue()
+        """Carries syncs to the thread. None is always the last item, and ends the thread."""
         self._requested: dict[OpenLog, SyncDone] = {}
+        """The logs of `request`. While there are any, `_hand_over` is scheduled."""
         self._dirty: dict[OpenLog, SyncDone] = {}
+        """The logs of `request_later`. While there are any, `_timer` is running."""
         self._timer: asyncio.TimerHandle | None = None
         self._timers: dict[OpenLog, asyncio.TimerHandle] = {}
+        """The logs of `request_within`, each with its own timer."""
         self._pinned = 0
+        """How many syncs in the thread's hands keep a file open. It never exceeds `MAX_PINNED`."""
         self._recent_bytes = 0
+        """The total size of the copied batches that the syncs in the thread's hands hold."""
         self._is_stopping = False
+        """Set before `stop` hands over the last requests, so that the thread syncs them all in one round."""
         self._is_closed = False
+        """Set after `stop` has handed over the last requests. No sync enters the queue from then on."""
         self._unreported: deque[LogSync] = deque()
+        """Finished syncs whose callbacks haven't run, oldest first. While there are any, the slicer works on them."""
         self._thread: threading.Thread | None = None
+        """Started by the first sync, so that an idle node has no commit thread."""
         self._loop: asyncio.AbstractEventLoop | None = None
         self._ended: asyncio.Future[None] | None = None
+        """Resolved once the thread has finished its last round and every callback has run."""
 
     def request(self, log: OpenLog, done: SyncDone) -> None:
         """Sync soon: all appends of this loop iteration share the sync. `done` is called on the loop."""
@@ -98,9 +124,9 @@ class CommitThread:
             self._timers[log] = self._running_loop().call_later(delay_ms / 1000, self._due, log, done)
 
     async def sync_file(self, log: OpenLog) -> OSError | None:
-        """Sync the log's own file, so that no replay writes to it. Returns the error if a sync of it has failed.
+        """Sync the file of a log that gets no more batches. Returns the error if any sync of the log has failed.
 
-        This ends a log that gets no more batches. Afterwards its file may be cut, replaced, moved or removed.
+        A replay of the journal then no longer writes to the file, so it may be cut, replaced, moved or removed.
         """
         if log.synced_position == log.position and not self.journal.has(log):
             return log.sync_error
@@ -142,6 +168,8 @@ class CommitThread:
             await self._ended
             thread.join()
             self._thread = None
+        assert self._pinned == self._recent_bytes == len(self._unreported) == 0, "every sync has been reported"
+        # The journal stops last, because the thread's last round may have written to it.
         is_whole = await self._flusher.run(self.journal.stop) if self.journal.has_files else self.journal.stop()
         await self._flusher.stop()
         return is_whole
@@ -164,6 +192,7 @@ class CommitThread:
         self._put({log: done}, _Need.NOBODY, needs_file=True)
 
     def _put(self, logs: dict[OpenLog, SyncDone], need: _Need, *, needs_file: bool) -> None:
+        """Record where each log ends now, and queue its sync. ``needs_file`` rules out the journal."""
         if self._is_closed or not logs:
             return
         if self._thread is None:
@@ -229,7 +258,10 @@ class CommitThread:
         self._plan_flush()
 
     def _run(self) -> None:
-        """The thread's main loop. Each round syncs all urgent logs and some others. The last one syncs them all."""
+        """The thread's main loop. Each pass syncs all logs that producers wait for, and then a few of the others.
+
+        So a producer's sync may overtake an older sync of the same log. The last pass syncs everything that is left.
+        """
         assert self._loop is not None
         final: deque[LogSync] = deque()
         later: deque[LogSync] = deque()
@@ -267,7 +299,7 @@ class CommitThread:
             self._ended.set_result(None)
 
     def _gather(self, *, wait: bool) -> tuple[list[_Handed], bool]:
-        """Collect the pending requests, and whether they are the last."""
+        """Empty the queue. Returns its syncs, and whether the thread must end after them."""
         handed: list[_Handed] = []
         try:
             item = self._queue.get(block=wait)
@@ -285,7 +317,7 @@ class CommitThread:
 
 
 def _count(recent: RecentSyncs, finished: list[LogSync], journal_s: float) -> None:
-    """Count the syncs of a round, before their logs hear of them."""
+    """Count the syncs of a round. This must come before their callbacks, which advance each log's `synced_offset`."""
     if journal_s:
         recent.add(journal_s, sum({sync.log: sync.end_offset - sync.log.synced_offset for sync in finished}.values()))
         return
@@ -308,7 +340,7 @@ def settles(outcome: asyncio.Future[KafkaError | None]) -> Acknowledged:
 
 
 class Acknowledgements:
-    """Callbacks by the end offset that they wait for. Called on the event loop's thread, in order."""
+    """A queue of callbacks that each wait for a log to be durable up to an offset. They run on the loop, in order."""
 
     __slots__ = ("_waiting",)
 
@@ -326,7 +358,7 @@ class Acknowledgements:
     def add(self, end_offset: int, callback: Acknowledged, *, is_answer: bool = False) -> None:
         """Call `callback` once the log is synced up to `end_offset`, after those added before.
 
-        ``is_answer``: it answers a batch's producer, unlike that of a checkpoint or a seal.
+        ``is_answer`` is true if the callback answers a producer, and false if it serves a checkpoint or a seal.
         """
         if self._waiting is None:
             self._waiting = deque()

@@ -1,8 +1,8 @@
 """The journal: one sync makes small appends to any number of logs durable.
 
 Batches are always written to their logs, and read from there. The journal holds a second copy until the log's own file
-is synced. Its two files take turns: while one gets the new entries, `flush` syncs the logs of the other and clears it.
-A start replays what a crash left, before anything else reads a log.
+is synced. The journal has two files: while one gets new entries, `flush` syncs the logs named in the other, and clears
+it. After a crash, the node *replays* the journal: it writes the entries to their logs again, before any log is read.
 
 The journal only saves time. If it is full, or the disk refuses it, the commit thread syncs each file instead.
 """
@@ -47,13 +47,13 @@ T = TypeVar("T")
 MAX_FILE_BYTES = 32 << 20
 """The limit on the batches in each of the two files, and so on the time of a replay."""
 FLUSH_BYTES = 24 << 20
-"""A flush is due at this size. It syncs each busy log once, so a smaller journal would cost more syncs."""
+"""A flush is due at this size. A flush syncs each busy log once, so a smaller journal would cost more syncs."""
 MIN_STOP_FLUSH_S = 0.2
 """A stop syncs logs for at least this long, even if its other steps have used up the time."""
 LOGS_PER_SYNC_THREAD = 16
 
 Appended = tuple[OpenLog, int, Buffer, tuple[str, ...]]
-"""A log, a position, the bytes from there on, and the folders that the log's name depends on."""
+"""A log, a position, the bytes from there on, and the folders that must be synced if the log's file is new."""
 
 
 class _OutOfTime(Exception):
@@ -61,7 +61,7 @@ class _OutOfTime(Exception):
 
 
 class _DriveFlushFailed(OSError):
-    """The flush that several syncs share has failed, so each of them has."""
+    """On macOS, several syncs share one flush of the drive's cache. That flush failed, so none of them is durable."""
 
 
 class Journal:
@@ -76,33 +76,33 @@ class Journal:
         self._folder = ""
         self.expected = ExpectedFiles(files)
         self._listed: set[JournalFile] = set()
-        """The files that are `expected`."""
+        """The journal's files that are already listed in `expected`, by which a start detects missing files."""
         self._lock = Lock()
-        """Held while the journal's files are used. A flush syncs the logs without it."""
+        """Held while the journal's files are used. A flush releases the lock while it syncs the logs."""
         self._turns: list[JournalFile] = []
         """The older file, and the one that gets new entries."""
         self._logs: dict[JournalFile, set[OpenLog]] = {}
         """The logs whose entries a replay would apply."""
         self._folders: dict[OpenLog, tuple[str, ...]] = {}
-        """The folder syncs that the journal stands in for."""
+        """For each new log, the folders that aren't synced yet. Until they are, a replay would create the file."""
         self._is_failing = False
         self._needs_replay = False
-        self.flushes_until_s = math.inf
-        """When a flush gives up, by `perf_counter`. A stop sets this, and leaves the rest to the next start."""
+        self._flushes_until_s = math.inf
+        """When a flush gives up, by `perf_counter`."""
         self.has_files = False
-        """Whether it has been written since the start."""
+        """Whether the journal has been written to since the node started."""
         self.is_in_use = False
-        """Whether it takes entries: after `start`, unless it has to keep those of the last run."""
+        """Whether the journal accepts entries. It does after `start`, unless a log couldn't be replayed."""
         self._unreplayed: dict[str, OSError] = {}
         """The partitions' folders whose logs may lack acknowledged batches, and why."""
 
     def start(
         self, topics_folder: str, *, is_outdated: bool = False, is_copy: bool = False, has_lost_power: bool = True,
-        note_loss: Callable[[], None] = lambda: None,
+        on_loss: Callable[[], None] = lambda: None,
     ) -> None:  # fmt: skip
         """Replay what the last run left, unless the logs have been used since. Raises OSError.
 
-        If the journal has lost entries, any log may lack its last batches. ``note_loss`` must then record that durably.
+        If the journal has lost entries, any log may lack its last batches. ``on_loss`` must then record that durably.
         """
         self._folder = topics_folder
         self._turns = [JournalFile(self._files, f"{topics_folder}/{name}") for name in JOURNAL_FILES]
@@ -111,7 +111,7 @@ class Journal:
         self.expected.load(topics_folder, is_void=is_copy)
         found = load_journal(self._turns)
         if not is_outdated and self._set_aside_damage(has_lost_power=has_lost_power):
-            note_loss()
+            on_loss()
             is_copy = False  # what follows a hole is replayed too
             for log in found.values():
                 log.topic = log.topic or ""  # the entry that makes its file may be among the lost ones
@@ -186,11 +186,15 @@ class Journal:
 
     @property
     def needs_flush(self) -> bool:
-        """Whether it will soon be full."""
+        """Whether the journal will soon be full."""
         return self._turns[1].position >= FLUSH_BYTES and self._has_time()
 
+    def limit_flushing(self, seconds: float) -> None:
+        """Make flushes give up this many seconds from now, to bound a shutdown. The next start replays the rest."""
+        self._flushes_until_s = perf_counter() + seconds
+
     def _has_time(self) -> bool:
-        return perf_counter() < self.flushes_until_s
+        return perf_counter() < self._flushes_until_s
 
     def has_room(self, batch_bytes: int, logs: int) -> bool:
         """Whether `append` should be tried."""
@@ -198,7 +202,10 @@ class Journal:
         return file.position + size <= MAX_FILE_BYTES and not (file.must_grow_for(size) and self._is_disk_tight())
 
     def append(self, appended: Iterable[Appended]) -> bool:
-        """Make these bytes durable with one sync. Everything before them must be. Returns False if that failed."""
+        """Make these appends durable with one sync. Returns False if the write or the sync failed.
+
+        Each log must already be durable up to the position of its append.
+        """
         parts: list[Buffer] = []
         with self._lock:
             logs, self.has_files = self._logs[self._turns[1]], True
@@ -226,7 +233,7 @@ class Journal:
         return ()
 
     def release(self, logs: Iterable[OpenLog]) -> None:
-        """The files of these logs were just synced, or failed to be: no replay may write to them any more."""
+        """Cancel the entries of these logs, after a sync of their own files. No replay writes to them any more."""
         released = [log for log in logs if self.has(log)]
         if not released:
             return
@@ -254,7 +261,7 @@ class Journal:
                 self._turns = [newer, older]
                 older = newer
             logs = list(self._logs[older])
-        synced_folders: set[str] = set()  # new partitions all need their common parent
+        synced_folders: set[str] = set()  # new partitions share a parent folder, which needs only one sync
         try:
             in_parallel(lambda log: self._sync_file(log, synced_folders, self._check_time), logs)
         except _OutOfTime:
@@ -284,7 +291,7 @@ class Journal:
 
     def stop(self) -> bool:
         """Sync all logs and remove the files. Returns False if the next start has to replay them."""
-        self.flushes_until_s = max(self.flushes_until_s, perf_counter() + MIN_STOP_FLUSH_S)
+        self._flushes_until_s = max(self._flushes_until_s, perf_counter() + MIN_STOP_FLUSH_S)
         try:
             while not self.is_empty:
                 self._check_time()
@@ -320,7 +327,7 @@ class Journal:
     def _sync_file(
         self, log: OpenLog, synced_folders: set[str], before_sync: Callable[[], None] = lambda: None
     ) -> None:
-        """Raises OSError if the sync couldn't be tried. One that fails sets the log's `sync_error`."""
+        """Sync a log's file. Raises OSError if the file can't be opened. A failed sync sets `sync_error` instead."""
         if log.sync_error is not None or not self.has(log):
             return
         before_sync()
@@ -365,6 +372,8 @@ def in_parallel(sync: Callable[[T], None], logs: Sequence[T], per_thread: int = 
     The syncs are durable only once this returns. It raises OSError if the drive's last flush fails.
     """
 
+    failed_flushes: list[_DriveFlushFailed] = []
+
     def sync_each(some: Sequence[T]) -> None:
         with ExitStack() as batch:
             batch.enter_context(system.sync_batch())
@@ -373,7 +382,8 @@ def in_parallel(sync: Callable[[T], None], logs: Sequence[T], per_thread: int = 
             try:
                 batch.close()
             except OSError as error:
-                raise _DriveFlushFailed(*error.args) from error
+                failed_flushes.append(failure := _DriveFlushFailed(*error.args))
+                raise failure from error
 
     if len(logs) == 1:
         sync(logs[0])
@@ -389,3 +399,6 @@ def in_parallel(sync: Callable[[T], None], logs: Sequence[T], per_thread: int = 
             list(pool.map(sync_each, (logs[first::threads] for first in range(threads))))
     except RuntimeError:  # no more threads can be started
         sync_each(logs)
+    finally:
+        if failed_flushes:  # bytes may be lost, so another thread's error must not hide this one
+            raise failed_flushes[0]

@@ -1,7 +1,7 @@
-"""One round of the commit thread: small appends to several logs share a sync of the journal, and any other log has its
-own file synced.
+"""Makes a set of logs durable, on the commit thread. Each such set is called a round.
 
-A log that is busy alone skips the journal, which would only add a write.
+Small appends to several logs are copied to the journal, and share one sync of it. Every other log has its own file
+synced. A round with only one log normally skips the journal, which would add a write and save no sync.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from walrusmq.segments.sync.journal import LOGS_PER_SYNC_THREAD, MAX_FILE_BYTES,
 logger = logging.getLogger("walrusmq.segments")
 
 SHORTEST_SYNC_S = 1e-9
-"""A clock may be too coarse to time a sync."""
+"""The duration that is reported if the clock is too coarse to time a sync. A duration of 0 would mean failure."""
 MAX_STOP_FILE_SYNCS = 32
 """Even a slow disk syncs this many logs within the time limit of a stop."""
 SLOW_SYNC_S = 0.005
@@ -41,13 +41,13 @@ class LogSync:
         self.handle = handle
         self.done = done
         self.needs_file = needs_file
-        """Whether the journal can't stand in for the log's own file."""
+        """Whether the log's own file must be synced, because a copy in the journal isn't enough."""
         self.end_offset = log.end_offset
         self.position = log.position
         self.max_timestamp = log.indexes.max_timestamp
         self.folders = log.folders_to_sync
         self.recent: bytearray | None = None
-        """The log's `recent` bytes. Some are missing if a thread has written them."""
+        """A copy of the bytes appended since the last sync. If the copy is incomplete, they are read from the file."""
         self.error: OSError | None = None
         self.seconds = 0.0
         """How long the sync of the file took; 0 if another sync covered it."""
@@ -55,13 +55,14 @@ class LogSync:
 
 SyncDone = Callable[[LogSync], None]
 Report = Callable[[list[LogSync], float], None]
-"""Takes syncs that have ended. If they shared a sync of the journal, it gets the seconds of that, and otherwise 0."""
+"""Called with finished syncs, and the seconds that their shared sync of the journal took (0 if there was none)."""
 
 
 def _is_first(sync: LogSync) -> bool:
     """Whether this sync has made the first log in its folder durable.
 
-    Only that log must be listed as expected. A later one has a companion file, which proves that it existed.
+    Only a folder's first log goes into `ExpectedFiles`, the list by which a start detects missing files. Each later log
+    has a companion file, which already proves that the log existed.
     """
     return sync.error is None and (sync.log.segment.id == 1 or len(sync.folders) > 1)
 
@@ -73,14 +74,14 @@ class SyncRounds:
         self._files = files
         self._counters = counters
         self._report = report
-        self.journal = Journal(files, self._note_failure)
+        self.journal = Journal(files, self._record_failure)
         self._last_sync_s = 0.0
         self._synced_folders: set[str] = set()
-        """In this round. New partitions all need their common parent."""
+        """The folders that this round has synced. New partitions share a parent folder, which needs only one sync."""
 
     def prefer_journal(self, last: list[LogSync], waiting: Iterable[LogSync]) -> None:
-        """Let the journal take a stop's last syncs if they are many. The stop may have no time for each file."""
-        logs = {sync.log for sync in last}  # any other log that is still waiting may have ended
+        """At shutdown, sync through the journal if there are many logs. There may be no time to sync each file."""
+        logs = {sync.log for sync in last}  # other waiting logs may be sealed, and then need their own file synced
         if self.journal.is_in_use and len(logs) > MAX_STOP_FILE_SYNCS:
             for sync in [*last, *(each for each in waiting if each.log in logs)]:
                 sync.needs_file, sync.recent = sync.log.has_final_end, None
@@ -105,7 +106,7 @@ class SyncRounds:
         except OSError as error:  # the flush that they share has failed
             for log in last:
                 log.sync_error = log.sync_error or error
-                self._note_failure(log)
+                self._record_failure(log)
         self.journal.release(last)
         self._finish(syncs, 0.0)
 
@@ -120,7 +121,7 @@ class SyncRounds:
         self.journal.list_new_files(new)
 
     def _small_appends(self, syncs: list[LogSync], last: dict[OpenLog, LogSync]) -> list[Appended]:
-        """What the journal should take of this round."""
+        """Return the appends that go to the journal. Returns none if the journal has no room for all of them."""
         recent: dict[OpenLog, list[bytearray]] = {}
         if len(syncs) > len(last):
             for sync in syncs:
@@ -152,7 +153,7 @@ class SyncRounds:
         return None
 
     def _sync_journal(self, appended: list[Appended]) -> float:
-        """Returns how long it took, or 0 if it failed."""
+        """Write the appends to the journal, and sync it. Returns how many seconds that took, or 0 if it failed."""
         started = self._counters.begin_sync()
         is_durable = self.journal.append(appended)
         seconds = self._last_sync_s = self._counters.end_sync(started)
@@ -175,14 +176,14 @@ class SyncRounds:
                     self._synced_folders.add(folder)
         except OSError as error:
             log.sync_error = error
-            self._note_failure(log)
+            self._record_failure(log)
         except Exception as error:
             logger.exception("syncing %s failed unexpectedly", log.file.path)
             log.sync_error = OSError(errno.EIO, f"{type(error).__name__}: {error}")
-            self._note_failure(log)
+            self._record_failure(log)
         sync.seconds = self._last_sync_s = self._counters.end_sync(started)
 
-    def _note_failure(self, log: OpenLog) -> None:
+    def _record_failure(self, log: OpenLog) -> None:
         """Count a failed sync, and record it for the next start, in case this process is killed."""
         self._counters.failed_syncs += 1
         if not isinstance(log.sync_error, FileNotFoundError):  # a new file would stop the removal of its folder
@@ -190,7 +191,7 @@ class SyncRounds:
 
     @contextmanager
     def _opened(self, sync: LogSync) -> Iterator[int]:
-        """The log's file, even if the pool had to close it. Linux (since 4.17) still reports its write errors."""
+        """Yield the log's descriptor, reopening the file if needed. Linux 4.17+ still reports earlier write errors."""
         fd = self._files.open(sync.log.file.path) if sync.handle is None else sync.handle.fd
         try:
             yield fd

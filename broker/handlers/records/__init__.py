@@ -1,9 +1,9 @@
 """The parts of Produce and Fetch.
 
 - Produce: ``produce_fast_path`` skips decoding, ``produce_responses`` fills in errors, and ``dropped_records`` reports
-  what acks=0 hides. (Duplicate batches are detected in ``segments/log/producers.py``.)
+  refusals with acks=0. (Duplicate batches are detected in ``segments/log/producers.py``.)
 - Fetch: a ``subscription`` knows which of a consumer's partitions have changed, and ``fetch_sessions`` keeps it between
   requests. ``fetch_reads`` reads those partitions, and ``fetch_responses`` builds the response. ``fetch_progress``
-  detects stuck consumers, and ``fetch_errors`` holds errors back.
-- Both: ``stale_clients`` says who is served by a former leader.
+  detects stuck consumers, and ``fetch_errors`` delays repeated errors.
+- Both: ``stale_clients`` decides whether a former leader forwards a client's request or redirects the client.
 """

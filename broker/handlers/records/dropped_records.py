@@ -14,14 +14,14 @@ if TYPE_CHECKING:
 
 
 def records_in(batch: memoryview | bytes | None) -> int:
-    """The count in the header. A damaged batch counts as one record at least, and as no more than it has bytes."""
+    """Return the record count in a batch's header. It may be damaged, so it is kept between 1 and the batch's size."""
     if batch is None or len(batch) < HEADER_BYTES:
         return 1
     return max(1, min(parse_header(batch).record_count, len(batch)))
 
 
 def report_dropped(count: int, topic: str | bytes, why: str, context: Context) -> None:
-    """``topic`` is a name or an id, as the client has sent it."""
+    """Count and log refused records. ``topic`` is a name or an id, as the client sent it."""
     known = context.node.image.topic(topic)
     name = known.name if known is not None else topic.hex() if isinstance(topic, bytes) else topic
     context.node.metrics.dropped_records += count

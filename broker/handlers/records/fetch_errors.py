@@ -1,7 +1,7 @@
-"""How long a fetch holds back its errors, since some consumers retry without a pause.
+"""Decides how long a fetch delays its errors, because some consumers retry without a pause.
 
-No client can mend a storage error, so it doesn't end the wait for records. Any other error goes out at once, for the
-client to act on. If the client only asks the same again, each repeat waits twice as long as the last.
+A client can do nothing about a storage error, so the fetch goes on waiting for records. Any other error is sent at
+once. If the client then repeats the same failing request, each response is delayed twice as long as the previous one.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ from walrusmq.broker.handlers.records.subscription import TopicKey, WantedPartit
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.fetch import PartitionData
 
-#: The longest that an error is held back. Then the consumer learns of it, and its next fetch sees whether it is over.
+#: The longest that an error is delayed.
 MAX_HOLD_MS = 5_000
-#: The wait of the first repeat. It is short, because this node may be about to learn that it leads the partition.
+#: The first delay. It is short, because this node may be about to learn that it leads the partition.
 FIRST_HOLD_MS = 4
 #: A client that asks again within this time has no backoff of its own.
 AT_ONCE_S = 0.25
@@ -35,7 +35,7 @@ class FetchErrors:
             reported if reported is not None and context.node.clock.monotonic() - reported.at_s <= AT_ONCE_S else None
         )
         self._digest = 0
-        """A hash of the errors that the client can act on, with what it asked and who leads. 0 if there are none."""
+        """A hash of each failed partition's offset, epoch, error and leader, or 0. Storage errors are left out."""
         self._unreadable: set[int] = set()
 
     def read_again(self) -> None:
@@ -43,7 +43,7 @@ class FetchErrors:
         self._digest = 0
 
     def add(self, requested: WantedPartition, data: PartitionData) -> None:
-        """Add the result of a read. A storage error stays until there are records: a retry may be under way."""
+        """Add the result of a read. A partition keeps its storage error until a later read returns records."""
         if data.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
             self._unreadable.add(id(requested))
         elif data.error_code:
@@ -64,7 +64,7 @@ class FetchErrors:
         )
 
     def answered(self) -> None:
-        """The client is being told."""
+        """Remember that these errors were sent, so that the client's next fetch can be recognised as a repeat."""
         if self._digest:
             next_hold_ms = min(max(2 * self.hold_ms, FIRST_HOLD_MS), MAX_HOLD_MS)
             node = self._context.node

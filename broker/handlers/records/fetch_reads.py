@@ -1,4 +1,7 @@
-"""Reads the partitions of a fetch that are due, and judges whether there is enough to respond."""
+"""Reads the partitions of a fetch, and decides whether there is enough to respond.
+
+Only *due* partitions are read. The others are *idle*: they haven't changed since the last read (``subscription.py``).
+"""
 
 from __future__ import annotations
 

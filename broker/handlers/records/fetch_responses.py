@@ -29,13 +29,13 @@ from walrusmq.runtime.time_slicer import Steps
 #: The first version that reports the leader's address (KIP-951).
 FIRST_VERSION_WITH_LEADERS = 16
 ERRORS_WITH_LEADER_HINT = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH)
-#: librdkafka takes the leader from any response, but backs off for 500 ms after an error. So after a rotation it gets
-#: neither records nor an error, until it has asked the same so often that its answer is held back for longer than this.
+#: librdkafka reads the new leader from any response, but backs off for 500 ms after an error. So when a new segment has
+#: moved the leader, the error is hidden. If the client keeps asking until its delay exceeds this, it gets the error.
 MAX_HIDING_HOLD_MS = 128
 
 
 def build_response(reader: FetchReader, context: Context) -> Steps[FetchResponse]:
-    """Report every partition, or in a session only those with news. The response takes over the pinned files."""
+    """Report every partition, or in a session only the changed ones. The response takes over the pinned files."""
     subscription, session, is_full = reader.plan
     response = FetchResponse(session_id=NO_SESSION if session is None else session.id)
     if reader.errors is not None:

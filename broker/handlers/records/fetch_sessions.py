@@ -43,9 +43,9 @@ class FetchSession:
     owner: str = ""
     """The address of its client."""
     principal: str = ""
-    """Nobody else may use it or close it."""
+    """The user who created the session. No other user may use or close it."""
     size: int = 0
-    """How many partitions it counts as towards the node's limit."""
+    """The session's number of partitions, as last counted towards `MAX_CACHED_PARTITIONS`."""
     is_changing: bool = False
     """Whether an incremental request is being applied, which may take several turns of the event loop."""
 
@@ -79,7 +79,7 @@ class FetchPlan(NamedTuple):
 class KeptSubscriptions:
     """The subscriptions of consumers without a session, by the ``id()`` of their connection.
 
-    The least recently used ones make room. That only costs time: their next fetch reads all of its partitions.
+    At the limit, the least recently used are evicted. That only costs time: the next fetch reads all its partitions.
     """
 
     __slots__ = ("_kept", "_partitions")
@@ -118,7 +118,8 @@ class KeptSubscriptions:
 class FetchSessions:
     """All sessions of a node, bounded in number and partitions.
 
-    When the cache is full, the largest owner makes room for smaller ones. An evicted client starts a new session.
+    When the cache is full, a long-idle session is evicted, or else one of the client address that has the most
+    partitions. An evicted client starts a new session.
     """
 
     __slots__ = ("_held", "_max_sessions", "_partitions", "_random", "_sessions")

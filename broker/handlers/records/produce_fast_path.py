@@ -233,7 +233,7 @@ class ProduceFastPath:
         return [route.pack_header(route.prefix_bytes + len(body), correlation_id), body]
 
     def _watch(self, at_s: float) -> None:
-        """One deadline serves all waiting responses: one for each would slow down every request."""
+        """Set one deadline for all waiting responses. A deadline per response would slow down every request."""
         self._is_watched = True
         self._context.node.deadlines.add(self, at_s, partial(self._time_out, at_s))
 
@@ -264,7 +264,7 @@ class _Unsynced(Slot):
         self.since_s = since_s
 
     def acknowledged(self, error: KafkaError | None) -> None:
-        """The batch is on disk, or never will be, or the time is up."""
+        """Release the response. ``error`` is None if the batch is durable, and otherwise replaces the response."""
         if not self.is_ready:
             if error is not None:
                 self.parts = self.path.refusal_frame(self.partition, error, self.correlation_id)
@@ -272,7 +272,7 @@ class _Unsynced(Slot):
 
 
 def origin_of(request: ProduceRequest, version: int) -> Origin | None:
-    """What a request's transactional batches need for their tickets."""
+    """Describe the request's transaction, so that its coordinator can confirm each batch. None if it has none."""
     if request.transactional_id is None:
         return None
     return Origin(request.transactional_id, version >= FIRST_VERSION_THAT_ADDS)

@@ -1,4 +1,4 @@
-"""Completes a Produce response: its errors as Kafka reports them, the hints at new leaders, and what acks=0 gets."""
+"""Completes a Produce response with error codes and the addresses of new leaders, or suppresses it for acks=0."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def refuse_unread(part: PartitionProduceResponse, code: ErrorCode) -> None:
 def refusal(
     topic: TopicProduceData, partition: Partition, error: KafkaError, acks: int, context: Context
 ) -> ProduceResponse | Unanswered:
-    """The outcome of a request with one batch, which ``error`` refuses."""
+    """Build the outcome of a single-batch request that failed with ``error``."""
     part = PartitionProduceResponse(index=partition.index)
     fail(part, error, partition.log_start_offset)
     answered = TopicProduceResponse(name=topic.name, topic_id=topic.topic_id, partition_responses=[part])
@@ -81,7 +81,7 @@ def fail(part: PartitionProduceResponse, error: KafkaError, log_start_offset: in
 
 
 def finished(response: ProduceResponse, acks: int, context: Context) -> ProduceResponse | Unanswered:
-    """The outcome of a request whose parts all have their answers."""
+    """Return the response once every partition has a result. With acks=0, send nothing, or close after an error."""
     if has_error(response):
         parts = [part for topic in response.responses for part in topic.partition_responses]
         for part in parts if context.api_version < FIRST_VERSION_WITH_ABORTABLE else ():
@@ -102,7 +102,7 @@ def add_leader_hints(response: ProduceResponse, context: Context) -> None:
     """Add the current leader for each partition that this node doesn't lead.
 
     Do so even if the new leader has stored the batch. librdkafka then switches to it at once, whereas it would back off
-    after an error. The gateway's clients know only one broker.
+    after an error. The gateway's clients get no hints, because they know only one broker.
     """
     if context.is_gateway:
         return

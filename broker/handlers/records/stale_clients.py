@@ -1,8 +1,11 @@
-"""What a client gets that asks a former leader, or names an old leader epoch. While nothing fails, it is served.
+"""Decides how to serve a stale client: one that sends a request to a former leader, or names an old leader epoch.
 
-Kafka's clients are written for leaders that rarely move. Many lose records, leave their group or pause when they are
-told NOT_LEADER_OR_FOLLOWER. A request's version doesn't tell them apart: @platformatic/kafka sends Fetch 17, and
-ignores the leader in the response. So only clients that are known by name are redirected, and only if it pays.
+Here, a partition's leader changes with each new segment, which is called a *rotation*. Kafka's clients expect leaders
+to move rarely, and many lose records, leave their group or pause after NOT_LEADER_OR_FOLLOWER. So the former leader
+normally *forwards* the request to the new one.
+
+A client is *redirected*, with that error and the new leader's address, only if its software is known to cope. The
+request's version doesn't show that: @platformatic/kafka sends Fetch 17, but ignores the leader in the response.
 """
 
 from __future__ import annotations
@@ -19,11 +22,11 @@ Entry = tuple[PartitionKey, Any]
 """A partition, and what a request or a response says about it."""
 
 NO_EPOCH = -1
-#: The client id of a forwarded fetch, and the software name of the link that it comes on. Such a fetch waits only until
-#: the next request comes: its node waits on several leaders, and needs all links back as soon as one has answered.
+#: The client id and software name that a node uses to forward fetches. Such a fetch stops waiting when the next request
+#: arrives on its connection. That lets the forwarding node end its other fetches as soon as one leader has answered.
 GATEWAY_CLIENT_ID = "walrusmq-gateway"
-#: These take the leader from a response, and retry there without a pause or a rebalance (KIP-951).
-FOLLOWERS_OF_HINTS = frozenset({"apache-kafka-java", "kgo", "walrusmq"})
+#: These clients read the leader from a response, and retry there without a pause or a rebalance (KIP-951).
+CLIENTS_THAT_USE_HINTS = frozenset({"apache-kafka-java", "kgo", "walrusmq"})
 FIRST_FETCH_WITH_LEADERS = 16
 FIRST_PRODUCE_WITH_LEADERS = 10
 #: A client is busy once this much was forwarded for it within `BUSY_S`. Only then is a redirect worth its price: a
@@ -51,7 +54,7 @@ async def forward_refused(request: Any, refused: Sequence[tuple[Entry, Any]], co
 
 
 def stands_in(context: Context, topic: TopicKey, index: int) -> bool:
-    """Whether this node answers for the partition's leader: it has led it, or is about to, and isn't fenced."""
+    """Whether this node may forward requests for a partition: it is a past or upcoming leader with a valid lease."""
     node = context.node
     known = node.image.topic(topic)
     if known is None or not 0 <= index < len(known.partitions):
@@ -67,12 +70,12 @@ def stands_in(context: Context, topic: TopicKey, index: int) -> bool:
 
 
 def read_refusal_here(context: Context, topic: TopicKey, index: int, leader_epoch: int) -> ErrorCode | None:
-    """Why this node doesn't get the leader's answer for a client that names this epoch. None if it does."""
+    """Return None if this node may forward a read to the leader, and otherwise the error for the client."""
     node = context.node
     if context.connection.software == GATEWAY_CLIENT_ID or not stands_in(context, topic, index):
         return node.led.why_not_led(topic, index).code
     known = node.image.topic(topic)
-    assert known is not None, "it stands in for it"
+    assert known is not None, "stands_in has found the topic"
     partition = known.partitions[index]
     if not node.image.has_leader(partition):
         return ErrorCode.NOT_LEADER_OR_FOLLOWER
@@ -82,7 +85,10 @@ def read_refusal_here(context: Context, topic: TopicKey, index: int, leader_epoc
 
 
 def epoch_to_check(context: Context, topic: TopicKey, index: int, leader_epoch: int) -> int:
-    """The client's epoch, or none if only rotations have outdated it. An epoch guards against a cut log (KIP-320)."""
+    """Return the client's leader epoch, or `NO_EPOCH` if all leader changes since then were rotations.
+
+    Epochs let a client detect a truncated log (KIP-320). A rotation truncates nothing, so it needs no check.
+    """
     known = context.node.image.topic(topic) if leader_epoch >= 0 else None
     if known is None or not context.node.led.moves.is_intact_since(known.id, index, leader_epoch):
         return leader_epoch
@@ -90,28 +96,28 @@ def epoch_to_check(context: Context, topic: TopicKey, index: int, leader_epoch: 
 
 
 def has_only_rotated(context: Context, requested: WantedPartition, leader_epoch: int) -> bool:
-    """Whether ``leader_epoch`` is later than the consumer's, and nothing has failed in between."""
+    """Whether ``leader_epoch`` is later than the consumer's, and all leader changes in between were rotations."""
     known = requested.current_leader_epoch
     return 0 <= known < leader_epoch and epoch_to_check(context, requested.topic, requested.index, known) == NO_EPOCH
 
 
 def is_fetch_redirected(context: Context, leader_epoch: int) -> bool:
-    """Whether the consumer is better off at the leader.
+    """Whether to redirect this consumer to the new leader, instead of forwarding its fetch.
 
-    librdkafka is, as soon as it knows epochs, unless its release stalls there. If it learns of a new epoch while a
-    fetch moves its position, it may see a truncation, and read records again: see `epoch_to_end`.
+    Redirect librdkafka once it sends a leader epoch, because forwarding could make it read records twice (see
+    `epoch_to_end`). Skip releases 2.1 to 2.8, which pause at each new leader.
     """
     connection = context.connection
     if connection.is_librdkafka:
         return leader_epoch >= 0 and not connection.stalls_at_new_leader
-    return context.api_version >= FIRST_FETCH_WITH_LEADERS and _is_busy_follower(context)
+    return context.api_version >= FIRST_FETCH_WITH_LEADERS and _is_worth_redirecting(context)
 
 
 def epoch_to_end(context: Context, topic: TopicKey, index: int, leader_epoch: int) -> int:
-    """The epoch whose end tells a consumer whether the log was cut after its last record, which has this epoch.
+    """Choose the epoch whose end offset answers OffsetForLeaderEpoch. Normally that is the requested epoch.
 
-    A librdkafka that isn't redirected may read on into a later epoch while it waits for that answer, and then compares
-    its new position with the old end. So if nothing can have been cut, it gets the end of the log.
+    While librdkafka waits for the answer, a forwarded fetch may move its position past the end of the requested epoch.
+    It would mistake that for a truncation. So if the log wasn't truncated, it gets the end of the current epoch.
     """
     known = context.node.image.topic(topic) if context.connection.stalls_at_new_leader else None
     if known is None or not context.node.led.moves.is_intact_since(known.id, index, leader_epoch):
@@ -120,19 +126,19 @@ def epoch_to_end(context: Context, topic: TopicKey, index: int, leader_epoch: in
 
 
 def is_idempotent(batch: memoryview | None) -> bool:
-    """Whether the batch has sequence numbers, so that its producer retries, and no detour changes its place."""
+    """Whether the batch has sequence numbers, which keep it in order even if its producer has to resend it."""
     return batch is not None and len(batch) >= HEADER_BYTES and parse_header(batch).has_sequence
 
 
 def is_batch_redirected(context: Context, batch: memoryview | None) -> bool:
-    """Whether the producer is better off with an error. librdkafka never is: it takes the leader from a success."""
-    return context.api_version >= FIRST_PRODUCE_WITH_LEADERS and _is_busy_follower(context) and is_idempotent(batch)
+    """Whether to redirect this producer. librdkafka needs no error: a successful response tells it the leader."""
+    return context.api_version >= FIRST_PRODUCE_WITH_LEADERS and _is_worth_redirecting(context) and is_idempotent(batch)
 
 
-def _is_busy_follower(context: Context) -> bool:
+def _is_worth_redirecting(context: Context) -> bool:
     rate = context.prepared.get(_ForwardedRate)
     is_busy = rate is not None and context.node.clock.monotonic() < rate.busy_until_s
-    return is_busy and context.connection.software in FOLLOWERS_OF_HINTS
+    return is_busy and context.connection.software in CLIENTS_THAT_USE_HINTS
 
 
 def count_forwarded(context: Context, size_bytes: int) -> bool:
@@ -151,7 +157,7 @@ class _ForwardedRate:
         self._since_s = self.busy_until_s = float("-inf")
 
     def add(self, size_bytes: int, now_s: float) -> bool:
-        """Returns whether the client is busy."""
+        """Count forwarded bytes, and return whether the client is busy."""
         if now_s - self._since_s > BUSY_S:
             self._bytes, self._since_s = 0, now_s
         self._bytes += size_bytes

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import shutil
+import threading
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -442,3 +443,22 @@ async def test_a_bad_last_frame_is_damage_if_the_other_file_has_later_ones(node,
     older.write_bytes(older.read_bytes().replace(node.acknowledged[0][1], b"?" * len(node.acknowledged[0][1])))
     assert node.start().store.has_lost_journal
     assert "journal-1 is damaged" in caplog.text
+
+
+def test_no_other_error_hides_a_failed_flush_of_the_drive(monkeypatch):
+    @contextmanager
+    def failing_batch():
+        yield
+        raise OSError(errno.EIO, "the drive has lost its cache")
+
+    both_threads = threading.Barrier(2)
+
+    def sync(number):
+        both_threads.wait()
+        if number == 0:
+            raise OSError(errno.EMFILE, "too many open files")
+
+    monkeypatch.setattr(journal.system, "sync_batch", failing_batch)
+    monkeypatch.setattr(journal.system, "max_sync_threads", 2)
+    with pytest.raises(OSError, match="lost its cache"):
+        journal.in_parallel(sync, range(2), per_thread=1)
