@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import re
-from typing import Any
 
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import NO_RIGHTS
 from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
 from walrusmq.broker.security.gateway_tokens import TOKEN_BYTES, Client
-from walrusmq.broker.server.handling import EncodedResponse, handles
+from walrusmq.broker.server.handling import EncodedResponse, Outcome, handles
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages import API_BY_KEY
@@ -59,7 +58,7 @@ OFFERED = [_offered(api_key) for api_key in sorted(HANDLER_MODULES)]
 
 
 @handles(ApiVersionsRequest, needs=NO_RIGHTS)
-def api_versions(request: ApiVersionsRequest, context: Context) -> Any:
+def api_versions(request: ApiVersionsRequest, context: Context) -> Outcome:
     """List each API's versions. Refuse invalid software names, and clients that expect another cluster or node."""
     if context.api_version >= FIRST_VERSION_WITH_SOFTWARE:
         name, version = request.client_software_name, request.client_software_version

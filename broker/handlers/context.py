@@ -36,6 +36,9 @@ if TYPE_CHECKING:
     from walrusmq.broker.cluster.cluster import Cluster
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.groups.share_store import ShareStore
+    from walrusmq.broker.handlers.records.fetch_progress import FetchProgress
+    from walrusmq.broker.handlers.records.produce_fast_path import ProduceFastPath
+    from walrusmq.broker.handlers.records.stale_clients import ForwardedRate
     from walrusmq.broker.server.connection import Connection
     from walrusmq.broker.server.handling import EncodedResponse
     from walrusmq.broker.server.logins import Logins
@@ -48,6 +51,8 @@ if TYPE_CHECKING:
     from walrusmq.runtime.disk_health import DiskHealth
 
 T = TypeVar("T")
+ProduceKind = tuple[str | bytes, int, int, str | None]
+"""What the requests of one fast path have in common: the topic's name or id, acks, timeout and transactional id."""
 
 
 class OnDemand(Generic[T]):
@@ -210,8 +215,12 @@ class Context:
     connection: Connection
     api_version: int
     client_id: str | None
-    prepared: dict[Any, Any] = field(default_factory=dict)
-    """A handler's cache for this connection and version. The handler must limit its size."""
+    produce_fast_paths: dict[ProduceKind, ProduceFastPath | None] = field(default_factory=dict)
+    """The kinds of Produce request seen lately, oldest first. A kind has None until its second request arrives."""
+    fetch_progress: FetchProgress | None = None
+    """Detects a stuck consumer. None until a fetch has returned records."""
+    forwarded_rate: ForwardedRate | None = None
+    """How fast records are forwarded for this client. None until the first are."""
     access: Access = field(init=False)
     """What the client may do."""
     is_gateway: ClassVar[bool] = False

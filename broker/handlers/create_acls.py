@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import ALTER, on_cluster
 from walrusmq.broker.handlers.steps.acl_checks import NO_AUTHORIZER, UNKNOWN, refuse_unknown
 from walrusmq.broker.security.acl_changes import MAX_CHANGED_ACLS, add_acls, check_acl
-from walrusmq.broker.server.handling import handles
+from walrusmq.broker.server.handling import Unanswered, handles
 from walrusmq.protocol.acls import Acl
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest, KafkaError, PolicyViolation
 from walrusmq.protocol.messages.create_acls import (
@@ -20,7 +18,7 @@ from walrusmq.protocol.messages.create_acls import (
 
 
 @handles(CreateAclsRequest, needs=on_cluster(ALTER))
-async def create_acls(request: CreateAclsRequest, context: Context) -> Any:
+async def create_acls(request: CreateAclsRequest, context: Context) -> CreateAclsResponse | Unanswered:
     """Add the valid rules, and answer once all live nodes enforce them. A rule that exists isn't an error."""
     async for creation in context.slicer.each(request.creations):
         if _is_unknown_rule(creation):

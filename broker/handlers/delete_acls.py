@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import ALTER, on_cluster
 from walrusmq.broker.handlers.steps.acl_checks import (
@@ -15,7 +13,7 @@ from walrusmq.broker.handlers.steps.acl_checks import (
 )
 from walrusmq.broker.metadata.acls import ChangeAcls
 from walrusmq.broker.security.acl_changes import MAX_CHANGED_ACLS, remove_acls
-from walrusmq.broker.server.handling import handles
+from walrusmq.broker.server.handling import Unanswered, handles
 from walrusmq.protocol.acls import Acl
 from walrusmq.protocol.errors import ErrorCode, InvalidRequest, KafkaError
 from walrusmq.protocol.messages.delete_acls import (
@@ -28,7 +26,7 @@ from walrusmq.protocol.messages.delete_acls import (
 
 
 @handles(DeleteAclsRequest, needs=on_cluster(ALTER))
-async def delete_acls(request: DeleteAclsRequest, context: Context) -> Any:
+async def delete_acls(request: DeleteAclsRequest, context: Context) -> DeleteAclsResponse | Unanswered:
     """Remove what each filter matches, and answer once no live node enforces it any more."""
     async for requested in context.slicer.each(request.filters):
         if is_unknown_filter(requested):

@@ -7,7 +7,7 @@ from typing import Any
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, on_cluster
 from walrusmq.broker.handlers.steps.acl_checks import filter_of, is_unknown_filter, matching_acls, refuse_unknown
-from walrusmq.broker.server.handling import handles
+from walrusmq.broker.server.handling import Unanswered, handles
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.describe_acls import (
     AclDescription,
@@ -21,7 +21,7 @@ NOTHING_TO_DESCRIBE = "No Authorizer is configured on the broker"
 
 
 @handles(DescribeAclsRequest, needs=on_cluster(DESCRIBE))
-async def describe_acls(request: DescribeAclsRequest, context: Context) -> Any:
+async def describe_acls(request: DescribeAclsRequest, context: Context) -> DescribeAclsResponse | Unanswered:
     """List the rules by the resources that they are about."""
     if is_unknown_filter(request):
         return refuse_unknown(context)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
 
 from walrusmq.broker.handlers.cluster_view.addresses import address_of, controller_for_clients, node_addresses
 from walrusmq.broker.handlers.cluster_view.copy_counts import count_copies
@@ -16,7 +15,7 @@ from walrusmq.broker.handlers.guards.needs import (
     cluster_operations,
     in_handler,
 )
-from walrusmq.broker.server.handling import handles
+from walrusmq.broker.server.handling import Outcome, handles
 from walrusmq.protocol.errors import KafkaError, MismatchedEndpointType, UnsupportedEndpointType
 from walrusmq.protocol.messages.describe_cluster import (
     CopyDetails,
@@ -32,7 +31,7 @@ MAX_NAMED_TOPICS = 5
 
 
 @handles(DescribeClusterRequest, needs=in_handler("DESCRIBE on the cluster, for its details and authorized operations"))
-def describe_cluster(request: DescribeClusterRequest, context: Context) -> Any:
+def describe_cluster(request: DescribeClusterRequest, context: Context) -> Outcome:
     """Describe the nodes as brokers. Unlike in Kafka, there are no controller endpoints for clients.
 
     Only our own tools ask for details. These name the real controller and need requests to other nodes, so the handler

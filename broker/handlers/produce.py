@@ -82,12 +82,12 @@ MAX_CACHED_ID_LENGTH = 256
 #: The limit on record errors per response. A small request can have millions of them.
 MAX_RECORD_ERRORS = 100
 
-Outcome = ProduceResponse | Unanswered | Deferred
+ProduceOutcome = ProduceResponse | Unanswered | Deferred
 """The response, what acks=0 gets in its place, or a `Deferred` of either while batches are still waiting."""
 
 
 @handles(ProduceRequest, needs=(on_transactional_id(WRITE), each_topic(WRITE)))
-def produce(request: ProduceRequest, context: Context) -> Outcome | Coroutine[Any, Any, Outcome]:
+def produce(request: ProduceRequest, context: Context) -> ProduceOutcome | Coroutine[Any, Any, ProduceOutcome]:
     """Append each batch whose partition this node leads. The others are forwarded, or get an error."""
     led = context.node.led
     if led.hand_overs.forwarded and led.must_wait(context.connection.sender):
@@ -100,7 +100,7 @@ def produce(request: ProduceRequest, context: Context) -> Outcome | Coroutine[An
 
 
 @handles_long(ProduceRequest)
-async def produce_in_turns(request: ProduceRequest, context: Context) -> Outcome:
+async def produce_in_turns(request: ProduceRequest, context: Context) -> ProduceOutcome:
     """Wait for forwarded batches if need be, and append in slices: each new partition needs a folder and two files."""
     led, sender = context.node.led, context.connection.sender
     if led.must_wait(sender):
@@ -178,14 +178,14 @@ def produce_fast_path_of(
     led, data = context.node.led, topic.partition_data[0]
     if data.records is None or not (topic.name in led.by_name or topic.topic_id in led.by_id):
         return None
-    kinds = context.prepared
+    kinds = context.produce_fast_paths
     kind = topic.name or topic.topic_id, request.acks, request.timeout_ms, request.transactional_id
     if kind not in kinds:
         if len(kinds) >= MAX_KINDS:
             del kinds[next(iter(kinds))]
         kinds[kind] = None
         return None
-    repeated: ProduceFastPath = kinds[kind] or ProduceFastPath(request, context, route)
+    repeated = kinds[kind] or ProduceFastPath(request, context, route)
     kinds[kind] = repeated
     return repeated if repeated.remember(frame, data.records) else None
 
@@ -290,7 +290,7 @@ class PendingProduce:
                 self._has_moved |= count_forwarded(self._context, size) or is_idempotent(batch)
         self._finish_if_done()
 
-    def outcome(self, timeout_ms: int) -> Outcome:
+    def outcome(self, timeout_ms: int) -> ProduceOutcome:
         """What the handler returns: the response, a Deferred of it, or what acks=0 gets.
 
         With acks=0 a queued or forwarded batch counts as unanswered too. Otherwise nothing would hold back a producer

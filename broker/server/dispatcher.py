@@ -21,6 +21,7 @@ from walrusmq.broker.server.handling import (
     NO_RESPONSE,
     SHORT_ELEMENTS,
     EncodedResponse,
+    FramedOutcome,
     RequestContext,
     Route,
     count_errors,
@@ -83,7 +84,7 @@ class Dispatcher:
         self._request_counts = metrics.requests
         self._slicer = slicer
         self._routes: dict[int, Route] = {}
-        self._tasks: set[asyncio.Task[Any]] = set()
+        self._tasks: set[asyncio.Task[FramedOutcome]] = set()
 
     def handle(self, connection: Connection, view: memoryview, start: int, end: int) -> None:
         """Serve the request in `view[start:end]`: answer it, queue it for a later answer, or close the connection."""
@@ -152,23 +153,23 @@ class Dispatcher:
         route: Route,
         correlation_id: int,
         request_bytes: int,
-        outcome: Any,
+        outcome: FramedOutcome,
     ) -> None:
         """Respond with a handler's outcome. If that takes longer, reserve a slot, and come back here with it."""
-        outgoing, kind = connection.outgoing, type(outcome)
-        if kind is bytes:  # a whole frame
+        outgoing = connection.outgoing
+        if type(outcome) is bytes:  # a whole frame
             outgoing.add([outcome], slot)
-        elif kind is Deferred:
+        elif type(outcome) is Deferred:
             slot = slot or outgoing.reserve(request_bytes, route.is_produce)
             outcome.when_done(partial(self._respond, connection, slot, route, correlation_id, request_bytes))
-        elif kind is list:  # a frame that was encoded in turns
+        elif type(outcome) is list:  # a frame that was encoded in turns
             outgoing.add(outcome, slot)
         elif outcome is NO_RESPONSE:
             if slot is not None:
                 outgoing.add([], slot)
         elif outcome is CLOSE_CONNECTION:
             connection.close_in_turn(slot)
-        elif kind is CoroutineType:
+        elif type(outcome) is CoroutineType:
             slot = slot or outgoing.reserve(request_bytes, False)  # no Produce may follow before it has appended
             self._run(connection, slot, route, correlation_id, outcome)
         else:
@@ -267,7 +268,7 @@ class Dispatcher:
         kept = connection.memory.keep(frame)
         elements = HeldElements(connection.memory.elements, connection.peer_host)
 
-        async def serve() -> Any:
+        async def serve() -> FramedOutcome:
             try:
                 try:
                     steps = codec(route.request, route.version).decode_in_steps(kept, position)
@@ -291,13 +292,18 @@ class Dispatcher:
         self._run(connection, slot, route, correlation_id, serve())
 
     def _run(
-        self, connection: Connection, slot: Slot, route: Route, correlation_id: int, coroutine: Coroutine[Any, Any, Any]
-    ) -> asyncio.Task[Any]:
+        self,
+        connection: Connection,
+        slot: Slot,
+        route: Route,
+        correlation_id: int,
+        coroutine: Coroutine[Any, Any, FramedOutcome],
+    ) -> asyncio.Task[FramedOutcome]:
         """Answer with what a coroutine returns."""
         task = asyncio.get_running_loop().create_task(coroutine)
         self._tasks.add(task)
 
-        def done(task: asyncio.Task[Any]) -> None:
+        def done(task: asyncio.Task[FramedOutcome]) -> None:
             self._tasks.discard(task)
             if task.cancelled():
                 connection.close_in_turn(slot)

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import importlib
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from enum import Enum
 from functools import cache
 from struct import Struct
 from types import CoroutineType
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, ClassVar, NamedTuple, Protocol, TypeAlias, TypeVar
 
 from walrusmq.metrics.counters import Metrics
 from walrusmq.protocol.codec import codec
@@ -18,11 +18,6 @@ from walrusmq.protocol.primitives import Array
 from walrusmq.protocol.schema import Schema, is_declared, schema_of
 from walrusmq.runtime.time_slicer import Steps
 from walrusmq.runtime.waits import Deferred
-
-Function = Callable[[Any, Any], Any]
-"""Takes a request and its context."""
-Remember = Callable[[Any, memoryview, Any, Any], Any]
-FunctionType = TypeVar("FunctionType", bound=Function)
 
 PRODUCE_KEY = 0
 FETCH_KEY = 1
@@ -48,6 +43,34 @@ class Unanswered(Enum):
 
 NO_RESPONSE, CLOSE_CONNECTION = Unanswered
 
+
+class Response(Protocol):
+    """A message from ``protocol/messages/``. Messages have no base class, but type checkers see them as dataclasses."""
+
+    __dataclass_fields__: ClassVar[dict[str, Any]]
+
+
+class EncodedResponse:
+    """A response body that is encoded once and sent to many clients. It must contain no error code."""
+
+    __slots__ = ("body",)
+
+    def __init__(self, body: bytes) -> None:
+        self.body = body
+
+
+Outcome: TypeAlias = Response | EncodedResponse | Unanswered | Deferred | Coroutine[Any, Any, "Outcome"]
+"""What a handler returns. A handler that has to wait returns a `Deferred` or a coroutine, whose result is again an
+outcome. A `Deferred` is cheaper, because it needs no task."""
+FramedOutcome: TypeAlias = Outcome | bytes | list[Any] | Coroutine[Any, Any, "FramedOutcome"]
+"""What the dispatcher can respond with: a handler's outcome, or a finished frame, whole or as a list of parts."""
+
+Function = Callable[[Any, Any], Outcome]
+"""A handler. Its arguments are the decoded request and the request's context."""
+Remember = Callable[[Any, memoryview, Any, "Route"], "FastPath | None"]
+"""Creates a fast path from a request that was just served, its frame, its context and its route."""
+FunctionType = TypeVar("FunctionType", bound=Function)
+
 _functions: dict[type, Function] = {}
 _long_functions: dict[type, Function] = {}
 _remember: dict[type, Remember] = {}
@@ -64,8 +87,8 @@ class RequestContext(Protocol):
 def handles(request: type, *, needs: Any = None) -> Callable[[FunctionType], FunctionType]:
     """Register a function as the handler of a request class.
 
-    It takes the request and a Context and returns the response (or an EncodedResponse), a Deferred of it, or is a
-    coroutine function. Views into the request's bytes (``records``) are valid until it returns or first awaits.
+    The handler gets the request and a Context, and returns an `Outcome`. Views into the request's bytes, such as
+    ``records``, are valid only during that call: the next read overwrites them, possibly before a coroutine starts.
 
     A request may have 100,000 elements: a coroutine function goes through them with `TimeSlicer.each`, so that nothing
     holds up the event loop.
@@ -103,7 +126,7 @@ def fast_path(request: type) -> Callable[[Remember], Remember]:
     return register
 
 
-def when_ready(outcome: Any, change: Callable[[Any], Any]) -> Any:
+def when_ready(outcome: Outcome, change: Callable[[Any], Outcome]) -> Outcome:
     """A handler's outcome, with its response passed through ``change`` as soon as there is one."""
     if type(outcome) is Deferred:
         changed = Deferred()
@@ -111,7 +134,7 @@ def when_ready(outcome: Any, change: Callable[[Any], Any]) -> Any:
         return changed
     if type(outcome) is CoroutineType:
 
-        async def awaited() -> Any:
+        async def awaited() -> Outcome:
             return when_ready(await outcome, change)
 
         return awaited()
@@ -124,20 +147,11 @@ class FastPath(Protocol):
     correlation_id: int
     route: Route
 
-    def outcome(self, view: memoryview, start: int, end: int) -> Any:
-        """For the request in `view[start:end]`: the answer's whole frame, or what the handler would return.
+    def outcome(self, view: memoryview, start: int, end: int) -> FramedOutcome | None:
+        """Serve the request in `view[start:end]`, or return None if it must be decoded and go to the handler.
 
-        None if the request doesn't match. NO_RESPONSE also if it has put a response on hold by itself.
+        A fast path that has queued the response on the connection itself returns NO_RESPONSE.
         """
-
-
-class EncodedResponse:
-    """A response that its handler has already encoded, because many clients get the same. It has no errors."""
-
-    __slots__ = ("body",)
-
-    def __init__(self, body: bytes) -> None:
-        self.body = body
 
 
 class Route:

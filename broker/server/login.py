@@ -12,7 +12,15 @@ import math
 import secrets
 from typing import Any, Protocol
 
-from walrusmq.broker.server.handling import API_VERSIONS_KEY, CLOSE_CONNECTION, FastPath, RequestContext, Route
+from walrusmq.broker.server.handling import (
+    API_VERSIONS_KEY,
+    CLOSE_CONNECTION,
+    FastPath,
+    FramedOutcome,
+    RequestContext,
+    Route,
+    Unanswered,
+)
 from walrusmq.broker.server.logins import Grant, Logins, TooManyLogins
 from walrusmq.broker.server.mechanisms import (
     OAUTHBEARER,
@@ -255,10 +263,10 @@ class BareMessages:
         self._login = login
         self.route = route
 
-    def outcome(self, view: memoryview, start: int, end: int) -> Any:
+    def outcome(self, view: memoryview, start: int, end: int) -> FramedOutcome:
         return self._answer(bytes(view[start:end]))
 
-    async def _answer(self, message: bytes) -> Any:
+    async def _answer(self, message: bytes) -> bytes | Unanswered:
         try:
             answer, _ = await self._login.authenticate(message)
         except (KafkaError, TooManyLogins):

@@ -20,7 +20,17 @@ from typing import Any, NamedTuple
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.refused_responses import first_list, has_field, refused, with_refused_parts
 from walrusmq.broker.handlers.records.dropped_records import report_dropped_topic
-from walrusmq.broker.server.handling import CLOSE_CONNECTION, NO_RESPONSE, Function, Remember, Route, when_ready
+from walrusmq.broker.server.handling import (
+    CLOSE_CONNECTION,
+    NO_RESPONSE,
+    FastPath,
+    Function,
+    Outcome,
+    Remember,
+    Response,
+    Route,
+    when_ready,
+)
 from walrusmq.protocol.acls import CLUSTER_NAME, Operation, ResourceType
 from walrusmq.protocol.errors import KafkaError, UnknownTopicId
 from walrusmq.runtime.time_slicer import Steps, run_to_end
@@ -39,7 +49,7 @@ _CONFIG_OWNERS = {2: TOPIC, 32: GROUP}
 
 Check = Callable[[Any, Context], KafkaError | None]
 """Takes a request or one of its items, and returns the reason to refuse it."""
-Refuse = Callable[[Any, KafkaError, Context], Any]
+Refuse = Callable[[Any, KafkaError, Context], Outcome]
 """Makes the response that refuses a whole request, where `refused_responses` can't."""
 
 
@@ -180,24 +190,26 @@ class _Guard:
         self._was_all_allowed = False
         """Of the last short request."""
 
-    def serve(self, handler: Function, request: Any, context: Context) -> Any:
+    def serve(self, handler: Function, request: Any, context: Context) -> Outcome:
         self._was_all_allowed = True
         if context.access.identity is None:
             return handler(request, context)
         return run_to_end(self._serve(handler, request, context))
 
-    async def serve_long(self, handler: Function, request: Any, context: Context) -> Any:
+    async def serve_long(self, handler: Function, request: Any, context: Context) -> Outcome:
         if context.access.identity is None:
             outcome = handler(request, context)
         else:
             outcome = await context.slicer.run(self._serve(handler, request, context))
         return await outcome if type(outcome) is CoroutineType else outcome
 
-    def remember(self, remember: Remember, request: Any, frame: memoryview, context: Context, route: Route) -> Any:
+    def remember(
+        self, remember: Remember, request: Any, frame: memoryview, context: Context, route: Route
+    ) -> FastPath | None:
         """A fast path repeats a request that was allowed. The node drops all of them when the rules change."""
         return remember(request, frame, context, route) if self._was_all_allowed else None
 
-    def _serve(self, handler: Function, request: Any, context: Context) -> Steps[Any]:
+    def _serve(self, handler: Function, request: Any, context: Context) -> Steps[Outcome]:
         refusals: list[Any] = []
         for need in self._needs:
             if isinstance(need, Each):
@@ -213,7 +225,7 @@ class _Guard:
         if not self._route.counts_errors:
             context.node.metrics.count_error(self._route.api_key, error.code)
 
-    def _refusal(self, need: Whole, request: Any, error: KafkaError, context: Context) -> Steps[Any]:
+    def _refusal(self, need: Whole, request: Any, error: KafkaError, context: Context) -> Steps[Outcome]:
         if self._route.is_produce and not request.acks:
             for topic in request.topic_data:
                 yield from report_dropped_topic(topic, error, context)
@@ -221,7 +233,7 @@ class _Guard:
         if need.refuse is not None:
             return need.refuse(request, error, context)
         response_class, version = self._route.response, self._route.version
-        response = yield from refused(response_class, request, error, version)
+        response: Response = yield from refused(response_class, request, error, version)
         if need.lists_items and has_field(response_class, "error_code", version):
             yield from with_refused_parts(response, request, error, version)
         return response
@@ -247,7 +259,7 @@ class _Guard:
             setattr(request, items.name, allowed)
         return request
 
-    def _with_refusals(self, refusals: list[Any], response: Any) -> Any:
+    def _with_refusals(self, refusals: list[Any], response: Outcome) -> Outcome:
         if response is NO_RESPONSE or response is CLOSE_CONNECTION:
             return CLOSE_CONNECTION  # the only way to tell a producer with acks=0
         if not getattr(response, "error_code", 0):

@@ -8,7 +8,7 @@ from typing import Any
 from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.guards.needs import guard
 from walrusmq.broker.server.dispatcher import NewRoute
-from walrusmq.broker.server.handling import FETCH_KEY, SHARE_FETCH_KEY, Function, Route
+from walrusmq.broker.server.handling import FETCH_KEY, SHARE_FETCH_KEY, Function, Outcome, Route
 
 
 def checked_route(node: Services, new_route: NewRoute, module: str, api_key: int, version: int) -> Route:
@@ -26,7 +26,7 @@ def checked_route(node: Services, new_route: NewRoute, module: str, api_key: int
     return route
 
 
-def _within_session(handler: Function, request: Any, context: Context) -> Any:
+def _within_session(handler: Function, request: Any, context: Context) -> Outcome:
     """A fetch mustn't wait for records that are written after its token or session has expired."""
     if (login := context.connection.login) is not None:
         request.max_wait_ms = login.limited_ms(request.max_wait_ms)

@@ -13,7 +13,16 @@ from typing import Any
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.security.meters import BURST_S, CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE, Quota, find_quota
-from walrusmq.broker.server.handling import FETCH_KEY, SHARE_FETCH_KEY, Function, Remember, Route, when_ready
+from walrusmq.broker.server.handling import (
+    FETCH_KEY,
+    SHARE_FETCH_KEY,
+    FastPath,
+    Function,
+    Outcome,
+    Remember,
+    Route,
+    when_ready,
+)
 from walrusmq.protocol.acls import USER_PREFIX
 from walrusmq.protocol.messages.fetch import FetchRequest, FetchResponse
 from walrusmq.protocol.messages.produce import ProduceRequest, ProduceResponse
@@ -39,17 +48,17 @@ def _quota(key: str, context: Context) -> Quota | None:
     return find_quota(context.node.image.quotas, key, user, context.client_id or "")
 
 
-async def _in_turns(function: Function, request: Any, context: Context) -> Any:
+async def _in_turns(function: Function, request: Any, context: Context) -> Outcome:
     outcome = function(request, context)
     return await outcome if type(outcome) is CoroutineType else outcome
 
 
-def _remember(remember: Remember, request: Any, frame: memoryview, context: Context, route: Route) -> Any:
+def _remember(remember: Remember, request: Any, frame: memoryview, context: Context, route: Route) -> FastPath | None:
     """Only a client without a quota gets a fast path. The node drops all of them when the quotas change."""
     return remember(request, frame, context, route) if _quota(PRODUCER_BYTE_RATE, context) is None else None
 
 
-def _produce(handler: Function, request: ProduceRequest, context: Context) -> Any:
+def _produce(handler: Function, request: ProduceRequest, context: Context) -> Outcome:
     quota = _quota(PRODUCER_BYTE_RATE, context)
     if quota is None:
         return handler(request, context)
@@ -57,7 +66,7 @@ def _produce(handler: Function, request: ProduceRequest, context: Context) -> An
     if not _charge(PRODUCER_BYTE_RATE, quota, size_bytes, context):
         return handler(request, context)
 
-    def with_pause(response: Any) -> Any:
+    def with_pause(response: Outcome) -> Outcome:
         if isinstance(response, ProduceResponse):  # the wait for the disk is a part of the pause
             response.throttle_time_ms = _in_ms(context.connection.muted_for_s)
         return response
@@ -65,7 +74,7 @@ def _produce(handler: Function, request: ProduceRequest, context: Context) -> An
     return when_ready(handler(request, context), with_pause)
 
 
-def _fetch(handler: Function, request: FetchRequest, context: Context) -> Any:
+def _fetch(handler: Function, request: FetchRequest, context: Context) -> Outcome:
     quota = _quota(CONSUMER_BYTE_RATE, context)
     if quota is None:
         return handler(request, context)

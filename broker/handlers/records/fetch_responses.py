@@ -87,16 +87,16 @@ def _report_errors(reader: FetchReader, errors: FetchErrors, context: Context) -
 
 def _track_progress(wanted: WantedPartition, context: Context) -> None:
     """Check the records if the consumer keeps fetching the same ones."""
-    progress = context.prepared.get(FetchProgress)
+    progress = context.fetch_progress
     if progress is None:
-        progress = context.prepared[FetchProgress] = FetchProgress()
+        progress = context.fetch_progress = FetchProgress()
     if progress.is_stuck((wanted.topic, wanted.index), wanted.fetch_offset):
         _check_records(wanted, wanted.fetch_offset)
 
 
 def _check_last_served(wanted: WantedPartition, context: Context) -> None:
     """Check the records that a consumer got before it jumped out of range. Damage may have sent it there."""
-    progress = context.prepared.get(FetchProgress)
+    progress = context.fetch_progress
     if progress is not None and (offset := progress.last_served((wanted.topic, wanted.index))) is not None:
         _check_records(wanted, offset)
 

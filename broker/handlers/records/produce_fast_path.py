@@ -14,7 +14,7 @@ from typing import Any
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.records.dropped_records import records_in, report_dropped
 from walrusmq.broker.handlers.records.produce_responses import refusal
-from walrusmq.broker.server.handling import HEADER_START_BYTES, NO_RESPONSE, Route
+from walrusmq.broker.server.handling import HEADER_START_BYTES, NO_RESPONSE, FramedOutcome, Route, Unanswered
 from walrusmq.broker.server.response_writer import Slot
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import InvalidTimestamp, KafkaError, RequestTimedOut
@@ -155,7 +155,9 @@ class ProduceFastPath:
         self._head, _, self._prefix, _, _ = self._unpack(frame)
         return True
 
-    def outcome(self, view: memoryview, start: int, end: int, with_ticket: Origin | None = None) -> Any:
+    def outcome(
+        self, view: memoryview, start: int, end: int, with_ticket: Origin | None = None
+    ) -> FramedOutcome | None:
         """Serve the request if it begins like the remembered one; None if it doesn't."""
         if end - start < self._unpacked_bytes:
             return None
@@ -223,7 +225,7 @@ class ProduceFastPath:
         partition.when_acknowledged(end_offset, unsynced.acknowledged)
         return NO_RESPONSE
 
-    def _refused(self, partition: Partition, error: KafkaError) -> Any:
+    def _refused(self, partition: Partition, error: KafkaError) -> ProduceResponse | Unanswered:
         return refusal(self._topic, partition, error, self._acks, self._context)
 
     def refusal_frame(self, partition: Partition, error: KafkaError, correlation_id: int) -> list[bytes]:

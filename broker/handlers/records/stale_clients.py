@@ -136,18 +136,19 @@ def is_batch_redirected(context: Context, batch: memoryview | None) -> bool:
 
 
 def _is_worth_redirecting(context: Context) -> bool:
-    rate = context.prepared.get(_ForwardedRate)
+    rate = context.forwarded_rate
     is_busy = rate is not None and context.node.clock.monotonic() < rate.busy_until_s
     return is_busy and context.connection.software in CLIENTS_THAT_USE_HINTS
 
 
 def count_forwarded(context: Context, size_bytes: int) -> bool:
     """Count records that have passed through this node, and return whether their client is busy."""
-    rate: _ForwardedRate = context.prepared.setdefault(_ForwardedRate, _ForwardedRate())
-    return rate.add(size_bytes, context.node.clock.monotonic())
+    if context.forwarded_rate is None:
+        context.forwarded_rate = ForwardedRate()
+    return context.forwarded_rate.add(size_bytes, context.node.clock.monotonic())
 
 
-class _ForwardedRate:
+class ForwardedRate:
     """How much is forwarded for one connection."""
 
     __slots__ = ("_bytes", "_since_s", "busy_until_s")
