@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.monitoring import node_metrics
 from walrusmq.broker.monitoring.catching_up import CatchingUp
 from walrusmq.broker.monitoring.endpoints import OPEN_PATHS, endpoints
-from walrusmq.broker.monitoring.host_guard import refuse_foreign_name
 from walrusmq.broker.monitoring.node_metrics import ScrapeTotals
 from walrusmq.broker.monitoring.readiness import Readiness, without_names
 from walrusmq.broker.monitoring.share_metrics import ShareMetrics
 from walrusmq.broker.overview import PATHS
+from walrusmq.broker.security.host_guard import refuse_foreign_name
 from walrusmq.broker.server.http import MAX_LOGGING_IN, HttpRequest, HttpResponse, HttpServer
 from walrusmq.metrics import LoopLag
 from walrusmq.metrics.catalogue import (
@@ -133,7 +133,7 @@ class Monitoring:
         pages = endpoints(services.metrics, unready, warnings, services.slicer, self._before_scrape, services.access_of)
         pages |= dict.fromkeys(PATHS, self._overview_page)
         if settings.protection.is_on:
-            from walrusmq.broker.monitoring.page_guard import PageGuard
+            from walrusmq.broker.security.page_guard import PageGuard
 
             guard = PageGuard(settings, self._lifecycle, services.logins, self._encryption.user_of)
             pages |= {path: partial(guard.answer, pages[path]) for path in pages.keys() - OPEN_PATHS}

@@ -6,9 +6,9 @@ import logging
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.monitoring.host_guard import is_from_browser, is_own_name
-from walrusmq.broker.monitoring.page_guard import PageGuard
 from walrusmq.broker.registry.coordinator import Registry, refusal
+from walrusmq.broker.security.host_guard import is_from_browser, is_own_name
+from walrusmq.broker.security.page_guard import PageGuard
 from walrusmq.broker.server.http import BadHttpRequest, HttpRequest, HttpResponse, HttpServer
 from walrusmq.protocol.messages.internal.ask_registry import AskRegistryRequest
 from walrusmq.runtime.address import Address

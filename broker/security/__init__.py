@@ -5,6 +5,8 @@
 - ``dead_letter_rights`` keeps dead letters from being a way round the rules.
 - ``gateway_tokens`` tells a node for whom a gateway acts.
 - ``meters`` finds a client's quota, and how long it must pause.
+- On the HTTP ports, ``host_guard`` keeps other web sites out, ``page_guard`` requires a client certificate, and
+  ``page_logins`` requires a password or a token.
 
-``handlers/guards/needs.py`` and ``handlers/guards/throttling.py`` apply these to requests.
+``handlers/guards/needs.py`` and ``handlers/guards/throttling.py`` apply ACLs and quotas to requests.
 """

@@ -11,8 +11,9 @@ from support.logins import ADA, PASSWORD, Issuer, node_with_logins
 from support.waiting import until
 
 from walrusmq import Admin, Producer
-from walrusmq.broker.monitoring import monitoring, page_guard
+from walrusmq.broker.monitoring import monitoring
 from walrusmq.broker.overview import PATHS
+from walrusmq.broker.security import page_guard
 from walrusmq.certificates import make_certificates
 
 AS_ADA = f"Authorization: Basic {b64encode(f'ada:{PASSWORD}'.encode()).decode()}\r\n"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from walrusmq.broker.monitoring.page_logins import after_login
+from walrusmq.broker.security.page_logins import after_login
 from walrusmq.broker.server.http import HttpRequest, HttpResponse, Page
 from walrusmq.broker.server.logins import Logins
 from walrusmq.broker.server.mechanisms import PLAIN

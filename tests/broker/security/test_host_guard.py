@@ -7,7 +7,7 @@ from support.embedded import running_node
 from support.live_events import get
 
 from walrusmq.broker.metadata.image import ClusterImage, NodeImage
-from walrusmq.broker.monitoring.host_guard import FOR_PROGRAMS, refuse_foreign_name
+from walrusmq.broker.security.host_guard import FOR_PROGRAMS, refuse_foreign_name
 from walrusmq.broker.server.http import parse_head
 
 BROWSERS = ("User-Agent: Mozilla/5.0", "Sec-Fetch-Site: same-origin", "Accept-Language: *", "Referer: x", "Origin: x")
