@@ -533,7 +533,7 @@ class Node:
             self.services.logins.revoke_removed(command.name)
             if self.lifecycle.is_serving:  # and not replaying its log
                 changed = command.credentials if isinstance(command, SetCredentials) else [command]
-                self.services.logins.note_change(command.name, {each.mechanism for each in changed})
+                self.services.logins.credentials_changed(command.name, {each.mechanism for each in changed})
         elif self._has_opened and is_for_nodes and command.name in (ALL_NODES, str(self.me.node_id)):
             self.take_changed_settings()
 

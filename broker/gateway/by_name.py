@@ -163,14 +163,14 @@ class Split(NamedTuple):
         response_class = _response_class(request)
         (result_class,) = (it.type.element for it in schema_of(response_class).fields if it.name == self.results)
         results: dict[Hashable, list[Any]] = {}
-        shares: dict[int, list[Any]] = {}
+        by_node: dict[int, list[Any]] = {}
         async for item in each(getattr(request, self.items)):
             results[key_of(item)] = []
-            shares.setdefault(owner(key_of(item), context), []).append(item)
-        requests = {node_id: changed(request, **{self.items: share}) for node_id, share in shares.items()}
+            by_node.setdefault(owner(key_of(item), context), []).append(item)
+        requests = {node_id: changed(request, **{self.items: portion}) for node_id, portion in by_node.items()}
         for node_id, response in (await context.ask_each(requests)).items():
             if isinstance(response, NoResponse):
-                found = (result_class(**failure(key_of(item), response.reason)) for item in shares[node_id])
+                found = (result_class(**failure(key_of(item), response.reason)) for item in by_node[node_id])
             else:
                 found = getattr(response, self.results)
             async for result in each(found):
@@ -218,16 +218,16 @@ async def forward_alter_replica_log_dirs(request: Any, context: GatewayContext) 
     """Ask the node that each directory stands for. This one refuses the directories that name no node."""
     node, each = context.node, context.slicer.each
     by_prefix = {f"node-{node_id}": node_id for node_id in node.image.nodes}
-    shares: dict[int, list[Any]] = {}
+    by_node: dict[int, list[Any]] = {}
     async for folder in each(request.dirs):
         prefix, _, path = folder.path.partition(":")
         named = changed(folder, path=path if prefix in by_prefix else "")
-        shares.setdefault(by_prefix.get(prefix, node.me.node_id), []).append(named)
+        by_node.setdefault(by_prefix.get(prefix, node.me.node_id), []).append(named)
     outcomes: Outcomes = {}
-    requests = {node_id: changed(request, dirs=share) for node_id, share in shares.items()}
+    requests = {node_id: changed(request, dirs=portion) for node_id, portion in by_node.items()}
     for node_id, response in (await context.ask_each(requests)).items():
         if isinstance(response, NoResponse):  # DescribeLogDirs shows such a directory as offline
-            async for topic in each(topic for folder in shares[node_id] for topic in folder.topics):
+            async for topic in each(topic for folder in by_node[node_id] for topic in folder.topics):
                 outcomes.setdefault(topic.name, {}).update(
                     dict.fromkeys(topic.partitions, ErrorCode.KAFKA_STORAGE_ERROR)
                 )

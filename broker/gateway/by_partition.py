@@ -44,11 +44,11 @@ class Scatter:
         """Get a result for each entry. ``request`` has the fields that are the same for all nodes."""
         run, upstreams = self._context.slicer.run, self._context.links.upstreams
         for pause_s in (*RETRY_PAUSES_S, None):
-            shares = await run(self.by_leader(entries))
-            requests = {node_id: await run(self.request(request, share)) for node_id, share in shares.items()}
+            by_node = await run(self.by_leader(entries))
+            requests = {node_id: await run(self.request(request, portion)) for node_id, portion in by_node.items()}
             moved: list[Entry] = []
             for node_id, response in (await self._context.ask_each(requests)).items():
-                moved += await run(self.take(node_id, shares[node_id], response))
+                moved += await run(self.merge(node_id, by_node[node_id], response))
             if not moved or pause_s is None:
                 return
             upstreams.retries += len(moved)
@@ -58,7 +58,7 @@ class Scatter:
 
     def by_leader(self, entries: Iterable[Entry]) -> Steps[dict[int, list[Entry]]]:
         """Group entries by leader. Partitions that don't exist get an error."""
-        shares: dict[int, list[Entry]] = {}
+        by_node: dict[int, list[Entry]] = {}
         for entry in entries:
             key = entry[0]
             segment = self._context.links.upstreams.open_segment(*key)
@@ -68,30 +68,30 @@ class Scatter:
                 self.results[key] = self._shape.failure(key[1], self._context.node.led.why_not_led(*key).code)
             else:
                 self.results.setdefault(key, None)  # results keep the order of the request
-                shares.setdefault(segment.leader, []).append(entry)
+                by_node.setdefault(segment.leader, []).append(entry)
             yield
-        return shares
+        return by_node
 
-    def request(self, request: Any, share: list[Entry]) -> Steps[Any]:
+    def request(self, request: Any, portion: list[Entry]) -> Steps[Any]:
         """A copy of the request with only these entries."""
-        return changed(request, topics=(yield from by_topic(share, self._shape.topic)))
+        return changed(request, topics=(yield from by_topic(portion, self._shape.topic)))
 
-    def take(self, node_id: int, share: list[Entry], response: Any) -> Steps[list[Entry]]:
+    def merge(self, node_id: int, portion: list[Entry], response: Any) -> Steps[list[Entry]]:
         """Store a node's results, and return the entries that it doesn't lead."""
         if isinstance(response, NoResponse):
-            return (yield from self._take_failure(node_id, share))
+            return (yield from self._merge_failure(node_id, portion))
         moved = set()
         for key, result in self._shape.results(response):
             self.results[key] = result
             if result.error_code in MOVED:
                 moved.add(key)
             yield
-        return [entry for entry in share if entry[0] in moved] if moved else []
+        return [entry for entry in portion if entry[0] in moved] if moved else []
 
-    def _take_failure(self, node_id: int, share: list[Entry]) -> Steps[list[Entry]]:
+    def _merge_failure(self, node_id: int, portion: list[Entry]) -> Steps[list[Entry]]:
         """Return the entries that another node leads by now, or is about to."""
         upstreams, moved = self._context.links.upstreams, []
-        for entry in share:
+        for entry in portion:
             key = entry[0]
             self.results[key] = self._shape.failure(key[1], ErrorCode.NOT_LEADER_OR_FOLLOWER)
             segment = upstreams.open_segment(*key)

@@ -21,7 +21,7 @@ from walrusmq.protocol.errors import LongMessage, TooManyElements
 from walrusmq.runtime.address import MAX_PORT, HostPort, is_loopback
 
 #: A large response is dropped while more than this share of max.buffered.bytes is in use. Decoding multiplies its size.
-LARGE_RESPONSES_SHARE = 0.25
+LARGE_RESPONSES_FRACTION = 0.25
 #: Requests don't say which address the client dialed. A client can add it to its id: ``app,via=localhost:4711``.
 _VIA = re.compile(r"\bvia=(?:([\w.-]{1,253})|\[([0-9a-fA-F:.]{2,45})\]):(\d{1,5})\Z", re.ASCII)
 
@@ -49,7 +49,7 @@ class ForwardingContext(Context):
 
     links: Links
     account: Account
-    share_bytes: Callable[[], int]
+    bytes_per_client: Callable[[], int]
     """How much memory one client may take now."""
 
     async def ask(self, node_id: int, request: Any) -> Any:
@@ -75,7 +75,7 @@ class ForwardingContext(Context):
         if is_fetch or len(frame) <= LARGEST_POOLED_BYTES:  # a fetch asks for no more than its share
             return (await self.slicer.run(steps))[0]
         memory = self.connection.memory
-        if memory.used_bytes > memory.max_bytes * LARGE_RESPONSES_SHARE:
+        if memory.used_bytes > memory.max_bytes * LARGE_RESPONSES_FRACTION:
             return NoResponse("the gateway has no memory for such a large response now", was_sent=True)
         kept = memory.keep(frame)
         try:

@@ -91,24 +91,29 @@ class ForwardedFetch:
         self._partitions = subscription.in_order()
         self._context = context
         self._scatter = Scatter(_SHAPE, context, lambda key: read_refusal(key[0], context) or refusal(key))
-        limits = (request.max_bytes, context.node.settings.fetch_max_bytes, context.share_bytes(), MAX_RESPONSE_BYTES)
+        limits = (
+            request.max_bytes,
+            context.node.settings.fetch_max_bytes,
+            context.bytes_per_client(),
+            MAX_RESPONSE_BYTES,
+        )
         self._max_bytes = min(limits)
         self._now_s = asyncio.get_running_loop().time
         self._until_s = self._now_s() + min(request.max_wait_ms, MAX_WAIT_MS) / 1000
 
     async def answer(self) -> FetchResponse:
         run, scatter = self._context.slicer.run, self._scatter
-        shares = await run(scatter.by_leader(self._entries()))
+        by_node = await run(scatter.by_leader(self._entries()))
         # a single leader can do the waiting itself, which saves a round trip
-        has_one_leader = [len(share) for share in shares.values()] == [len(self._partitions)]
-        is_done = has_one_leader and await self._wait(shares)
+        has_one_leader = [len(portion) for portion in by_node.values()] == [len(self._partitions)]
+        is_done = has_one_leader and await self._wait(by_node)
         while not is_done:
             await self._drop_records()
-            await scatter.ask(self._for_nodes(len(shares), 0), self._entries())
-            if not shares or self._now_s() >= self._until_s or await run(self._is_enough()):
+            await scatter.ask(self._for_nodes(len(by_node), 0), self._entries())
+            if not by_node or self._now_s() >= self._until_s or await run(self._is_enough()):
                 break
-            shares = await run(scatter.by_leader(self._entries()))
-            is_done = await self._wait(shares)
+            by_node = await run(scatter.by_leader(self._entries()))
+            is_done = await self._wait(by_node)
         return await run(self._response())
 
     def _entries(self) -> Iterable[Entry]:
@@ -150,21 +155,21 @@ class ForwardedFetch:
             yield
         return size >= self._request.min_bytes
 
-    async def _wait(self, shares: dict[int, list[Entry]]) -> bool:
+    async def _wait(self, by_node: dict[int, list[Entry]]) -> bool:
         """Let the leaders wait for records, until the first one answers. False if all partitions must be read again."""
         run, scatter = self._context.slicer.run, self._scatter
         wait_ms = max(0, round((self._until_s - self._now_s()) * 1000))
         if scatter.unreachable:
             wait_ms = min(wait_ms, ERROR_WAIT_MS)
-        request = self._for_nodes(len(shares), wait_ms)
-        reachable = shares.keys() - scatter.unreachable
+        request = self._for_nodes(len(by_node), wait_ms)
+        reachable = by_node.keys() - scatter.unreachable
         if not reachable:
             await asyncio.sleep(min(wait_ms, ERROR_WAIT_MS) / 1000)
             return True
         await self._drop_records()
-        requests = {node_id: await run(scatter.request(request, shares[node_id])) for node_id in reachable}
+        requests = {node_id: await run(scatter.request(request, by_node[node_id])) for node_id in reachable}
         for node_id, response in (await self._first_responses(requests)).items():
-            if await run(scatter.take(node_id, shares[node_id], response)) or node_id in scatter.unreachable:
+            if await run(scatter.merge(node_id, by_node[node_id], response)) or node_id in scatter.unreachable:
                 return False
         self._until_s = 0.0
         return len(requests) == 1 or request.min_bytes <= 1  # otherwise, other nodes may have records

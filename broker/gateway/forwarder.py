@@ -57,7 +57,7 @@ class Forwarder:
         files_per_client = len(self._node.image.nodes) + 2  # both ends of one link are in this process
         return None if files is None else max(1, files // 2 // files_per_client)
 
-    def share_bytes(self) -> int:
+    def bytes_per_client(self) -> int:
         """How much memory one client may take now."""
         return self._limits.buffered_bytes // (len(self.clients) + 1)
 

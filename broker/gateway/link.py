@@ -321,7 +321,7 @@ class Link(asyncio.BufferedProtocol):
 
         if pending.done():
             self._reader.skip()
-        elif (granted := pending.account.take(self._reader.announced_bytes)) is not None:
+        elif (granted := pending.account.reserve(self._reader.announced_bytes)) is not None:
             transport.pause_reading()
             pending.add_done_callback(lambda _: granted.cancel())
             granted.add_done_callback(resume)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -17,7 +18,7 @@ from walrusmq.broker.handlers.guards.routes import checked_route
 from walrusmq.broker.server.connection import Connection
 from walrusmq.broker.server.dispatcher import Dispatcher
 from walrusmq.broker.server.encryption import Encryption
-from walrusmq.broker.server.handling import FETCH_KEY, SHARE_FETCH_KEY, Function, Route
+from walrusmq.broker.server.handling import FETCH_KEY, SHARE_FETCH_KEY, Outcome, Route
 from walrusmq.broker.server.listener import Listener
 from walrusmq.broker.server.ports import Port
 from walrusmq.broker.server.request_memory import ConnectionLimits
@@ -28,8 +29,11 @@ from walrusmq.protocol.codec import codec
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.runtime.tasks import SharedWork
 
+Forward = Callable[[Any, GatewayContext], Awaitable[Outcome]]
+"""Answers a request by asking other nodes, in place of the request's usual handler."""
+
 #: The APIs that only certain nodes can answer. The node's own handlers answer all others, and forward batches.
-FORWARDED: dict[str, Function] = {
+FORWARDED: dict[str, Forward] = {
     "Fetch": fetch,
     "ShareFetch": share_fetch.forward,
     "ShareAcknowledge": share_fetch.forward,
@@ -70,8 +74,9 @@ FORWARDED: dict[str, Function] = {
 }
 
 
-async def _collect(forward: Function, request: Any, context: GatewayContext) -> Any:
-    return await collect(partial(forward, request), context)
+async def _collect(forward: Forward, request: Any, context: GatewayContext) -> Outcome:
+    outcome: Outcome = await collect(partial(forward, request), context)
+    return outcome
 
 
 def _route(module: str, api_key: int, version: int) -> Route:
@@ -122,7 +127,7 @@ class Gateway(Listener):
         self._forwarder.change_limits(limits)
         shared = replace(
             limits,
-            unanswered_bytes=min(limits.unanswered_bytes, self._forwarder.share_bytes()),
+            unanswered_bytes=min(limits.unanswered_bytes, self._forwarder.bytes_per_client()),
             connections_for_files=self._forwarder.max_clients,
         )
         super().change_limits(shared)
@@ -164,7 +169,7 @@ class Gateway(Listener):
             client_id,
             links=links,
             account=account,
-            share_bytes=self._forwarder.share_bytes,
+            bytes_per_client=self._forwarder.bytes_per_client,
             share_sessions=self._share_sessions,
             newest_connections=self._newest_connections,
         )

@@ -22,7 +22,7 @@ class NewestConnections:
         """Whether the producer has used a newer connection, and so has given this one up."""
         return opened_at < self._opened_at.get(producer, opened_at)
 
-    def note(self, producer: Hashable, opened_at: float) -> None:
+    def record(self, producer: Hashable, opened_at: float) -> None:
         """A coordinator has accepted a request of the producer on this connection."""
         self._opened_at[producer] = max(opened_at, self._opened_at.pop(producer, opened_at))
         if len(self._opened_at) > MAX_KEPT:

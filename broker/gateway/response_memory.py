@@ -15,7 +15,7 @@ from walrusmq.broker.server.listener import SHORT_MEMORY_TIMEOUT_S
 #: While links wait, this is how often we look for responses that clients have read.
 CHECK_S = 0.005
 #: No request may exceed the limit while unread responses take more than this share of it.
-UNREAD_SHARE = 0.5
+UNREAD_FRACTION = 0.5
 
 
 class Account:
@@ -31,7 +31,7 @@ class Account:
         self._unsent_bytes = 0
         self._unsent_at_s = float("-inf")
 
-    def take(self, size_bytes: int) -> asyncio.Future[None] | None:
+    def reserve(self, size_bytes: int) -> asyncio.Future[None] | None:
         """Take memory. If that has to wait, returns a future: cancel it to give up."""
         memory = self.memory
         memory.accounts[self] = None
@@ -106,7 +106,7 @@ class ResponseMemory:
         self.release_sent()
         unread = [each for each in self.accounts if not each.is_collecting]
         # Requests that hold a part of what they need could all wait for each other, so the oldest may exceed the limit.
-        is_read_enough = sum(each.held_bytes for each in unread) <= self.max_bytes * UNREAD_SHARE
+        is_read_enough = sum(each.held_bytes for each in unread) <= self.max_bytes * UNREAD_FRACTION
         collecting = (each for each in self.accounts if each.is_collecting)
         if all(self._grant(each, may_exceed=is_read_enough and not place) for place, each in enumerate(collecting)):
             return

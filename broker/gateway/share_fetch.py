@@ -186,10 +186,10 @@ class _Relay:
         response = await self._context.ask(node_id, request)
         if isinstance(response, NoResponse) or response.error_code:
             nodes.pop(node_id, None)
-            await run(self._take_failure(node_id, verdicts, response))
+            await run(self._merge_failure(node_id, verdicts, response))
         else:
             session.epoch = next_epoch(session.epoch)
-            await run(self._take(response))
+            await run(self._merge(response))
 
     def _request_for(self, node_id: int, session: NodeSession, verdicts: dict[PartitionKey, list[Any]]) -> Steps[Any]:
         request = changed(self._request, share_session_epoch=CLOSING_EPOCH if self._is_closing else session.epoch)
@@ -200,7 +200,7 @@ class _Relay:
             forgotten = ((key, key[1]) for key in (session.partitions | verdicts.keys()) - wanted)
             request.forgotten_topics_data = yield from by_topic(forgotten, _with_id(share_fetch.ForgottenTopic))
             session.partitions = wanted
-            limits = request.max_bytes, self._context.share_bytes(), MAX_RESPONSE_BYTES
+            limits = request.max_bytes, self._context.bytes_per_client(), MAX_RESPONSE_BYTES
             request.max_bytes = -(-min(limits) // max(len(self._wanted), 1))
         new_topic: Any = share_fetch.FetchTopic if self._is_fetch else share_acknowledge.AcknowledgeTopic
         new_partition: Any = share_fetch.FetchPartition if self._is_fetch else share_acknowledge.AcknowledgePartition
@@ -210,7 +210,7 @@ class _Relay:
         request.topics = yield from by_topic(entries, _with_id(new_topic))
         return request
 
-    def _take(self, response: Any) -> Steps[None]:
+    def _merge(self, response: Any) -> Steps[None]:
         for topic in response.responses:
             for data in topic.partitions:
                 result = self._result((topic.topic_id, data.partition_index))
@@ -223,7 +223,7 @@ class _Relay:
                     self._has_news |= bool(data.acquired_records or data.error_code or data.acknowledge_error_code)
                 yield
 
-    def _take_failure(self, node_id: int, verdicts: dict[PartitionKey, list[Any]], response: Any) -> Steps[None]:
+    def _merge_failure(self, node_id: int, verdicts: dict[PartitionKey, list[Any]], response: Any) -> Steps[None]:
         is_lost = isinstance(response, NoResponse)
         reason = response.reason if is_lost else f"node {node_id} refused: {response.error_message}"
         for key in verdicts:

@@ -63,11 +63,11 @@ class StaleReads(Forwarder):
         """A node that stops ends the request, as it ends any fetch that waits."""
         connection = context.connection
         links, account = self.admit(connection)
-        if connection.is_closing or context.node.takes_no_waits:
+        if connection.is_closing or context.node.is_ending_waits:
             self.forget(connection)
         forwarding = ForwardingContext(
             context.node, connection, context.api_version, context.client_id,
-            links=links, account=account, share_bytes=self.share_bytes,
+            links=links, account=account, bytes_per_client=self.bytes_per_client,
         )  # fmt: skip
         context.node.waiting_fetches.add(links)
         try:

@@ -51,7 +51,7 @@ async def forward_init_producer_id(request: InitProducerIdRequest, context: Gate
     if isinstance(response, NoResponse):
         return InitProducerIdResponse(error_code=NO_COORDINATOR, producer_id=-1, producer_epoch=-1)
     if request.transactional_id is not None and not response.error_code:
-        context.newest_connections.note(response.producer_id, context.connection.opened_at)
+        context.newest_connections.record(response.producer_id, context.connection.opened_at)
     return response
 
 
@@ -61,7 +61,7 @@ async def forward_add_offsets(request: AddOffsetsToTxnRequest, context: GatewayC
     if isinstance(response, NoResponse):
         return AddOffsetsToTxnResponse(error_code=NO_COORDINATOR)
     if not response.error_code:
-        context.newest_connections.note(request.producer_id, context.connection.opened_at)
+        context.newest_connections.record(request.producer_id, context.connection.opened_at)
     return response
 
 
@@ -72,7 +72,7 @@ async def forward_add_partitions(request: adding.AddPartitionsToTxnRequest, cont
     if not isinstance(response, NoResponse):
         results = (each for topic in response.results_by_topic_v3_and_below for each in topic.results_by_partition)
         if (first := next(results, None)) is not None and not first.partition_error_code:  # all succeed or none
-            context.newest_connections.note(request.v3_and_below_producer_id, context.connection.opened_at)
+            context.newest_connections.record(request.v3_and_below_producer_id, context.connection.opened_at)
         return response
     refused = adding.AddPartitionsToTxnResponse(error_code=NO_COORDINATOR)
     async for topic in context.slicer.each(request.v3_and_below_topics):
@@ -105,7 +105,7 @@ async def forward_txn_offset_commit(request: txn_offset_commit.TxnOffsetCommitRe
         return CLOSE_CONNECTION
     response = await forward_commit(request, context, topic, partition, needs_client=True)
     if any(not each.error_code for answered in response.topics for each in answered.partitions):
-        context.newest_connections.note(key, opened_at)
+        context.newest_connections.record(key, opened_at)
     return response
 
 
@@ -124,8 +124,8 @@ async def forward_list_transactions(request: ListTransactionsRequest, context: G
 class _MarkerScatter(Scatter):
     """One marker of a WriteTxnMarkers request, which has its topics one level deeper than other requests."""
 
-    def request(self, request: Any, share: list[Entry]) -> Steps[Any]:
-        return markers.WriteTxnMarkersRequest(markers=[(yield from super().request(request, share))])
+    def request(self, request: Any, portion: list[Entry]) -> Steps[Any]:
+        return markers.WriteTxnMarkersRequest(markers=[(yield from super().request(request, portion))])
 
 
 _MARKER = Shape(

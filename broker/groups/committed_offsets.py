@@ -132,7 +132,7 @@ class CommittedOffsets:
         try:
             while self._to_sweep:
                 shard, _ = self._to_sweep.popitem()
-                await self._remove_old(shard, map(shard.take_out_stale, list(shard.offsets)))
+                await self._remove_old(shard, map(shard.pop_stale_offsets, list(shard.offsets)))
                 shard.may_be_stale = shard in self._to_sweep
         finally:
             self._is_sweeping = False

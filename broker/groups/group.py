@@ -54,7 +54,7 @@ class Group(Protocol):
     def next_deadline_ms(self) -> int | None:
         """The earliest time at which `tick` has work to do."""
 
-    def take_effects(self) -> Sequence[Reply | Write | Work | Store]:
+    def pop_effects(self) -> Sequence[Reply | Write | Work | Store]:
         """Return the effects since the last call, in order."""
 
     def postpone(self, pause: Pause) -> None:

@@ -32,7 +32,7 @@ MEMBER_BYTES = 700
 PENDING_BYTES = 300
 PROTOCOL_BYTES = 250
 
-#: Member ids that were handed out and not used yet (KIP-394); each is forgotten after its session timeout.
+#: ClassicMember ids that were handed out and not used yet (KIP-394); each is forgotten after its session timeout.
 MAX_PENDING_MEMBERS = 10_000
 #: How long a new member may wait for its first rebalance to end: it can't heartbeat meanwhile. Kafka's value.
 NEW_MEMBER_TIMEOUT_MS = 5 * 60 * 1000
@@ -73,7 +73,7 @@ class MemberSession(NamedTuple):
 
 
 @dataclass(slots=True)
-class Member:
+class ClassicMember:
     """A client in a group, until it leaves or its session ends."""
 
     member_id: str
@@ -153,7 +153,7 @@ def bytes_of_group(group_id: str) -> int:
     return GROUP_BYTES + len(group_id)
 
 
-def bytes_of_member(member: Member) -> int:
+def bytes_of_member(member: ClassicMember) -> int:
     """The memory used by a member and its protocols."""
     texts = len(member.member_id) + len(member.instance_id or "") + len(member.client_id)
     protocols = sum(PROTOCOL_BYTES + len(name) + len(data) for name, data in member.protocols)
@@ -166,7 +166,7 @@ def check_group_id(group_id: str) -> None:
         raise InvalidGroupId(f"a group's id can have at most {MAX_GROUP_ID_LENGTH} characters, not {len(group_id)}")
 
 
-def check_names(member: Member) -> None:
+def check_names(member: ClassicMember) -> None:
     """Raise InvalidRequest if one of a member's names is too long."""
     protocols = (name for name, _ in member.protocols)
     for name in (member.client_id, member.instance_id, member.protocol_type, *protocols):
@@ -195,7 +195,7 @@ class GroupLimits:
             )
 
 
-def _record_bytes(member: Member, assignments: Mapping[str, bytes]) -> int:
+def _record_bytes(member: ClassicMember, assignments: Mapping[str, bytes]) -> int:
     names = len(member.member_id) + len(member.instance_id or "") + len(member.client_id)
     metadata = max((len(data) for _, data in member.protocols), default=0)
     return names + metadata + len(assignments.get(member.member_id, b""))
@@ -251,19 +251,19 @@ class PendingMembers:
         return (deadline_ms for deadline_ms, _ in self._pending.values())
 
 
-class Roster(Mapping[str, Member]):
+class Roster(Mapping[str, ClassicMember]):
     """The members of a group by their ids, in join order. Only its methods change it."""
 
     __slots__ = ("_ids_by_instance", "_members", "_memory", "protocol_counts")
 
     def __init__(self, memory: GroupsMemory) -> None:
         self._memory = memory
-        self._members: dict[str, Member] = {}
+        self._members: dict[str, ClassicMember] = {}
         self._ids_by_instance: dict[str, str] = {}
         self.protocol_counts: Counter[str] = Counter()
         """How many members support each protocol. Unused names are removed, so that they don't pile up."""
 
-    def __getitem__(self, member_id: str) -> Member:
+    def __getitem__(self, member_id: str) -> ClassicMember:
         return self._members[member_id]
 
     def __iter__(self) -> Iterator[str]:
@@ -276,21 +276,21 @@ class Roster(Mapping[str, Member]):
         """The member id of the static member with this instance id, if there is one."""
         return None if instance_id is None else self._ids_by_instance.get(instance_id)
 
-    def check_room(self, joining: Member, member_id: str) -> None:
+    def check_room(self, joining: ClassicMember, member_id: str) -> None:
         """Raise GroupMaxSizeReached if there is no room for the extra memory that a member needs."""
         present = self._members.get(member_id or self.id_of(joining.instance_id) or "")
         more_bytes = bytes_of_member(joining) - (0 if present is None else bytes_of_member(present))
         if more_bytes > 0:
             self._memory.check(joining.client_host, more_bytes)
 
-    def add(self, member: Member) -> None:
+    def add(self, member: ClassicMember) -> None:
         """Add a member that isn't there yet."""
         self._members[member.member_id] = member
         self._count(member)
         if member.instance_id is not None:
             self._ids_by_instance[member.instance_id] = member.member_id
 
-    def update(self, member: Member, joining: Member) -> None:
+    def update(self, member: ClassicMember, joining: ClassicMember) -> None:
         """Update a member from its latest request."""
         self._uncount(member)
         member.protocols = joining.protocols
@@ -298,7 +298,7 @@ class Roster(Mapping[str, Member]):
         member.rebalance_timeout_ms = joining.rebalance_timeout_ms
         self._count(member)
 
-    def replace(self, old_id: str, new: Member) -> None:
+    def replace(self, old_id: str, new: ClassicMember) -> None:
         """Replace a static member with its new instance."""
         assert new.instance_id is not None
         old = self._members[old_id]
@@ -375,11 +375,11 @@ class Roster(Mapping[str, Member]):
         """The longest rebalance timeout of any member, or 0 without members."""
         return max((member.rebalance_timeout_ms for member in self._members.values()), default=0)
 
-    def _count(self, member: Member) -> None:
+    def _count(self, member: ClassicMember) -> None:
         self._memory.reserve(member.client_host, bytes_of_member(member))
         self.protocol_counts.update({name for name, _ in member.protocols})
 
-    def _uncount(self, member: Member) -> None:
+    def _uncount(self, member: ClassicMember) -> None:
         self._memory.give_back(member.client_host, bytes_of_member(member))
         counts = self.protocol_counts
         for name in {name for name, _ in member.protocols}:

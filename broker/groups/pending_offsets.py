@@ -50,7 +50,7 @@ class PendingOffsets:
     def add(self, producer_id: int, group_id: str, key: TopicPartition, committed: CommittedOffset) -> None:
         """Apply a transaction's stored commit."""
         if (group_id, key) in self._by_producer.get(producer_id, ()):
-            self._take_out(producer_id, group_id, key)
+            self._pop(producer_id, group_id, key)
         self._by_group.setdefault(group_id, {}).setdefault(key, {})[producer_id] = _Pending(committed)
         self._by_producer.setdefault(producer_id, set()).add((group_id, key))
         self._memory.reserve(committed.owner, bytes_of_pending(committed))
@@ -64,7 +64,7 @@ class PendingOffsets:
     def remove(self, group_id: str, key: TopicPartition) -> None:
         """Apply a stored removal."""
         for producer_id in list(self._by_group.get(group_id, {}).get(key, ())):
-            self._take_out(producer_id, group_id, key)
+            self._pop(producer_id, group_id, key)
 
     def end(self, producer_id: int, *, is_commit: bool) -> Iterator[tuple[str, TopicPartition, CommittedOffset | None]]:
         """Take out a transaction's offsets one by one. Each comes with its value if that counts from now on."""
@@ -76,10 +76,10 @@ class PendingOffsets:
                 if other_id == producer_id:
                     break
                 other.is_overtaken = True
-            pending = self._take_out(producer_id, group_id, key)
+            pending = self._pop(producer_id, group_id, key)
             yield group_id, key, pending.committed if is_commit and not pending.is_overtaken else None
 
-    def _take_out(self, producer_id: int, group_id: str, key: TopicPartition) -> _Pending:
+    def _pop(self, producer_id: int, group_id: str, key: TopicPartition) -> _Pending:
         keys, own = self._by_group[group_id], self._by_producer[producer_id]
         pending = keys[key].pop(producer_id)
         own.remove((group_id, key))

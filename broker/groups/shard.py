@@ -245,7 +245,7 @@ class GroupShard:
 
     def collect(self, group: Group) -> None:
         """Make a group's effects the shard's, and set its alarm."""
-        for effect in group.take_effects():
+        for effect in group.pop_effects():
             match effect:
                 case Reply():
                     self.effects.append(effect)
@@ -410,7 +410,7 @@ class GroupShard:
                 over = expired(partitions, empty_since_ms=empty_since_ms, retention_ms=retention_ms, now_ms=now_ms)
                 yield from [Removal(group_id, (topic, index), partitions[index]) for index in over]
 
-    def take_out_stale(self, group_id: str) -> Iterator[Removal]:
+    def pop_stale_offsets(self, group_id: str) -> Iterator[Removal]:
         """Forget a group's offsets in deleted topics. Their records are still to be removed."""
         for topic, partitions in list(self.offsets.of(group_id).items()):
             stale = [index for index, committed in partitions.items() if self._is_stale(topic, committed)]

@@ -160,7 +160,7 @@ class Services:
     """Gets a path of the schema registry for a principal and its host: the status, and the JSON. None if it is off."""
     registry_url: str | None = None
     """Where the schema registry listens. None if it is off."""
-    takes_no_waits: bool = False
+    is_ending_waits: bool = False
     """The node is stopping, so fetches are answered without waiting."""
     metadata_entries: ImageCache[MetadataResponseTopic] = field(init=False)
     encoded_responses: ImageCache[EncodedResponse] = field(init=False)
@@ -202,7 +202,7 @@ class Services:
 
     def end_waits(self) -> None:
         """Answer all waiting fetches with the available records, and stop new ones from waiting."""
-        self.takes_no_waits = True
+        self.is_ending_waits = True
         for fetch in list(self.waiting_fetches):
             fetch.end()
 

@@ -6,7 +6,7 @@ from walrusmq.broker.coordination.effects import OldConnection
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import WRITE, on_transactional_id
 from walrusmq.broker.handlers.steps.transaction_requests import client_of, code_of, coordinator_for
-from walrusmq.broker.server.handling import CLOSE_CONNECTION, handles
+from walrusmq.broker.server.handling import CLOSE_CONNECTION, Unanswered, handles
 from walrusmq.broker.transactions.transaction import Identity
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.end_txn import EndTxnRequest, EndTxnResponse
@@ -16,7 +16,7 @@ FIRST_VERSION_WITH_NEW_EPOCH = 5
 
 
 @handles(EndTxnRequest, needs=on_transactional_id(WRITE))
-async def end_txn(request: EndTxnRequest, context: Context) -> EndTxnResponse | object:
+async def end_txn(request: EndTxnRequest, context: Context) -> EndTxnResponse | Unanswered:
     """Answer once the decision is stored, and normally once the markers are too."""
     key, producer = request.transactional_id, Identity(request.producer_id, request.producer_epoch)
     try:

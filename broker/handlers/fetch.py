@@ -203,7 +203,7 @@ class Fetch:
             answer = FetchResponse()  # it is never sent
         elif reader.must_forward:
             answer = self._forward(reader.plan)
-        elif reader.is_enough or self._is_over or context.node.takes_no_waits or not reader.plan.subscription:
+        elif reader.is_enough or self._is_over or context.node.is_ending_waits or not reader.plan.subscription:
             answer = yield from build_response(reader, context)
         else:
             reader.release()

@@ -10,7 +10,7 @@ from walrusmq.broker.groups.offsets import CommittedOffset, OffsetsByTopic, Topi
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, GROUP, TOPIC, in_handler
 from walrusmq.broker.handlers.guards.response_sizes import ResponseSize
-from walrusmq.broker.server.handling import CLOSE_CONNECTION, handles
+from walrusmq.broker.server.handling import CLOSE_CONNECTION, Unanswered, handles
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.offset_fetch import (
     OffsetFetchRequest,
@@ -36,7 +36,7 @@ NOTHING = CommittedOffset(NO_OFFSET)
 
 
 @handles(OffsetFetchRequest, needs=in_handler("DESCRIBE on each group and each topic"))
-async def offset_fetch(request: OffsetFetchRequest, context: Context) -> OffsetFetchResponse | object:
+async def offset_fetch(request: OffsetFetchRequest, context: Context) -> OffsetFetchResponse | Unanswered:
     """Return -1 if a group has no offset. An unknown group isn't an error."""
     size = ResponseSize()
     stable_by_s = asyncio.get_running_loop().time() + STABLE_WAIT_S if request.require_stable else None
@@ -48,7 +48,9 @@ async def offset_fetch(request: OffsetFetchRequest, context: Context) -> OffsetF
     return response_or_close(request, response, context)
 
 
-def response_or_close(request: OffsetFetchRequest, response: OffsetFetchResponse, context: Context) -> object:
+def response_or_close(
+    request: OffsetFetchRequest, response: OffsetFetchResponse, context: Context
+) -> OffsetFetchResponse | Unanswered:
     """The response, or CLOSE_CONNECTION if it would stall the client.
 
     A consumer of librdkafka 2.16 that is told of another coordinator never asks again, and reads nothing until the next

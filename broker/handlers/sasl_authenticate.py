@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import NO_RIGHTS
-from walrusmq.broker.server.handling import CLOSE_CONNECTION, handles
+from walrusmq.broker.server.handling import CLOSE_CONNECTION, Unanswered, handles
 from walrusmq.broker.server.logins import TooManyLogins
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.sasl_authenticate import SaslAuthenticateRequest, SaslAuthenticateResponse
 
 
 @handles(SaslAuthenticateRequest, needs=NO_RIGHTS)
-async def sasl_authenticate(request: SaslAuthenticateRequest, context: Context) -> object:
+async def sasl_authenticate(
+    request: SaslAuthenticateRequest, context: Context
+) -> SaslAuthenticateResponse | Unanswered:
     """A failed login ends the connection. A busy node closes it without an error, which clients would take as final."""
     login = context.connection.login
     if login is None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import NO_RIGHTS
-from walrusmq.broker.server.handling import Route, fast_path, handles
+from walrusmq.broker.server.handling import Outcome, Route, fast_path, handles
 from walrusmq.broker.server.login import BareMessages
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.sasl_handshake import SaslHandshakeRequest, SaslHandshakeResponse
@@ -13,7 +13,7 @@ VERSION_WITH_BARE_MESSAGES = 0
 
 
 @handles(SaslHandshakeRequest, needs=NO_RIGHTS)
-def sasl_handshake(request: SaslHandshakeRequest, context: Context) -> object:
+def sasl_handshake(request: SaslHandshakeRequest, context: Context) -> Outcome:
     """List the mechanisms, also for a client that asked for another one. A port without logins has none."""
     login = context.connection.login
     if login is None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.handlers.steps.share_requests import NEEDS, Outcomes, begin, endpoints, note_leader
+from walrusmq.broker.handlers.steps.share_requests import NEEDS, Outcomes, add_leader_hint, begin, endpoints
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.share_acknowledge import (
@@ -36,7 +36,7 @@ def _response(outcomes: Outcomes, context: Context) -> Steps[ShareAcknowledgeRes
         data = PartitionData(partition_index=index)
         if error is not None:
             data.error_code, data.error_message = error.code, str(error)
-            note_leader(LeaderIdAndEpoch, (topic_id, index), data, leaders, context)
+            add_leader_hint(LeaderIdAndEpoch, (topic_id, index), data, leaders, context)
         if topic_id not in topics:
             topics[topic_id] = ShareAcknowledgeTopicResponse(topic_id=topic_id)
         topics[topic_id].partitions.append(data)

@@ -12,14 +12,14 @@ from walrusmq.broker.handlers.steps.share_requests import (
     NEEDS,
     RECORD_LIMIT,
     Outcomes,
+    add_leader_hint,
     begin,
     check_readable,
     endpoints,
-    note_leader,
 )
 from walrusmq.broker.server.handling import handles
 from walrusmq.broker.server.response_writer import release
-from walrusmq.broker.shares.deliveries import Member
+from walrusmq.broker.shares.deliveries import FetchingMember
 from walrusmq.broker.shares.led_queue import LedQueue
 from walrusmq.broker.shares.reading import FetchLimits
 from walrusmq.broker.shares.sessions import OPENING_EPOCH, MemberSession, PartitionKey
@@ -61,7 +61,7 @@ async def share_fetch(request: ShareFetchRequest, context: Context) -> ShareFetc
 class _Fetch:
     """The part of a request that acquires records."""
 
-    def __init__(self, request: ShareFetchRequest, session: MemberSession[Member], context: Context) -> None:
+    def __init__(self, request: ShareFetchRequest, session: MemberSession[FetchingMember], context: Context) -> None:
         self.found: dict[PartitionKey, PartitionData] = {}
         self._request = request
         self._session = session
@@ -79,17 +79,17 @@ class _Fetch:
         if loading := await run(self._find_queues()):
             await self._wait_for_load(loading)
         wait_ms = min(request.max_wait_ms, MAX_WAIT_MS) if may_wait and request.min_bytes > 0 else 0
-        await run(self._take_from_each(may_pass_line=wait_ms <= 0))
+        await run(self._acquire_from_each(may_overtake=wait_ms <= 0))
         if self._has_errors:
             wait_ms = min(wait_ms, ERROR_WAIT_MS) if session.had_errors else 0
-        if wait_ms > 0 and not (self._has_records or session.is_closed or self._context.node.takes_no_waits):
+        if wait_ms > 0 and not (self._has_records or session.is_closed or self._context.node.is_ending_waits):
             await self._wait(wait_ms)
         session.had_errors = self._has_errors
 
-    def take(self, queue: LedQueue) -> bool:
+    def acquire_from(self, queue: LedQueue) -> bool:
         """The queue's turn has come to this fetch. Returns True if it has left the line."""
         assert self._over is not None
-        if not self._over.done() and not self._take(queue):
+        if not self._over.done() and not self._acquire(queue):
             return False
         self.end()
         del queue.waiters[self]
@@ -125,13 +125,13 @@ class _Fetch:
             if not queue.settled.is_set():
                 self._fail(queue.key[1:], NotLeaderOrFollower(f"the coordinator hasn't sent the state of {queue}"))
 
-    def _take_from_each(self, may_pass_line: bool) -> Steps[None]:
+    def _acquire_from_each(self, may_overtake: bool) -> Steps[None]:
         for queue in self._queues:
-            if may_pass_line or queue.error is not None or not (queue.is_due and queue.waiters):
-                self._take(queue)
+            if may_overtake or queue.error is not None or not (queue.is_due and queue.waiters):
+                self._acquire(queue)
             yield
 
-    def _take(self, queue: LedQueue) -> bool:
+    def _acquire(self, queue: LedQueue) -> bool:
         """Returns whether the partition has something to report."""
         key = queue.key[1:]
         if key in self.found or self._session.is_closed or self._context.connection.is_closing:
@@ -213,7 +213,7 @@ class _Fetch:
         leaders: set[int] = set()
         for key, data in self.found.items():
             if data.error_code or data.acknowledge_error_code:
-                note_leader(LeaderIdAndEpoch, key, data, leaders, self._context)
+                add_leader_hint(LeaderIdAndEpoch, key, data, leaders, self._context)
             if key[0] not in topics:
                 topics[key[0]] = ShareFetchableTopicResponse(topic_id=key[0])
             topics[key[0]].partitions.append(data)

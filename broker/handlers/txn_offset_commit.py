@@ -10,7 +10,7 @@ from walrusmq.broker.handlers.offset_commit import Accepted, check_offsets, fail
 from walrusmq.broker.handlers.steps.transaction_requests import recoverable_code
 from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
-from walrusmq.broker.server.handling import CLOSE_CONNECTION, handles
+from walrusmq.broker.server.handling import CLOSE_CONNECTION, Unanswered, handles
 from walrusmq.protocol.errors import ErrorCode, GroupIdNotFound, InvalidGroupId, KafkaError
 from walrusmq.protocol.messages.txn_offset_commit import (
     TxnOffsetCommitRequest,
@@ -34,7 +34,7 @@ OLDER_CODES = {
 
 
 @handles(TxnOffsetCommitRequest, needs=(on_transactional_id(WRITE), on_group(READ), each_topic(READ)))
-async def txn_offset_commit(request: TxnOffsetCommitRequest, context: Context) -> TxnOffsetCommitResponse | object:
+async def txn_offset_commit(request: TxnOffsetCommitRequest, context: Context) -> TxnOffsetCommitResponse | Unanswered:
     """Handle each partition independently. If the producer or the member is refused, all of them fail."""
     topics, accepted = await check_offsets(request, context, by_id=context.api_version >= FIRST_VERSION_WITH_IDS)
     try:

@@ -117,7 +117,7 @@ class CatchingUp:
         progress_s, fewest, repaired_bytes = clock.monotonic(), float("inf"), 0
         while True:
             began_s = clock.monotonic()
-            self.waits_for, count = await self._look()
+            self.waits_for, count = await self._find_missing()
             if not self.waits_for:
                 return
             now_s = clock.monotonic()
@@ -136,7 +136,7 @@ class CatchingUp:
                 )  # fmt: skip
             await asyncio.sleep(max(LOOK_AGAIN_S, PAUSE_FACTOR * (now_s - began_s)))
 
-    async def _look(self) -> tuple[list[str], float]:
+    async def _find_missing(self) -> tuple[list[str], float]:
         """What the node waits for, and how many segments that is."""
         node, me = self._node, self._node.me.node_id
         if not node.image.is_live(me):

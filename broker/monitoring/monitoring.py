@@ -198,8 +198,8 @@ class Monitoring:
         if self._totals is None:
             self._totals = ScrapeTotals(self._services, self._coordinator, self._transactions)
             self._tracer.start_sampling()
-        await self._shares.take()
-        await self._services.slicer.run(self._totals.take())
+        await self._shares.refresh()
+        await self._services.slicer.run(self._totals.refresh())
 
     async def _overview_page(self, request: HttpRequest) -> HttpResponse:
         if self._overview is None:

@@ -169,7 +169,7 @@ class ScrapeTotals:
         provide(catalogue.TOPIC_ENTRIES_APPENDED, lambda: {(name,): each.entries for name, each in topics.items()})
         provide(catalogue.TOPIC_BYTES_APPENDED, lambda: {(name,): each.size_bytes for name, each in topics.items()})
 
-    def take(self) -> Steps[None]:
+    def refresh(self) -> Steps[None]:
         """Bring the numbers up to date."""
         self._syncs.flush()
         yield from self._count_segments()

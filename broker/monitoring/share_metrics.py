@@ -43,7 +43,7 @@ class ShareMetrics:
         provide(catalogue.SHARE_DEAD_LETTERS, partial(self._count, "dead_letters"))
         provide(catalogue.SHARE_FAILURES, partial(self._count, "failures"))
 
-    async def take(self) -> None:
+    async def refresh(self) -> None:
         """Bring the numbers up to date. Partitions whose leaders don't answer are left out."""
         from walrusmq.broker.metadata.offset_gaps import gaps_of  # it loads parts of the client
 

@@ -93,7 +93,7 @@ class ClusterActivity:
         changed: dict[bytes, list[int]] = {}
         for response in responses.values():
             if isinstance(response, DescribeActivityResponse):
-                self._take(response, changed)
+                self._merge(response, changed)
         return changed
 
     def end_of(self, topic: TopicImage, index: int) -> OpenEnd:
@@ -132,7 +132,7 @@ class ClusterActivity:
     def _latest_report(self, node_id: int, answer: DescribeActivityResponse | str) -> DescribeActivityResponse | None:
         return self.nodes.get(node_id) if isinstance(answer, str) else answer
 
-    def _take(self, answer: DescribeActivityResponse, changed: dict[bytes, list[int]]) -> None:
+    def _merge(self, answer: DescribeActivityResponse, changed: dict[bytes, list[int]]) -> None:
         reported, topics, ends = answer.partitions, self._image.topics, self._ends
         columns = zip(reported.segment_ids, reported.high_watermarks, reported.open_bytes, strict=True)
         for topic_id, index, end in zip(reported.topic_ids, reported.indexes, columns, strict=True):

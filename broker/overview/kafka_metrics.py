@@ -89,7 +89,7 @@ class KafkaMetrics:
     def _add(self, metric: Metric, labels: str, value: object) -> None:
         self._samples[metric].append(f"{metric.name}{{{labels}}} {value}\n" if labels else f"{metric.name} {value}\n")
 
-    def _take_room(self, kind: str, requested: int) -> int:
+    def _reserve_series(self, kind: str, requested: int) -> int:
         """Reserve series for these partitions, and return how many fit."""
         given = min(requested, self._room[kind])
         self._room[kind] -= given
@@ -112,7 +112,7 @@ class KafkaMetrics:
             self._add(
                 kafka_names.TOPIC_CONFIG_INFO, f'config="{POLICY}",topic="{name}",value="{escaped(configs[POLICY])}"', 1
             )
-        for index in range(self._take_room("partitions", len(topic.partitions))):
+        for index in range(self._reserve_series("partitions", len(topic.partitions))):
             partition = topic.partitions[index]
             opened, labels = partition.open, f'partition="{index}",topic="{name}"'
             copies = self._copies.of_open(partition, log_config)
@@ -170,7 +170,7 @@ class KafkaMetrics:
             if topic is None or not self._sees(topic.name):  # it may just have been deleted
                 continue
             name, lag_sum = escaped(topic.name), 0
-            room = self._take_room("group_partitions", len(committed.indexes))
+            room = self._reserve_series("group_partitions", len(committed.indexes))
             for place, (index, offset) in enumerate(zip(committed.indexes, committed.offsets, strict=True)):
                 if index >= len(topic.partitions):
                     continue

@@ -103,7 +103,7 @@ class Decoder:
 
     async def _look_up(self, named: int | UUID, *, is_key: bool) -> None:
         if self._lookups[is_key] >= MAX_LOOKUPS or self._lookups_s <= 0:
-            self._note("there are too many schemas for one page")
+            self._report_problem("there are too many schemas for one page")
             return
         self._lookups[is_key] += 1
         self._schemas[named], began_s = None, time.monotonic()
@@ -113,11 +113,11 @@ class Decoder:
         except RegistryError as error:
             self._misses[is_key] += 1
             if isinstance(error, RegistryUnavailable) or error.status != NOT_FOUND:
-                self._note(str(error))
+                self._report_problem(str(error))
         except (InvalidSchema, MissingExtra) as error:
-            self._note(f"schema {named} can't be used: {error}")
+            self._report_problem(f"schema {named} can't be used: {error}")
         except TimeoutError:
-            self._note(f"it took too long to get schema {named}")
+            self._report_problem(f"it took too long to get schema {named}")
         self._lookups_s -= time.monotonic() - began_s
 
     def decode(self, record: Record, *, is_key: bool) -> Decoded | None:
@@ -126,10 +126,10 @@ class Decoder:
         if framed is None or (found := self._schemas.get(framed.schema)) is None:
             return None
         if len(framed.payload) > MAX_DECODED_BYTES:
-            self._note(f"they are larger than {MAX_DECODED_BYTES >> 20} MiB")
+            self._report_problem(f"they are larger than {MAX_DECODED_BYTES >> 20} MiB")
             return None
         if self._decoding_s <= 0:
-            self._note("they take too long")
+            self._report_problem("they take too long")
             return None
         (schema_type, schema), began_s = found, time.monotonic()
         try:
@@ -150,7 +150,7 @@ class Decoder:
                 break
         return bytes(text)
 
-    def _note(self, why: str) -> None:
+    def _report_problem(self, why: str) -> None:
         self.problem = self.problem or f"Some records aren't decoded: {why.rstrip('.')}."
 
 

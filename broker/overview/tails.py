@@ -57,13 +57,13 @@ class Tail:
         while (before := self.scanned) < stable and not partition.is_gone:
             with contextlib.closing(_batches(partition, files, before, READ_BYTES)) as batches:
                 for header, is_hidden in batches:
-                    self._note(max(header.base_offset, self.scanned), header.last_offset + 1, is_hidden)
+                    self._mark_scanned(max(header.base_offset, self.scanned), header.last_offset + 1, is_hidden)
                     yield
             if self.scanned == before:
                 return False
         return True
 
-    def _note(self, first: int, end: int, is_hidden: bool) -> None:
+    def _mark_scanned(self, first: int, end: int, is_hidden: bool) -> None:
         if is_hidden and first < end:
             is_joined = self.hidden and self.hidden[-1][1] == first
             self.hidden.append((self.hidden.pop()[0] if is_joined else first, end))

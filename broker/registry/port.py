@@ -53,7 +53,7 @@ class RegistryPort:
             (address.host, address.port),
             {},
             credentials=credentials,
-            max_token_bytes=logins.rules.max_frame_bytes if logins is not None and logins.takes_tokens else 0,
+            max_token_bytes=logins.rules.max_frame_bytes if logins is not None and logins.accepts_tokens else 0,
             max_logging_in=connections,
             max_connections=connections,
             api=self._respond,

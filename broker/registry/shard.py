@@ -190,7 +190,7 @@ class RegistryShard:
         restored = {"floor": floor, "restore": max(self._last_restore(), self._known_restore)} if floor else {}
         return records.counter_record(context, {"id": self.highest_ids[context], **restored})
 
-    def _note_id(self, context: str, schema_id: Any) -> None:
+    def _raise_highest_id(self, context: str, schema_id: Any) -> None:
         if not is_number(schema_id, 0):
             raise ValueError(f"{schema_id!r} is no id")
         self.highest_ids[context] = max(self.highest_ids.get(context, 0), schema_id)
@@ -201,7 +201,7 @@ class RegistryShard:
         if value is None:
             self._remove([old] if old else [])
             return
-        self._note_id(context, value["id"])
+        self._raise_highest_id(context, value["id"])
         content = Content.of(value)
         (subject + content.text).encode()  # half a surrogate pair could be neither compared nor deleted
         guid = str(value.get("guid") or content.guid())
@@ -244,7 +244,7 @@ class RegistryShard:
         elif kind == CLEAR_SUBJECT:
             self._remove([each for each in self.in_scope(subject) if each.is_deleted])
         else:
-            self._note_id(split(subject)[0], value["id"])
+            self._raise_highest_id(split(subject)[0], value["id"])
             self._floor = max(self._floor, int(value.get("floor", 0)))
             self._known_restore = max(self._known_restore, int(value.get("restore", 0)))
 

@@ -40,7 +40,7 @@ class PageGuard:
         """The page, or the reason why not."""
         if not self._lifecycle.is_serving:  # its image may be an old snapshot, or may no longer get changes
             return HttpResponse(503, b"The node is starting or stopping.\n", headers={"Retry-After": "1"})
-        if self._needs_certificate and not self._takes_certificate(request):
+        if self._needs_certificate and not self._accepts_certificate(request):
             if request.path != "/metrics" or not self._is_opened_on_purpose:
                 return HttpResponse(403, NEEDS_CERTIFICATE)
             request.sees_names = False
@@ -48,11 +48,13 @@ class PageGuard:
         if logins is None:
             return await page(request)
         may_send_password = self._has_tls or is_loopback(request.peer) or PLAIN in logins.rules.mechanisms
-        if not may_send_password and not logins.takes_tokens:
+        if not may_send_password and not logins.accepts_tokens:
             return HttpResponse(403, NEEDS_TLS)
-        return await after_login(logins, page, request, takes_passwords=may_send_password and logins.takes_passwords)
+        return await after_login(
+            logins, page, request, accepts_passwords=may_send_password and logins.accepts_passwords
+        )
 
-    def _takes_certificate(self, request: HttpRequest) -> bool:
+    def _accepts_certificate(self, request: HttpRequest) -> bool:
         if request.certificate is None:
             return False
         try:

@@ -15,15 +15,15 @@ BASIC = 'Basic realm="WalrusMQ", charset="UTF-8"'
 BEARER = 'Bearer realm="WalrusMQ"'
 
 
-async def after_login(logins: Logins, page: Page, request: HttpRequest, *, takes_passwords: bool) -> HttpResponse:
+async def after_login(logins: Logins, page: Page, request: HttpRequest, *, accepts_passwords: bool) -> HttpResponse:
     """The page, for the principal that the request logs in as."""
     request.is_logging_in = True
     try:
-        if not takes_passwords and request.headers.get("authorization", "").lower().startswith("basic"):
+        if not accepts_passwords and request.headers.get("authorization", "").lower().startswith("basic"):
             raise SaslAuthenticationFailed("This page needs a token.")
         request.principal = await _principal(logins, request)
     except SaslAuthenticationFailed as error:
-        schemes = [BASIC] * takes_passwords + [BEARER] * logins.takes_tokens
+        schemes = [BASIC] * accepts_passwords + [BEARER] * logins.accepts_tokens
         return HttpResponse(401, f"{error}\n".encode(), headers={"WWW-Authenticate": ", ".join(schemes)})
     except TooManyLogins:
         return HttpResponse(503, b"Too many logins are waiting. Try again later.\n", headers={"Retry-After": "1"})
@@ -37,9 +37,9 @@ async def after_login(logins: Logins, page: Page, request: HttpRequest, *, takes
 
 async def _principal(logins: Logins, request: HttpRequest) -> str:
     scheme, _, text = request.headers.get("authorization", "").partition(" ")
-    if scheme.lower() == "bearer" and logins.takes_tokens:
+    if scheme.lower() == "bearer" and logins.accepts_tokens:
         return await logins.check_token(text.strip(), request.peer)
-    if scheme.lower() != "basic" or not logins.takes_passwords:
+    if scheme.lower() != "basic" or not logins.accepts_passwords:
         raise SaslAuthenticationFailed("This page needs a login, the same as for Kafka clients.")
     try:
         name, colon, password = base64.b64decode(text.strip(), validate=True).decode().partition(":")

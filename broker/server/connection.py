@@ -159,7 +159,7 @@ class Connection(ClientSocket):
         self.principal, self.context, self.repeated = principal, None, None
         self.min_frame_bytes, self.max_frame_bytes = MIN_FRAME_BYTES, self._listener.max_frame_bytes
         if self.login is not None:
-            self.login.note_admitted()
+            self.login.mark_logged_in()
 
     def connection_lost(self, error: Exception | None) -> None:
         self.is_closing = self._is_ending = True
@@ -199,7 +199,7 @@ class Connection(ClientSocket):
             (size,) = _unpack_size(view)
             is_one_frame = size == count - PREFIX_BYTES and self.min_frame_bytes <= size <= self.max_frame_bytes
             if not is_one_frame or outgoing.slots or outgoing.parts or outgoing.is_paused or outgoing.is_turn_due:
-                self._take(view, count)
+                self._handle_frames(view, count)
                 return
             self.dispatcher.handle(self, view, PREFIX_BYTES, count)  # the usual case: nothing before or after it
             if outgoing.parts:
@@ -219,7 +219,7 @@ class Connection(ClientSocket):
         self.outgoing.pump()
         self.resume()
 
-    def _take(self, view: memoryview, end: int, *, has_turn: bool = False) -> None:
+    def _handle_frames(self, view: memoryview, end: int, *, has_turn: bool = False) -> None:
         """Handle each whole frame in ``view[:end]``, and keep the rest.
 
         If other connections wait for their turn, one that has sent several requests at once waits behind them.
@@ -318,7 +318,7 @@ class Connection(ClientSocket):
             self.repeated = None  # a large batch is served in several turns
         have, self._frame = self._frame_have, None
         self._frame_have = self._frame_need = 0
-        self._take(view, have)
+        self._handle_frames(view, have)
         view.release()
         self.memory.end_frame(frame)
 
@@ -334,7 +334,7 @@ class Connection(ClientSocket):
     def _enlarge_frame(self, size_bytes: int) -> None:
         old = self._frame
         assert old is not None
-        self._frame = self.memory.pool.take(size_bytes)
+        self._frame = self.memory.pool.borrow(size_bytes)
         memoryview(self._frame)[: self._frame_have] = memoryview(old)[: self._frame_have]
         self.memory.pool.give_back(old)
         self._pause_if_memory_is_short()
@@ -406,7 +406,7 @@ class Connection(ClientSocket):
         if len(view) >= PREFIX_BYTES + 2 and not self._may_handle(view, PREFIX_BYTES):
             return
         self._forget_backlog()
-        self._take(view, len(view), has_turn=True)
+        self._handle_frames(view, len(view), has_turn=True)
         if self._backlog is None:
             self._resume_reading()
 

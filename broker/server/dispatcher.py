@@ -27,7 +27,7 @@ from walrusmq.broker.server.handling import (
     count_errors,
     errors_counted,
 )
-from walrusmq.broker.server.request_memory import LARGEST_POOLED_BYTES, HeldElements, ShareUsedUp
+from walrusmq.broker.server.request_memory import LARGEST_POOLED_BYTES, HeldElements, TooManyHeldElements
 from walrusmq.broker.server.response_writer import Slot
 from walrusmq.metrics.counters import Metrics
 from walrusmq.protocol.codec import codec
@@ -276,7 +276,7 @@ class Dispatcher:
                 except MalformedMessage as error:
                     connection.refuse(_malformed(route, error), slot)
                     return NO_RESPONSE
-                except ShareUsedUp as error:
+                except TooManyHeldElements as error:
                     connection.refuse(str(error), slot)
                     return NO_RESPONSE
                 outcome = route.long_function(request, context)

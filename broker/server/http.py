@@ -120,7 +120,7 @@ Guard = Callable[[HttpRequest], HttpResponse | None]
 """Sees each request before any page does, and returns a response to refuse it."""
 
 
-def take_request(received: bytearray, max_bytes: int = MAX_HEAD_BYTES) -> HttpRequest | None:
+def pop_request(received: bytearray, max_bytes: int = MAX_HEAD_BYTES) -> HttpRequest | None:
     """Remove the first request from ``received``. None if it is incomplete. Raises ``BadHttpRequest``."""
     empty_lines = _EMPTY_LINES.match(received, 0, max_bytes)  # RFC 9112, 2.2: they are ignored
     start = empty_lines.end() if empty_lines else 0
@@ -281,7 +281,7 @@ class HttpConnection:
 
     async def _next_request(self) -> HttpRequest:
         async with asyncio.timeout(IDLE_TIMEOUT_S if self.answers else HEAD_TIMEOUT_S):
-            while (request := take_request(self._received, self._server.max_head_bytes)) is None:
+            while (request := pop_request(self._received, self._server.max_head_bytes)) is None:
                 await self._receive()
         request.peer = self.peer.rpartition(":")[0]
         if (session := self._writer.get_extra_info("ssl_object")) is not None:
@@ -300,7 +300,7 @@ class HttpConnection:
                 if request.headers.get("expect", "").lower() == "100-continue" and request.minor_version != "0":
                     await self._send(b"HTTP/1.1 100 Continue\r\n\r\n")
                 is_chunked = "transfer-encoding" in request.headers
-                body = await (self._take_chunks(max_bytes) if is_chunked else self._take(length))
+                body = await (self._read_chunks(max_bytes) if is_chunked else self._read_exactly(length))
         except TimeoutError:
             raise BadHttpRequest(408, f"the body must arrive within {BODY_TIMEOUT_S:g} s") from None
         except (OSError, EOFError):
@@ -310,12 +310,12 @@ class HttpConnection:
         request.keeps_alive = _wants_reuse(request.minor_version, request.headers)
         return body
 
-    async def _take_chunks(self, max_bytes: int) -> bytes:
+    async def _read_chunks(self, max_bytes: int) -> bytes:
         """A chunked body (RFC 9112, 7.1), without its extensions and trailers."""
         body, is_in_trailers = bytearray(), False
         for _ in range(MAX_BODY_LINES):
             await asyncio.sleep(0)  # tiny chunks mustn't hold the event loop
-            line = await self._take_line()
+            line = await self._read_line()
             if is_in_trailers and not line:
                 return bytes(body)
             parts = (_HEADER_LINE if is_in_trailers else _CHUNK_LINE).fullmatch(line)
@@ -325,22 +325,22 @@ class HttpConnection:
                 is_in_trailers = True
                 continue
             _check_body_size(len(body) + size, max_bytes)
-            body += await self._take(size)
-            if await self._take(2) != b"\r\n":
+            body += await self._read_exactly(size)
+            if await self._read_exactly(2) != b"\r\n":
                 raise BadHttpRequest(400, "a chunk must end with CR LF")
         raise BadHttpRequest(413, f"a body is limited to {MAX_BODY_LINES} chunks and trailers")
 
-    async def _take_line(self) -> bytes:
+    async def _read_line(self) -> bytes:
         while (end := self._received.find(b"\n", 0, MAX_BODY_LINE_BYTES)) < 0:
             if len(self._received) >= MAX_BODY_LINE_BYTES:
                 raise BadHttpRequest(400, f"a chunked body's lines are limited to {MAX_BODY_LINE_BYTES} bytes")
             await self._receive()
-        line = await self._take(end + 1)
+        line = await self._read_exactly(end + 1)
         if not line.endswith(b"\r\n"):
             raise BadHttpRequest(400, "lines must end with CR LF")
         return line[:-2]
 
-    async def _take(self, count: int) -> bytes:
+    async def _read_exactly(self, count: int) -> bytes:
         while len(self._received) < count:
             await self._receive()
         taken = bytes(self._received[:count])

@@ -42,7 +42,7 @@ HANG_UP_AFTER_S = 2.0
 #: A request that comes this long after the one before is answered at once, and not together with others.
 ALONE_FOR_S = 50e-6
 #: How often connections are searched for idle ones that could make room for new ones.
-LOOK_FOR_IDLE_S = 0.1
+IDLE_SEARCH_S = 0.1
 #: Log lines per second about connections beyond a limit, and about connections closed for another reason.
 REFUSAL_LINES_PER_S = 1
 CLOSING_LINES_PER_S = 20
@@ -91,7 +91,7 @@ class Listener:
         self._silent: dict[Connection, None] = {}
         #: Connections that were idle at the last search, longest first, with the time of their last request.
         self._idle: deque[tuple[Connection, float]] = deque()
-        self._looked_for_idle_at = float("-inf")
+        self._searched_idle_at = float("-inf")
         self._refusal_lines = LogBudget(REFUSAL_LINES_PER_S)
         self.closing_lines = LogBudget(CLOSING_LINES_PER_S)
 
@@ -276,8 +276,8 @@ class Listener:
             if connection.context is None:
                 return connection
         now_s = self.clock.monotonic()
-        if not self._idle and now_s - self._looked_for_idle_at >= LOOK_FOR_IDLE_S:
-            self._looked_for_idle_at = now_s
+        if not self._idle and now_s - self._searched_idle_at >= IDLE_SEARCH_S:
+            self._searched_idle_at = now_s
             idle = [(each, each.last_request_at) for each in self.connections if each.is_idle and each is not newcomer]
             self._idle.extend(sorted(idle, key=lambda each: each[1]))
         while self._idle:

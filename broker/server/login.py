@@ -137,7 +137,7 @@ class Login:
         else:
             name = API_BY_KEY[api_key].name if api_key in API_BY_KEY else "a request"
             why = f"it sent {name} before a login: give it security.protocol={self._connection.port.protocol}"
-        self._logins.note_failure(self._mechanism, self.host, why)
+        self._logins.report_failure(self._mechanism, self.host, why)
         self._connection.close_in_turn(None)
         return False
 
@@ -147,12 +147,12 @@ class Login:
         ``is_bare``: SASL's messages follow without Kafka's headers, as after version 0 of SaslHandshake.
         """
         if self.is_under_way or (self.has_logged_in and is_bare):
-            self._logins.note_failure(self._mechanism, self.host, "it sent SaslHandshake out of turn")
+            self._logins.report_failure(self._mechanism, self.host, "it sent SaslHandshake out of turn")
             raise IllegalSaslState("SaslHandshake isn't expected now")
         offered = (self._mechanism,) if self.has_logged_in else self.mechanisms
         if mechanism not in offered or mechanism not in self.mechanisms:
             why = f"it asked for a mechanism other than {', '.join(offered)}"
-            self._logins.note_failure(NO_MECHANISM, self.host, why)
+            self._logins.report_failure(NO_MECHANISM, self.host, why)
             raise UnsupportedSaslMechanism(why)
         self._mechanism, self.is_under_way = mechanism, True
         if mechanism == OAUTHBEARER and not self.has_logged_in:
@@ -196,13 +196,13 @@ class Login:
         self.grant, self._scram, self.is_under_way = grant, None, False
         self._connection.admit(grant.principal)
         self._logins.watch(self, grant.name)
-        self._logins.note_success(self._mechanism)
+        self._logins.count_success(self._mechanism)
         limits_ms = [self._logins.rules.session_ms, math.ceil((grant.left_s or 0) * 1000)]
         lifetime_ms = min((min(each, MAX_SESSION_MS) for each in limits_ms if each > 0), default=0)
         self._set_timer(lifetime_ms)
         return lifetime_ms
 
-    def note_admitted(self) -> None:
+    def mark_logged_in(self) -> None:
         """Lift the limits: the connection has a principal."""
         self.has_logged_in = self.is_valid = True
         self._requests_left = MAX_REQUESTS_BEFORE_LOGIN

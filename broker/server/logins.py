@@ -48,7 +48,7 @@ FAILURES_PER_S = 10
 #: How long they are held back, as a multiple of connection.failed.authentication.delay.ms.
 HELD_BACK_DELAYS = 10
 #: But at most this share of login.timeout.ms, so that a right password still gets in. SCRAM is held back twice.
-HELD_BACK_SHARE = 0.25
+HELD_BACK_FRACTION = 0.25
 #: The limit on the addresses whose failures are remembered, and on the passwords that needn't be hashed again.
 MAX_REMEMBERED = 10_000
 LINES_PER_S = 2
@@ -134,12 +134,12 @@ class Logins:
         self._thread.stop()
 
     @property
-    def takes_passwords(self) -> bool:
+    def accepts_passwords(self) -> bool:
         """Whether any mechanism with a password is enabled."""
         return any(name != OAUTHBEARER for name in self.rules.mechanisms)
 
     @property
-    def takes_tokens(self) -> bool:
+    def accepts_tokens(self) -> bool:
         """Whether OAUTHBEARER is enabled."""
         return OAUTHBEARER in self.rules.mechanisms
 
@@ -162,26 +162,26 @@ class Logins:
         """
         delay_s = self.rules.failure_delay_ms / 1000
         if (self._forgiven_at.get(host, 0.0) - perf_counter()) * FAILURES_PER_S > FAILURES_AT_ONCE:
-            await asyncio.sleep(min(delay_s * HELD_BACK_DELAYS, self.rules.timeout_ms / 1000 * HELD_BACK_SHARE))
+            await asyncio.sleep(min(delay_s * HELD_BACK_DELAYS, self.rules.timeout_ms / 1000 * HELD_BACK_FRACTION))
         answer_at = perf_counter() + delay_s
         try:
             yield
         except Refused as refusal:
-            self._note_guess(host)
-            self.note_failure(mechanism, host, refusal.logged)
+            self._count_guess(host)
+            self.report_failure(mechanism, host, refusal.logged)
             await asyncio.sleep(answer_at - perf_counter())
             raise SaslAuthenticationFailed(f"Authentication failed: {refusal}") from None
 
-    def _note_guess(self, host: str) -> None:
+    def _count_guess(self, host: str) -> None:
         now_s = perf_counter()
         forgiven_at = max(now_s, self._forgiven_at.get(host, 0.0)) + 1 / FAILURES_PER_S
         _remember(self._forgiven_at, host, min(forgiven_at, now_s + 2 * FAILURES_AT_ONCE / FAILURES_PER_S))
 
-    def note_success(self, mechanism: str) -> None:
+    def count_success(self, mechanism: str) -> None:
         """Count a connection's login."""
         self.metrics.logins[mechanism,] += 1
 
-    def note_failure(self, mechanism: str, host: str, why: str) -> None:
+    def report_failure(self, mechanism: str, host: str, why: str) -> None:
         """Count and log a failed login. ``mechanism`` is one of a fixed set of words."""
         self.metrics.failed_logins[mechanism,] += 1
         self.log(f"a login from {host} failed ({mechanism}): {why}")
@@ -194,7 +194,7 @@ class Logins:
 
     async def password_grant(self, name: str, password: str, host: str) -> Grant:
         """Check a password against the user's `newest_credential`. Raises Refused or TooManyLogins."""
-        if not self.takes_passwords:
+        if not self.accepts_passwords:
             raise Refused("passwords aren't accepted here")
         mark = hmac.digest(self._recognizing_key, password.encode(errors="surrogateescape"), "sha256")
         credentials = [self.credential_or_decoy(name, mechanism) for mechanism in ScramMechanism]
@@ -243,7 +243,7 @@ class Logins:
     async def token_grant(self, token: str, host: str) -> Grant:
         """Check a bearer token. Raises Refused or TooManyLogins."""
         keys, rules = self._keys, self.rules.tokens
-        if keys is None or rules is None or not self.takes_tokens:
+        if keys is None or rules is None or not self.accepts_tokens:
             raise Refused("tokens aren't accepted here")
         from walrusmq.broker.server.tokens import UnknownSigner, verify
 
@@ -322,7 +322,7 @@ class Logins:
         if not sessions:
             self._sessions.pop(name, None)
 
-    def note_change(self, name: str, kinds: set[int]) -> None:
+    def credentials_changed(self, name: str, kinds: set[int]) -> None:
         """These kinds of the user's credentials have been set or deleted. Warn soon if the other one stays."""
         if earlier := self._half_changed.pop(name, None):
             earlier[1].cancel()
@@ -335,7 +335,7 @@ class Logins:
         changed, _ = self._half_changed.pop(name)
         for each in self._users().credentials(name):
             is_usable = each.mechanism.sasl_name in self.rules.mechanisms or each == self.newest_credential(name)
-            if each.mechanism != changed and is_usable and self.takes_passwords:
+            if each.mechanism != changed and is_usable and self.accepts_passwords:
                 logger.warning(
                     "the user %r can still log in with the earlier password of its %s credential, since only the other "
                     "one was changed or deleted. `walrusmq users password` and `walrusmq users delete` cover both",

@@ -21,7 +21,7 @@ ACCEPT_BACKLOG = 1024
 #: How many connections are accepted in one turn of the event loop. Each takes a file, even one beyond the limit.
 ACCEPTS_PER_TURN = 32
 #: Under a low limit on open files, handshakes may take this share of what connections may.
-HANDSHAKES_SHARE = 8
+FILES_PER_HANDSHAKE = 8
 
 
 class Port:
@@ -76,7 +76,7 @@ class Port:
             from walrusmq.runtime.tls.handshakes import MAX_HANDSHAKES, Plaintext, TlsAcceptor
 
             plaintext = Plaintext(f"it doesn't speak TLS, but {self.name} does: use security.protocol={self.protocol}")
-            most = MAX_HANDSHAKES if max_files is None else max(ACCEPTS_PER_TURN, max_files // HANDSHAKES_SHARE)
+            most = MAX_HANDSHAKES if max_files is None else max(ACCEPTS_PER_TURN, max_files // FILES_PER_HANDSHAKE)
             self._tls = TlsAcceptor(
                 self._credentials, new_connection, refused, plaintext,
                 schedule=schedule, max_handshakes=min(most, MAX_HANDSHAKES),

@@ -79,7 +79,7 @@ class BufferPool:
         self.pooled_bytes = 0
         self.lent_bytes = 0
 
-    def take(self, min_bytes: int) -> Buffer:
+    def borrow(self, min_bytes: int) -> Buffer:
         """Lend a buffer of at least this size. Its content is undefined."""
         if min_bytes > LARGEST_POOLED_BYTES:
             self.lent_bytes += min_bytes
@@ -105,20 +105,20 @@ class BufferPool:
         self.pooled_bytes -= sum(len(free.pop()) for free in self._free.values() if free)
 
 
-class ShareUsedUp(Exception):
+class TooManyHeldElements(Exception):
     """A client address has too many long requests in progress."""
 
 
 class HeldElements:
     """The decoded elements of one long request. Each may be one byte on the wire, and hundreds in memory."""
 
-    def __init__(self, shares: FairBudget, host: str) -> None:
-        self._shares = shares
+    def __init__(self, budget: FairBudget, host: str) -> None:
+        self._budget = budget
         self._host = host
         self.count = 0
 
     def counting(self, decoding: Steps[T]) -> Steps[T]:
-        """Run a decoder that yields after each element. Raises ShareUsedUp."""
+        """Run a decoder that yields after each element. Raises TooManyHeldElements."""
         while True:
             try:
                 for _ in range(ELEMENTS_PER_LOT):
@@ -126,15 +126,17 @@ class HeldElements:
             except StopIteration as end:
                 result: T = end.value
                 return result
-            if not self._shares.has_room(self._host, ELEMENTS_PER_LOT):
-                held = self._shares.held_by(self._host)
-                raise ShareUsedUp(f"unanswered requests from its address already list {held} items: send fewer at once")
-            self._shares.reserve(self._host, ELEMENTS_PER_LOT)
+            if not self._budget.has_room(self._host, ELEMENTS_PER_LOT):
+                held = self._budget.held_by(self._host)
+                raise TooManyHeldElements(
+                    f"unanswered requests from its address already list {held} items: send fewer at once"
+                )
+            self._budget.reserve(self._host, ELEMENTS_PER_LOT)
             self.count += ELEMENTS_PER_LOT
 
     def release(self) -> None:
         """Stop counting them, because the request is done."""
-        self._shares.give_back(self._host, self.count)
+        self._budget.give_back(self._host, self.count)
 
 
 class Waiting(Protocol):
@@ -177,7 +179,7 @@ class RequestMemory:
         A large frame keeps the receive buffer, and another one takes its place. That saves copying most of a batch.
         """
         have_bytes = end - start
-        buffer = self.pool.take(min(need_bytes, max(0 if self.is_short else FIRST_BUFFER_BYTES, 2 * have_bytes)))
+        buffer = self.pool.borrow(min(need_bytes, max(0 if self.is_short else FIRST_BUFFER_BYTES, 2 * have_bytes)))
         if start == 0 and received is self.receive_view and len(buffer) == RECEIVE_BUFFER_BYTES:
             buffer, self._receive_buffer = self._receive_buffer, buffer
             self.changed()

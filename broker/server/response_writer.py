@@ -64,11 +64,11 @@ class Client(Protocol):
 class Observer(Protocol):
     """Follows the responses of a connection while its requests are traced."""
 
-    def note_ready(self) -> None: ...
+    def mark_ready(self) -> None: ...
 
-    def note_sent(self) -> None: ...
+    def mark_sent(self) -> None: ...
 
-    def note_closed(self) -> None: ...
+    def mark_closed(self) -> None: ...
 
 
 class Slot:
@@ -148,7 +148,7 @@ class ResponseWriter:
     def clear(self) -> None:
         """Drop all answers: the connection is closed."""
         if self.traces is not None:
-            self.traces.note_closed()
+            self.traces.mark_closed()
         self.stop()
         for slot in self.slots:
             release(slot.parts)
@@ -204,7 +204,7 @@ class ResponseWriter:
         if not slots or slots[0] is not slot or self._client.is_closing:
             return
         if self.traces is not None:
-            self.traces.note_ready()
+            self.traces.mark_ready()
         while slots and slots[0].is_ready:
             slot = slots.popleft()
             if slot.closes:
@@ -217,7 +217,7 @@ class ResponseWriter:
             self.is_exclusive = self.is_produce_only = False
         self._client.answered()
         if self.traces is not None:
-            self.traces.note_sent()
+            self.traces.mark_sent()
 
     def flush(self) -> None:
         """Send what is ready, as far as the socket takes it."""
@@ -228,7 +228,7 @@ class ResponseWriter:
             else:
                 self.pump()
         if self.traces is not None:
-            self.traces.note_sent()
+            self.traces.mark_sent()
 
     def pump(self) -> None:
         """Send what may go out now: small pieces together in one call, large file regions without a copy."""
@@ -244,7 +244,7 @@ class ResponseWriter:
                 self.resume_later()
                 break
         if self.traces is not None:
-            self.traces.note_sent()
+            self.traces.mark_sent()
 
     def _send_small_pieces(self) -> int:
         """Send the pieces before the next large region, up to the join limit. Returns how much that is."""

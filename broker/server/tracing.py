@@ -151,9 +151,9 @@ class Traces:
             self._sending.append(trace)
         else:  # acks=0
             self._tracer.record(trace, self._connection)
-            self.note_sent()
+            self.mark_sent()
 
-    def note_ready(self) -> None:
+    def mark_ready(self) -> None:
         """End the wait of each request whose answer is ready, along with all answers before it."""
         for slot in self._connection.outgoing.slots:
             if not (slot.is_ready and self._waiting):
@@ -161,12 +161,12 @@ class Traces:
             if slot is self._waiting[0].slot:
                 self._end_wait()
 
-    def note_sent(self) -> None:
+    def mark_sent(self) -> None:
         """Finish the traces whose answers the kernel has taken."""
         if not self._connection.outgoing.is_sending:
             self._finish()
 
-    def note_closed(self) -> None:
+    def mark_closed(self) -> None:
         """Finish all traces. Requests whose client gave up count too, because they are the slowest."""
         while self._waiting:
             self._end_wait()

@@ -96,10 +96,10 @@ def protection_of(settings: Settings) -> Protection:
 
 def refuse_ignored_checks(settings: Settings, protection: Protection) -> None:
     """Raise SettingError for Java code that would decide who gets in, or under which name."""
-    takes_tokens = protection.has_logins and TOKEN_MECHANISM in mechanisms_in(settings.value(MECHANISMS))
+    accepts_tokens = protection.has_logins and TOKEN_MECHANISM in mechanisms_in(settings.value(MECHANISMS))
     has_tls = any(protocol.endswith("SSL") for _, protocol in listening.client_ports(settings))
     for matters, table in (
-        (takes_tokens, _CHECKS_TOKENS),
+        (accepts_tokens, _CHECKS_TOKENS),
         (has_tls, _CHECKS_CERTIFICATES),
         (has_tls or protection.is_on, _NAMES_USERS),
     ):

@@ -47,13 +47,13 @@ class _Unpacked:
         while starts[-1] < len(self._records) and (not deltas or deltas[-1] < last_delta):
             if not looks_left:
                 return None
-            self._look_at_next()
+            self._parse_next()
             looks_left -= 1
         first, end = bisect_left(deltas, first_offset - header.base_offset), bisect_right(deltas, last_delta)
         records = self._records[starts[first] : starts[end]]
         return bytes(pack(header._replace(record_count=end - first), records, Codec.NONE)) if records else None
 
-    def _look_at_next(self) -> None:
+    def _parse_next(self) -> None:
         """Unlike `walk`, this skips a record's headers, of which there may be very many."""
         records, deltas = self._records, self._deltas
         try:

@@ -37,7 +37,7 @@ class Waiting(Protocol):
 
 
 @dataclass(slots=True)
-class Member:
+class FetchingMember:
     """What a session has on this node."""
 
     queues: dict[PartitionKey, LedQueue] = field(default_factory=dict)
@@ -66,7 +66,7 @@ class Deliveries:
     """
 
     def __init__(self, node: NodeParts, led: LedPartitions, store: ShareStore) -> None:
-        self.sessions = Sessions(lambda: node.settings.group_share_max_share_sessions, Member)
+        self.sessions = Sessions(lambda: node.settings.group_share_max_share_sessions, FetchingMember)
         self.rules = GroupRules(node)
         self.counts = Counts()
         self._led = led
@@ -85,7 +85,7 @@ class Deliveries:
             queue.close(NotLeaderOrFollower("the node is stopping"))
         await self._parts.tasks.end()
 
-    def queue(self, session: MemberSession[Member], key: PartitionKey) -> LedQueue:
+    def queue(self, session: MemberSession[FetchingMember], key: PartitionKey) -> LedQueue:
         """The queue that a session fetches from. It may still be loading. Raises KafkaError."""
         queue = session.own.queues.get(key)
         if queue is not None and queue.error is None:
@@ -106,7 +106,7 @@ class Deliveries:
         session.own.queues[key] = queue
         return queue
 
-    def leave_spare(self, session: MemberSession[Member]) -> Steps[None]:
+    def leave_spare(self, session: MemberSession[FetchingMember]) -> Steps[None]:
         """Leave the queues that a session no longer fetches, and of which it holds nothing."""
         member = session.own
         member.may_have_spare = False
@@ -118,7 +118,7 @@ class Deliveries:
                     member.queues.pop(key).leave(session.member_id)
             yield
 
-    def close(self, session: MemberSession[Member]) -> None:
+    def close(self, session: MemberSession[FetchingMember]) -> None:
         """End a session, and release its records."""
         self.sessions.close(session)
         member = session.own

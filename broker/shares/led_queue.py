@@ -46,7 +46,7 @@ FENCED = (FencedLeaderEpoch, FencedStateEpoch, GroupIdNotFound)
 class Waiter(Protocol):
     """A fetch that waits for records."""
 
-    def take(self, queue: LedQueue) -> bool:
+    def acquire_from(self, queue: LedQueue) -> bool:
         """Try to acquire records. Returns True if it has stopped waiting."""
 
 
@@ -268,7 +268,7 @@ class LedQueue:
     def _offer(self) -> None:
         """Serve the first in line. If it finds records, the next one may too."""
         self.is_due = False
-        if self.waiters and next(iter(self.waiters)).take(self) and self.waiters:
+        if self.waiters and next(iter(self.waiters)).acquire_from(self) and self.waiters:
             self._wake()
 
     def _expire_at(self, at_ms: int) -> None:

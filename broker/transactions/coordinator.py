@@ -187,7 +187,7 @@ class TransactionCoordinator:
 
         def answer(outcome: Transaction | KafkaError) -> None:
             if isinstance(outcome, KafkaError):
-                self._note_refusal(outcome)
+                self._log_refusal(outcome)
                 error = InvalidProducerEpoch(str(outcome)) if isinstance(outcome, ProducerFenced) else outcome
                 reply([error] * len(partitions))
             else:
@@ -386,7 +386,7 @@ class TransactionCoordinator:
             await self._make_room(outcome)
             outcome = await self._submit(key, request).wait()
         if isinstance(outcome, KafkaError):
-            self._note_refusal(outcome)
+            self._log_refusal(outcome)
             raise outcome
         return outcome
 
@@ -409,7 +409,7 @@ class TransactionCoordinator:
                 return key
         return None
 
-    def _note_refusal(self, error: KafkaError) -> None:
+    def _log_refusal(self, error: KafkaError) -> None:
         """Log a limit's refusal, because no response has a field for its text."""
         if isinstance(error, PolicyViolation):
             self._warn("refusing a transactional producer", str(error))

@@ -232,7 +232,7 @@ class GroupWorld:
         group = self.group
         if group is None:
             return
-        for effect in group.take_effects():
+        for effect in group.pop_effects():
             if isinstance(effect, Store):
                 self._pending.append(Pending(group, effect, self.now_ms + self.store_ms))
                 self._see_generation(effect.generation)

@@ -116,7 +116,7 @@ class AssignedGroup(ABC):
         """Whether nobody is in the group or about to be."""
         return not self.has_members
 
-    def take_effects(self) -> list[Reply | Write | Work]:
+    def pop_effects(self) -> list[Reply | Write | Work]:
         """Return the effects since the last call, in order."""
         effects, self._turns.effects = self._turns.effects, []
         return effects

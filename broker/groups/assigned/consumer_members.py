@@ -177,13 +177,13 @@ class ConsumerRoster(Mapping[str, ConsumerMember]):
     def put(self, member: ConsumerMember) -> None:
         """Add a member, or replace the one with its id."""
         self.before.setdefault(member.member_id, self._members.get(member.member_id))
-        self._take_out(member.member_id)
+        self._discard(member.member_id)
         self.changed_bytes += self.restore(member)
 
     def remove(self, member_id: str) -> None:
         """Remove a member. Its partitions are free."""
         self.before.setdefault(member_id, self._members[member_id])
-        self.changed_bytes += self._take_out(member_id)
+        self.changed_bytes += self._discard(member_id)
 
     def restore(self, member: ConsumerMember) -> int:
         """Add a member that is already stored. Returns its size in bytes."""
@@ -202,7 +202,7 @@ class ConsumerRoster(Mapping[str, ConsumerMember]):
     def undo_changes(self) -> None:
         """Go back to what is stored."""
         for member_id in self.before:
-            self._take_out(member_id)
+            self._discard(member_id)
         for member in self.before.values():
             if member is not None:
                 self.restore(member)
@@ -217,7 +217,7 @@ class ConsumerRoster(Mapping[str, ConsumerMember]):
         self.classic_count = 0
         self.keep_changes()
 
-    def _take_out(self, member_id: str) -> int:
+    def _discard(self, member_id: str) -> int:
         member = self._members.pop(member_id, None)
         if member is None:
             return 0

@@ -1,6 +1,6 @@
 """The state machine of a classic-protocol group: its members and generations.
 
-It has no I/O: messages and the time go in, answers and state to store come out of ``take_effects``. The rules are those
+It has no I/O: messages and the time go in, answers and state to store come out of ``pop_effects``. The rules are those
 of Kafka's coordinator, with static members (KIP-345), member ids that are handed out first (KIP-394) and checks of
 protocol type and name (KIP-559).
 """
@@ -18,9 +18,9 @@ from walrusmq.broker.groups.classic.group_messages import (
 from walrusmq.broker.groups.members import (
     CONSUMER_PROTOCOL_TYPE,
     NEW_MEMBER_TIMEOUT_MS,
+    ClassicMember,
     GroupLimits,
     GroupState,
-    Member,
     bytes_of_group,
     check_names,
 )
@@ -49,7 +49,7 @@ class _Takeover:
     generation: int
     member_id: str
     leader_before: str | None
-    old: Member
+    old: ClassicMember
     can_skip_assignment: bool
 
 
@@ -243,13 +243,13 @@ class ClassicGroup(Generations):
             return False
         return self.members.have_any_of(protocol.name for protocol in request.protocols)
 
-    def _hand_out_id(self, member_id: str, joining: Member, to: object, now_ms: int) -> None:
+    def _hand_out_id(self, member_id: str, joining: ClassicMember, to: object, now_ms: int) -> None:
         deadline_ms = now_ms + joining.session_timeout_ms
         self._pending.add(member_id, deadline_ms, joining.client_host)
         self._arm(deadline_ms)
         self._answers.refuse_join(to, member_id, MemberIdRequired("join again with this member id"))
 
-    def _join_as_known(self, joining: Member, to: object, now_ms: int) -> None:
+    def _join_as_known(self, joining: ClassicMember, to: object, now_ms: int) -> None:
         member_id = joining.member_id
         if member_id in self._pending and joining.instance_id is None:
             self._join_as_new(joining, to, now_ms)
@@ -268,7 +268,7 @@ class ClassicGroup(Generations):
         self._answers.await_join(member_id, to)
         self._start_or_continue_rebalance(now_ms)
 
-    def _join_as_new(self, joining: Member, to: object, now_ms: int) -> None:
+    def _join_as_new(self, joining: ClassicMember, to: object, now_ms: int) -> None:
         self._pending.remove(joining.member_id)
         if self._is_initial:
             self._joined_during_delay = True
@@ -279,14 +279,14 @@ class ClassicGroup(Generations):
         self._answers.await_join(joining.member_id, to)
         self._start_or_continue_rebalance(now_ms)
 
-    def _join_as_static(self, joining: Member, to: object, now_ms: int, can_skip_assignment: bool) -> None:
+    def _join_as_static(self, joining: ClassicMember, to: object, now_ms: int, can_skip_assignment: bool) -> None:
         assert joining.instance_id is not None
         old_id = self.members.id_of(joining.instance_id)
         if old_id is None:
             self._join_as_new(joining, to, now_ms)
             return
         leader_before = self.leader
-        old = self._take_over(old_id, joining)
+        old = self._replace_static(old_id, joining)
         self._touch(joining, now_ms)
         self._answers.await_join(joining.member_id, to)
         if self.state is GroupState.STABLE and self.members.chosen_protocol(self.leader) == self.protocol:
@@ -297,7 +297,7 @@ class ClassicGroup(Generations):
             return
         self._start_or_continue_rebalance(now_ms)
 
-    def _take_over(self, old_id: str, new: Member) -> Member:
+    def _replace_static(self, old_id: str, new: ClassicMember) -> ClassicMember:
         """Replace a static member with its new instance. Fence the old one and return it."""
         assert new.instance_id is not None
         self._answers.fail(old_id, FencedInstanceId(f"a newer member has the instance id {new.instance_id}"))
@@ -319,7 +319,7 @@ class ClassicGroup(Generations):
             return  # a rebalance has begun meanwhile, and the member waits for its end like all the others
         if error is not None:
             self._answers.fail_join(takeover.member_id, error)
-            self._take_over(takeover.member_id, takeover.old)
+            self._replace_static(takeover.member_id, takeover.old)
             self._touch(takeover.old, now_ms)
             return
         to = self._answers.joins.pop(takeover.member_id, None)
@@ -333,7 +333,7 @@ class ClassicGroup(Generations):
             # sending the leader's old id stops the member from assigning partitions, although it is the leader
             self._answers.reply_join(self, to, member, False, leader=takeover.leader_before)
 
-    def _member(self, member_id: str, instance_id: str | None) -> Member:
+    def _member(self, member_id: str, instance_id: str | None) -> ClassicMember:
         self._check_alive()
         if instance_id is not None:
             current = self.members.id_of(instance_id)
@@ -346,7 +346,7 @@ class ClassicGroup(Generations):
             raise UnknownMemberId(f"group {self.group_id} has no member {member_id}")
         return member
 
-    def _member_in_generation(self, member_id: str, instance_id: str | None, generation: int) -> Member:
+    def _member_in_generation(self, member_id: str, instance_id: str | None, generation: int) -> ClassicMember:
         member = self._member(member_id, instance_id)
         if generation != self.generation:
             raise IllegalGeneration(f"generation {generation} isn't the current one, {self.generation}")

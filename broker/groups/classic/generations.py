@@ -10,9 +10,9 @@ from walrusmq.broker.groups.classic.group_messages import (
     PendingResponses,
 )
 from walrusmq.broker.groups.members import (
+    ClassicMember,
     GroupLimits,
     GroupState,
-    Member,
     MemberSession,
     PendingMembers,
     Roster,
@@ -75,9 +75,9 @@ class Generations:
         """Whether nobody is in the group or about to be."""
         return not self.members and not self._pending
 
-    def take_effects(self) -> list[Effect]:
+    def pop_effects(self) -> list[Effect]:
         """Return the effects since the last call, in order."""
-        return self._answers.take_effects()
+        return self._answers.pop_effects()
 
     def postpone(self, pause: Pause) -> None:
         """Extend the members' sessions, and their time to take part in a rebalance."""
@@ -237,7 +237,7 @@ class Generations:
         if self.state is GroupState.DEAD:
             raise CoordinatorNotAvailable(f"group {self.group_id} is gone")
 
-    def _add(self, member: Member) -> None:
+    def _add(self, member: ClassicMember) -> None:
         if self.leader is None:
             self.leader = member.member_id
         self.members.add(member)
@@ -263,14 +263,14 @@ class Generations:
             self._remove(member.member_id, UnknownMemberId("the member's session has expired"))
         self._continue_rebalance(now_ms)
 
-    def _has_session(self, member: Member) -> bool:
+    def _has_session(self, member: ClassicMember) -> bool:
         """Whether the member's session can end. It can't while the member waits for our answer."""
         return member.is_new or not self._answers.are_awaited_by(member.member_id)
 
-    def _touch(self, member: Member, now_ms: int) -> None:
+    def _touch(self, member: ClassicMember, now_ms: int) -> None:
         self._set_deadline(member, now_ms + member.session_timeout_ms)
 
-    def _set_deadline(self, member: Member, deadline_ms: int) -> None:
+    def _set_deadline(self, member: ClassicMember, deadline_ms: int) -> None:
         member.deadline_ms = deadline_ms
         self._arm(deadline_ms)
 

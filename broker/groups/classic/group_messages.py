@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from walrusmq.broker.coordination.effects import Reply
-from walrusmq.broker.groups.members import GroupState, Member, Protocols, Roster
+from walrusmq.broker.groups.members import ClassicMember, GroupState, Protocols, Roster
 from walrusmq.protocol.errors import KafkaError, RebalanceInProgress
 from walrusmq.protocol.messages.describe_groups import DescribedGroup, DescribedGroupMember
 from walrusmq.protocol.messages.group_records import GroupMetadataValue, MemberMetadata
@@ -42,11 +42,11 @@ Effect = Reply | Store
 NO_TIMEOUT = -1
 
 
-def joining_member(request: JoinGroupRequest, client_id: str, client_host: str) -> Member:
+def joining_member(request: JoinGroupRequest, client_id: str, client_host: str) -> ClassicMember:
     """The member that a request describes, without its id."""
     has_rebalance_timeout = request.rebalance_timeout_ms >= 0
     protocols: Protocols = [(protocol.name, bytes(protocol.metadata)) for protocol in request.protocols]
-    return Member(
+    return ClassicMember(
         member_id="",
         instance_id=request.group_instance_id,
         client_id=client_id,
@@ -59,10 +59,10 @@ def joining_member(request: JoinGroupRequest, client_id: str, client_host: str) 
     )
 
 
-def stored_member(stored: MemberMetadata, protocol: str | None) -> Member:
+def stored_member(stored: MemberMetadata, protocol: str | None) -> ClassicMember:
     """Restore a member from the last stored generation, which used ``protocol``."""
     has_rebalance_timeout = stored.rebalance_timeout != NO_TIMEOUT
-    return Member(
+    return ClassicMember(
         member_id=stored.member_id,
         instance_id=stored.group_instance_id,
         client_id=stored.client_id,
@@ -123,7 +123,7 @@ def described(group: GroupView) -> DescribedGroup:
 
 
 def joined(
-    group: GroupView, member: Member, with_members: bool, leader: str, skip_assignment: bool
+    group: GroupView, member: ClassicMember, with_members: bool, leader: str, skip_assignment: bool
 ) -> JoinGroupResponse:
     """The JoinGroup response for the current generation. The leader gets it ``with_members``."""
     return JoinGroupResponse(
@@ -158,7 +158,7 @@ class PendingResponses:
         self.joins: dict[str, object] = {}
         self.syncs: dict[str, object] = {}
 
-    def take_effects(self) -> list[Effect]:
+    def pop_effects(self) -> list[Effect]:
         """Return the effects since the last call."""
         effects, self.effects = self.effects, []
         return effects
@@ -175,7 +175,7 @@ class PendingResponses:
         self,
         group: GroupView,
         to: object,
-        member: Member,
+        member: ClassicMember,
         with_members: bool,
         *,
         leader: str | None = None,
@@ -184,7 +184,7 @@ class PendingResponses:
         """Send a member the current generation. The leader gets it ``with_members``."""
         self.reply(to, joined(group, member, with_members, leader or group.leader or "", skip_assignment))
 
-    def reply_sync(self, group: GroupView, to: object, member: Member) -> None:
+    def reply_sync(self, group: GroupView, to: object, member: ClassicMember) -> None:
         """Give a member its assignment."""
         response = SyncGroupResponse(
             protocol_type=group.protocol_type, protocol_name=group.protocol, assignment=member.assignment

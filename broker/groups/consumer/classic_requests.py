@@ -13,7 +13,7 @@ from walrusmq.broker.groups.assigned.turns import Request
 from walrusmq.broker.groups.classic.group_messages import joining_member, refused_join
 from walrusmq.broker.groups.consumer import migration
 from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup
-from walrusmq.broker.groups.members import CONSUMER_PROTOCOL_TYPE, Member, check_names
+from walrusmq.broker.groups.members import CONSUMER_PROTOCOL_TYPE, ClassicMember, check_names
 from walrusmq.protocol.errors import (
     ErrorCode,
     IllegalGeneration,
@@ -46,7 +46,9 @@ def join(
     group.submit(Request(steps, to, lambda error: refused_join(request.member_id, error)), now_ms)
 
 
-def _join(group: ConsumerGroup, joining: Member, *, is_new: bool, needs_member_id: bool) -> Steps[JoinGroupResponse]:
+def _join(
+    group: ConsumerGroup, joining: ClassicMember, *, is_new: bool, needs_member_id: bool
+) -> Steps[JoinGroupResponse]:
     members = group.members
     check_names(joining)
     is_shared = any(members.protocols[name] == members.classic_count for name, _ in joining.protocols)

@@ -234,4 +234,4 @@ class ConsumerGroup(AssignedGroup):
         predecessor, self._predecessor = self._predecessor, None
         if predecessor is not None:
             predecessor.retire(error)
-            self._turns.effects += [each for each in predecessor.take_effects() if isinstance(each, Reply)]
+            self._turns.effects += [each for each in predecessor.pop_effects() if isinstance(each, Reply)]

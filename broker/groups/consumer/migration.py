@@ -14,7 +14,7 @@ from walrusmq.broker.groups.assigned.consumer_members import Classic, ConsumerMe
 from walrusmq.broker.groups.assigned.consumer_records import by_topic
 from walrusmq.broker.groups.assigned.subscriptions import Subscription
 from walrusmq.broker.groups.classic.classic_group import ClassicGroup
-from walrusmq.broker.groups.members import CONSUMER_PROTOCOL_TYPE, Member
+from walrusmq.broker.groups.members import CONSUMER_PROTOCOL_TYPE, ClassicMember
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import GroupIdNotFound, InconsistentGroupProtocol, MalformedMessage
@@ -33,7 +33,7 @@ _VERSION = struct.Struct(">h")
 T = TypeVar("T")
 
 
-def from_classic(member: Member, image: ImageState) -> Steps[tuple[ConsumerMember, set[PartitionId]]]:
+def from_classic(member: ClassicMember, image: ImageState) -> Steps[tuple[ConsumerMember, set[PartitionId]]]:
     """A classic member without its partitions, and those that it says it has. Raises InconsistentGroupProtocol."""
     subscription = yield from _decoded(ConsumerProtocolSubscription, member.protocols[0][1])
     converted = ConsumerMember(

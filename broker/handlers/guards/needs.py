@@ -215,12 +215,12 @@ class _Guard:
             if isinstance(need, Each):
                 request = yield from self._without_refused(need, request, context, refusals)
             elif (error := need.check(request, context)) is not None:
-                self._note(error, context)
+                self._count_refusal(error, context)
                 return (yield from self._refusal(need, request, error, context))
         outcome = handler(request, context)
         return when_ready(outcome, partial(self._with_refusals, refusals)) if refusals else outcome
 
-    def _note(self, error: KafkaError, context: Context) -> None:
+    def _count_refusal(self, error: KafkaError, context: Context) -> None:
         self._was_all_allowed = False
         if not self._route.counts_errors:
             context.node.metrics.count_error(self._route.api_key, error.code)
@@ -249,7 +249,7 @@ class _Guard:
             if error is None:
                 allowed.append(item)
             else:
-                self._note(error, context)
+                self._count_refusal(error, context)
                 if self._route.is_produce and not request.acks:
                     yield from report_dropped_topic(item, error, context)
                 refusals.append((yield from refused(results.type.element, item, error, version)))

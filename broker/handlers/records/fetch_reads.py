@@ -244,7 +244,7 @@ class FetchReader:
     def _is_forwarded(self, wanted: WantedPartition) -> bool:
         """Whether a partition that this node doesn't lead is read from its leader, in place of an error."""
         context, epoch = self._context, wanted.current_leader_epoch
-        if self._is_replica or is_fetch_redirected(context, epoch) or context.node.takes_no_waits:
+        if self._is_replica or is_fetch_redirected(context, epoch) or context.node.is_ending_waits:
             return False
         refusal = read_refusal_here(context, wanted.topic, wanted.index, epoch)
         return refusal is None and context.node.reads().has_room(context)

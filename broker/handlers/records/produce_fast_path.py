@@ -230,8 +230,9 @@ class ProduceFastPath:
 
     def refusal_frame(self, partition: Partition, error: KafkaError, correlation_id: int) -> list[bytes]:
         """The response for a batch that was appended, but can't be acknowledged."""
-        route = self.route
-        body = codec(ProduceResponse, route.version).encode(self._refused(partition, error))
+        route, response = self.route, self._refused(partition, error)
+        assert isinstance(response, ProduceResponse), "with acks=0, no response waits for a sync"
+        body = codec(ProduceResponse, route.version).encode(response)
         return [route.pack_header(route.prefix_bytes + len(body), correlation_id), body]
 
     def _watch(self, at_s: float) -> None:

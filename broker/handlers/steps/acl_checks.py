@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
-from walrusmq.broker.server.handling import NO_RESPONSE
+from walrusmq.broker.server.handling import NO_RESPONSE, Unanswered
 from walrusmq.protocol.acls import Acl, AclFilter, Operation, PatternType, Permission, ResourceType
 from walrusmq.protocol.messages.delete_acls import DeleteAclsFilter
 from walrusmq.protocol.messages.describe_acls import DescribeAclsRequest
@@ -24,7 +24,7 @@ def is_unknown_filter(requested: DescribeAclsRequest | DeleteAclsFilter) -> bool
     )
 
 
-def refuse_unknown(context: Context) -> object:
+def refuse_unknown(context: Context) -> Unanswered:
     """Close the connection, as Kafka does for a request that it can't parse."""
     context.connection.refuse(f"an ACL request with an unknown type or operation ({UNKNOWN})")
     return NO_RESPONSE

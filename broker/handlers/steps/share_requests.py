@@ -11,7 +11,7 @@ from walrusmq.broker.handlers.cluster_view.addresses import addresses_of, leader
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import GROUP, READ, Whole, in_handler, topic_refusal
 from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
-from walrusmq.broker.shares.deliveries import Member
+from walrusmq.broker.shares.deliveries import FetchingMember
 from walrusmq.broker.shares.sessions import CLOSING_EPOCH, OPENING_EPOCH, MemberSession, PartitionKey, Sessions
 from walrusmq.broker.shares.share_partition import acknowledgements_of
 from walrusmq.protocol.errors import ErrorCode, InvalidRecordState, InvalidRequest, KafkaError
@@ -73,7 +73,7 @@ def check_readable(key: PartitionKey, context: Context) -> None:
         raise error
 
 
-async def begin(request: ShareRequest, context: Context) -> tuple[MemberSession[Member], Outcomes]:
+async def begin(request: ShareRequest, context: Context) -> tuple[MemberSession[FetchingMember], Outcomes]:
     """Serve all of a request but its fetch. Returns once its acknowledgements are stored.
 
     Raises the errors that concern the whole request.
@@ -87,7 +87,9 @@ async def begin(request: ShareRequest, context: Context) -> tuple[MemberSession[
 
 def _apply(
     request: ShareRequest, context: Context
-) -> Steps[tuple[MemberSession[Member], Outcomes, list[tuple[PartitionKey, asyncio.Future[KafkaError | None]]]]]:
+) -> Steps[
+    tuple[MemberSession[FetchingMember], Outcomes, list[tuple[PartitionKey, asyncio.Future[KafkaError | None]]]]
+]:
     deliveries, connection = context.node.shares(), context.connection
     is_opening = request.share_session_epoch == OPENING_EPOCH
     try:
@@ -116,7 +118,7 @@ def _apply(
 
 
 def _acknowledge(
-    session: MemberSession[Member], key: PartitionKey, batches: list[Any], has_renewals: bool, context: Context
+    session: MemberSession[FetchingMember], key: PartitionKey, batches: list[Any], has_renewals: bool, context: Context
 ) -> asyncio.Future[KafkaError | None]:
     check_readable(key, context)
     acknowledgements = acknowledgements_of(batches, has_renewals=has_renewals)
@@ -130,7 +132,7 @@ def _acknowledge(
     return stored
 
 
-def note_leader(new_hint: Any, key: PartitionKey, data: Any, leaders: set[int], context: Context) -> None:
+def add_leader_hint(new_hint: Any, key: PartitionKey, data: Any, leaders: set[int], context: Context) -> None:
     """If a partition's result says that this node doesn't lead it, add who does (KIP-951)."""
     if ErrorCode.NOT_LEADER_OR_FOLLOWER in (data.error_code, getattr(data, "acknowledge_error_code", 0)):
         leader = leader_hint(context, *key)

@@ -9,7 +9,7 @@ from contextlib import suppress
 from support.embedded import running_node
 from support.live_events import get
 
-from walrusmq.broker.server.http import MAX_HEAD_BYTES, BadHttpRequest, take_request
+from walrusmq.broker.server.http import MAX_HEAD_BYTES, BadHttpRequest, pop_request
 
 #: No request may hold the event loop for longer.
 MAX_CPU_S = 0.02
@@ -33,7 +33,7 @@ def test_any_head_is_parsed_or_refused_in_little_time(chance):
     def cpu_s(sent):
         began_s = time.thread_time()
         with suppress(BadHttpRequest):
-            taken.append(take_request(bytearray(sent)))
+            taken.append(pop_request(bytearray(sent)))
         return time.thread_time() - began_s
 
     taken = []
@@ -45,9 +45,9 @@ def test_any_head_is_parsed_or_refused_in_little_time(chance):
 
 
 def test_a_request_is_incomplete_wherever_it_is_cut():
-    assert not any(take_request(bytearray(REQUEST[:end])) for end in range(len(REQUEST)))
+    assert not any(pop_request(bytearray(REQUEST[:end])) for end in range(len(REQUEST)))
     received = bytearray(REQUEST + b"GE")
-    assert take_request(received).path == "/records"
+    assert pop_request(received).path == "/records"
     assert received == b"GE"
 
 

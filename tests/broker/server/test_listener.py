@@ -313,7 +313,7 @@ async def test_a_memory_error_only_closes_its_own_connection(
 
     async with running_node(tmp_path) as node, await Wire.to(node) as wire, await Wire.to(node) as other:
         assert (await wire.ask(HELLO, 3)).error_code == 0
-        monkeypatch.setattr(BufferPool, "take", lambda pool, min_bytes: refuse(min_bytes))
+        monkeypatch.setattr(BufferPool, "borrow", lambda pool, min_bytes: refuse(min_bytes))
         wire.writer.write(struct.pack(">i", 5_000_000) + bytes(100_000))
         assert await wire.is_closed_by_peer()
         assert (await other.ask(HELLO, 3)).error_code == 0

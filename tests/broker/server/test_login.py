@@ -308,7 +308,7 @@ async def test_failed_logins_are_slowed_counted_and_logged_without_flooding(tmp_
 @pytest.mark.parametrize("mechanism", PASSWORD_MECHANISMS)
 async def test_a_right_password_is_held_back_for_less_than_the_time_for_a_login(tmp_path, mechanism, monkeypatch):
     monkeypatch.setattr(logins, "HELD_BACK_DELAYS", 1e6)  # without the cap, each wait would outlast the login
-    monkeypatch.setattr(logins, "HELD_BACK_SHARE", logins.HELD_BACK_SHARE / 10)
+    monkeypatch.setattr(logins, "HELD_BACK_FRACTION", logins.HELD_BACK_FRACTION / 10)
     monkeypatch.setattr(logins, "FAILURES_PER_S", 0.01)
     async with node_with_logins(tmp_path, login_timeout_ms=10_000) as node:
         guesses = (node.services.logins.check_token("wrong", "127.0.0.1") for _ in range(2 * logins.FAILURES_AT_ONCE))

@@ -9,15 +9,15 @@ from walrusmq.broker.server.request_memory import (
 
 def test_a_returned_buffer_is_lent_again() -> None:
     pool = BufferPool()
-    buffer = pool.take(100_000)
+    buffer = pool.borrow(100_000)
     assert len(buffer) >= 100_000
     pool.give_back(buffer)
-    assert pool.take(70_000) is buffer
+    assert pool.borrow(70_000) is buffer
 
 
 def test_lent_bytes_are_counted() -> None:
     pool = BufferPool()
-    one, two = pool.take(1), pool.take(MIN_BUFFER_BYTES + 1)
+    one, two = pool.borrow(1), pool.borrow(MIN_BUFFER_BYTES + 1)
     assert pool.lent_bytes == len(one) + len(two)
     pool.give_back(one)
     pool.give_back(two)
@@ -26,10 +26,10 @@ def test_lent_bytes_are_counted() -> None:
 
 def test_the_pool_stays_within_its_limits() -> None:
     pool = BufferPool()
-    huge = pool.take(LARGEST_POOLED_BYTES + 1)
+    huge = pool.borrow(LARGEST_POOLED_BYTES + 1)
     pool.give_back(huge)
     assert pool.pooled_bytes == 0
-    lent = [pool.take(LARGEST_POOLED_BYTES) for _ in range(2 * MAX_POOLED_BYTES // LARGEST_POOLED_BYTES)]
+    lent = [pool.borrow(LARGEST_POOLED_BYTES) for _ in range(2 * MAX_POOLED_BYTES // LARGEST_POOLED_BYTES)]
     for buffer in lent:
         pool.give_back(buffer)
     assert pool.pooled_bytes == MAX_POOLED_BYTES
@@ -46,7 +46,7 @@ def test_a_growing_frame_is_never_copied_in_large_pieces() -> None:
 
 def test_unused_buffers_are_freed_one_by_one() -> None:
     pool = BufferPool()
-    for buffer in [pool.take(1 << 20) for _ in range(2)]:
+    for buffer in [pool.borrow(1 << 20) for _ in range(2)]:
         pool.give_back(buffer)
     for left_bytes in (1 << 20, 0, 0):
         pool.shrink()

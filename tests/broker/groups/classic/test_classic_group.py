@@ -42,7 +42,7 @@ class Driver:
         self.stores: list[Store] = []
 
     def take(self) -> None:
-        for effect in self.group.take_effects():
+        for effect in self.group.pop_effects():
             if isinstance(effect, Store):
                 self.stores.append(effect)
             else:
@@ -401,7 +401,7 @@ def test_a_second_join_from_a_member_fails_its_pending_join() -> None:
     driver = Driver()
     driver.stable("a", "b")
     driver.join("a", member_id="a")
-    driver.group.take_effects()
+    driver.group.pop_effects()
     request = JoinGroupRequest(
         group_id="g",
         session_timeout_ms=SESSION_MS,
