@@ -138,6 +138,9 @@ class Node:
             fsync_interval_ms=settings.fsync_interval_ms,
             producer_id_expiration_ms=settings.producer_id_expiration_ms,
             slicer=self.slicer,
+            callbacks=PartitionServices.store_callbacks(
+                lambda: self.partitions, tickets=lambda: self.services.transaction_peers().tickets
+            ),
         )
         self.store.appends.limit_memory(buffered_bytes(settings))
         self.disk.on_recovery = self.store.resources.refused_writes.clear
@@ -148,7 +151,9 @@ class Node:
         )  # fmt: skip
         self._run = NodeRun(self.store)
         self.cluster = Cluster(parts, self._run)
-        self.partitions = partitions = PartitionServices(parts, self.store, self.cluster)
+        self.partitions = partitions = PartitionServices(
+            parts, self.store, self.cluster, lambda partition: self.services.failovers.is_under_way(partition)
+        )
         self.led, self.rollovers = partitions.led, partitions.rollovers
         self.cluster.callbacks = ClusterCallbacks(
             partitions.holdings, partitions.leases.lasts_until, self._withdraw, self._expelled, self._turn_clients_away
@@ -184,7 +189,6 @@ class Node:
             shares=OnDemand(coordinators.start_deliveries),
             reads=lambda: self._ports.reads(),
         )
-        partitions.hand_overs.is_failing_over = self.services.failovers.is_under_way
         coordinators.attach(self.services)
         self.registry = SchemaRegistry(parts, self.services, self._opened)
         self.services.entrances = self._entrances

@@ -23,17 +23,21 @@ from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.broker.repair.read_errors import ReadErrors
 from walrusmq.broker.repair.scrubber import Scrubber
 from walrusmq.runtime.tasks import Tasks
-from walrusmq.segments.store import SegmentStore
+from walrusmq.segments.follower.follower_logs import FollowerCallbacks
+from walrusmq.segments.store import NodeCallbacks, SegmentStore
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
     from contextlib import AsyncExitStack
 
     from walrusmq.broker.cluster.peer_handlers import PeerHandler
+    from walrusmq.broker.metadata.image import PartitionImage
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.repair.assembly import RepairServices
     from walrusmq.broker.repair.transfers import StoredLogs
     from walrusmq.broker.replication.assembly import ReplicationServices
+    from walrusmq.segments.leader.partition import Partition
+    from walrusmq.segments.leader.queued_batches import TicketSource
     from walrusmq.segments.resources import RemoteReader
     from walrusmq.segments.restarts.folder_use import Restored
 
@@ -43,19 +47,24 @@ logger = logging.getLogger("walrusmq.node")
 class PartitionServices:
     """Owns what a node does with its partitions. The parts that only a cluster needs are imported on first use."""
 
-    def __init__(self, parts: NodeParts, store: SegmentStore, cluster: Cluster) -> None:
+    def __init__(
+        self, parts: NodeParts, store: SegmentStore, cluster: Cluster, is_failing_over: Callable[[PartitionImage], bool]
+    ) -> None:
         me, settings, clock, slicer, _, metrics, image, proposer, *_ = self._parts = parts
         self._store = store
         self._cluster = cluster
         self.leases = Leases(me, image, store.resources.lease, metrics, parts.lifecycle)
-        self.rollovers = Rollovers(me, image, proposer, metrics, store.appends, cluster.call)
+        self.rollovers = Rollovers(
+            me, image, proposer, metrics, store.appends, cluster.call, seals=lambda: self._replication_parts().seals
+        )
         earlier = EarlierBatches(image, settings, clock, cluster.request)
-        store.appends.ask_about_earlier = earlier.ask_nodes
-        self.hand_overs = HandOvers(image, cluster.request, earlier)
-        self.led = LedPartitions(me, image, settings, store, self.rollovers, slicer, self.hand_overs)
-        self._remote_reads = store.resources.elsewhere = RemoteReads(cluster.call, image.is_live)
+        self.hand_overs = HandOvers(image, cluster.request, earlier, is_failing_over)
+        self.led = LedPartitions(me, image, settings, store, self.rollovers, slicer, self.hand_overs, self._replicate)
+        self._remote_reads = RemoteReads(cluster.call, image.is_live)
         self._sealed: RepairServices | None = None
-        self.requested_rollovers = RequestedRollovers(me, image, proposer, self.led, self.rollovers, cluster.call)
+        self.requested_rollovers = RequestedRollovers(
+            me, image, proposer, self.led, self.rollovers, cluster.call, lambda: self._replication_parts().failover
+        )
         self.retention = Retention(clock, proposer, self.led, self.rollovers, metrics, slicer)
         self._monitor = Monitor(settings, clock, image, proposer, self.led, self.rollovers, self.retention)
         self._rebalancing = Rebalancing(settings, image, proposer, self.requested_rollovers, slicer)
@@ -65,10 +74,28 @@ class PartitionServices:
         self._follows_image = False
         self.lacks_store: list[str] = []
         """A line for operators, if the start has found stored segments, and no object store."""
-        self.led.replicate = lambda partition: self._replication_parts().stream.replicate(partition)
-        self.rollovers.seals = lambda: self._replication_parts().seals
-        self.requested_rollovers.failover = lambda: self._replication_parts().failover
         cluster.register_handlers(self._peer_handlers)
+
+    @staticmethod
+    def store_callbacks(
+        services: Callable[[], PartitionServices], tickets: Callable[[], TicketSource]
+    ) -> NodeCallbacks:
+        """Build the callbacks for the node's store. The store is created first, so ``services`` is a function."""
+
+        def replication() -> ReplicationServices:
+            return services()._replication_parts()
+
+        return NodeCallbacks(
+            tickets=tickets,
+            ask_about_earlier=lambda partition, batch, retry: services().led.earlier.ask_nodes(partition, batch, retry),
+            remote_reader=lambda: services()._remote_reads,
+            mender=lambda: None if (repair := services().loaded_sealed) is None else repair.mender,
+            follower=FollowerCallbacks(
+                report_loss=lambda: services()._cluster.report_loss(),
+                borrow_producers=lambda key, segment: replication().close_handler.borrow_producers(key, segment),
+                on_failed_sync=lambda: replication().report_failed_sync(),
+            ),
+        )
 
     def use_object_store(self, reader: RemoteReader, logs: StoredLogs) -> None:
         """Read and copy stored segments with these."""
@@ -76,7 +103,7 @@ class PartitionServices:
 
     def start_store(self, restored: Restored, opened: AsyncExitStack) -> None:
         """Start the store, before the metadata log is open."""
-        self.led.is_starting = True
+        self.led.defer_opening()
         self._store.node_id = self._parts.me.node_id
         self._store.start(is_restored=any(restored))
         for stop in (self._store.stop, self._remote_reads.stop, self.hand_overs.finish):
@@ -107,6 +134,9 @@ class PartitionServices:
         image = self._parts.image
         if self._replication is not None or len(image.nodes) > 1 or image.removed_nodes:
             self._replication_parts().start()
+
+    def _replicate(self, partition: Partition) -> None:
+        self._replication_parts().stream.replicate(partition)
 
     def _replication_parts(self) -> ReplicationServices:
         if self._replication is None:

@@ -71,7 +71,17 @@ class StoreResources:
     """The files, threads, lease and counters that all partitions of a store use. Called on the event loop."""
 
     def __init__(
-        self, files: Files, clock: Clock, max_open_files: int | None, fsync_interval_ms: int, slicer: TimeSlicer
+        self,
+        files: Files,
+        clock: Clock,
+        max_open_files: int | None,
+        fsync_interval_ms: int,
+        slicer: TimeSlicer,
+        *,
+        counters: StoreCounters,
+        slow_writes: SlowWriting,
+        remote_reader: Callable[[], RemoteReader] | None,
+        mender: Callable[[], ReportDamage | None],
     ) -> None:
         self.files = files
         self.clock = clock
@@ -79,7 +89,7 @@ class StoreResources:
         """A second clock that timestamps may fit. The test kit sets it, because tests freeze their clients' time."""
         self.lease = Lease(clock.monotonic)
         """The right to append to any partition."""
-        self.counters = StoreCounters()
+        self.counters = counters
         self.handles = HandlePool(files, max_open_files or DEFAULT_OPEN_FILES)
         self.commit = CommitThread(files, fsync_interval_ms, self.counters, slicer)
         self.background = BackgroundPool("walrus-files", FILE_THREADS)
@@ -88,15 +98,18 @@ class StoreResources:
         self.verifier = ReadVerifier(files, self.searches)
         self.removals = Removals(self.background)
         self.index_cache = IndexCache()
-        self.slow_writes: SlowWriting
-        """Set by the store."""
-        self.elsewhere: RemoteReader
-        """Set when the node has peers."""
-        self.mender: ReportDamage | None = None
-        """Set once the node has peers and serves."""
+        self.slow_writes = slow_writes
+        self._remote_reader = remote_reader
+        self._mender = mender
         self.is_checking_unreadable = False
         """Whether a stuck consumer's batch is being checked."""
         self.refused_writes = RefusedWrites(files, self.counters)
+
+    @property
+    def elsewhere(self) -> RemoteReader:
+        """The reader for sealed segments of which this node has no copy."""
+        assert self._remote_reader is not None, "a store without a node holds all of its segments"
+        return self._remote_reader()
 
     def file_thread(self, folder: PartitionFolder) -> Background:
         """The thread that does a partition's work on files, in order."""
@@ -123,8 +136,8 @@ class StoreResources:
 
     def report_damage(self, folder: PartitionFolder, segment: SealedSegment, why: str) -> bool:
         """A sealed log is missing, short or damaged. Returns whether readers must wait, because it will be mended."""
-        if self.mender is not None:
-            return self.mender(folder, segment, why)
+        if (mender := self._mender()) is not None:
+            return mender(folder, segment, why)
         if len(segment.holders) > 1:
             return True
         self.counters.damaged_copies += 1

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Collection, Container, Iterator, Sequence
 from functools import partial
+from typing import NamedTuple
 
 from walrusmq.protocol.errors import NotLeaderOrFollower
 from walrusmq.runtime.clock import Clock, perf_counter
@@ -12,11 +13,13 @@ from walrusmq.runtime.files import Files
 from walrusmq.runtime.recovery_table import Verdict, judge
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.chain import Chain
+from walrusmq.segments.counters import StoreCounters
 from walrusmq.segments.follower.follower_log import FollowerLog
-from walrusmq.segments.follower.follower_logs import FollowerLogs, StoredCopy
+from walrusmq.segments.follower.follower_logs import FollowerCallbacks, FollowerLogs, StoredCopy
 from walrusmq.segments.follower.offers import Offers
-from walrusmq.segments.leader.append_queue import AppendQueue
-from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.append_queue import AppendQueue, AskAboutEarlier
+from walrusmq.segments.leader.partition import Partition, RequestRollover
+from walrusmq.segments.leader.queued_batches import TicketSource
 from walrusmq.segments.leader.slow_writes import SlowWrites
 from walrusmq.segments.log.checkpoint import MARKER_FILE, Points, RecoveryPoint, consume_marker
 from walrusmq.segments.log.journal_files import JOURNAL_FILES
@@ -25,10 +28,10 @@ from walrusmq.segments.log.partition_folder import CLEANED_FILE, LOG, PartitionF
 from walrusmq.segments.log.producer_snapshots import decode_snapshot
 from walrusmq.segments.log.producers import DEFAULT_EXPIRATION_MS, Producers, ProducerTotals
 from walrusmq.segments.log.recovery import LogRecovery, Recovery
-from walrusmq.segments.log.sealed_log import SealedLog
+from walrusmq.segments.log.sealed_log import ReportDamage, SealedLog
 from walrusmq.segments.log.set_aside import SET_ASIDE, names_set_aside, set_aside
 from walrusmq.segments.log_config import Durability, LogConfig
-from walrusmq.segments.resources import StoreResources
+from walrusmq.segments.resources import RemoteReader, StoreResources
 from walrusmq.segments.restarts.clean_stop import CleanStop
 from walrusmq.segments.restarts.folder_use import RUN_FILES, TOPICS_FOLDER, may_have_lost_power
 from walrusmq.segments.restarts.unrecorded import FoundSegments
@@ -40,6 +43,22 @@ logger = logging.getLogger("walrusmq.segments")
 
 STOP_REMOVALS_S = 0.5
 """How long a stop keeps removing the folders of deleted topics. The next start removes the rest."""
+
+
+class NodeCallbacks(NamedTuple):
+    """The calls that a store makes to the layers above it. The defaults suit a store that runs without a node."""
+
+    tickets: Callable[[], TicketSource] | None = None
+    """Returns the object that asks coordinators whether a transaction may open in a partition."""
+    ask_about_earlier: AskAboutEarlier | None = None
+    remote_reader: Callable[[], RemoteReader] | None = None
+    """Returns the reader for sealed segments of which this node has no copy."""
+    mender: Callable[[], ReportDamage | None] = lambda: None
+    """Returns the function that has a damaged log repaired from other copies, or None until repair has started."""
+    follower: FollowerCallbacks = FollowerCallbacks()
+
+
+WITHOUT_NODE = NodeCallbacks()
 
 
 class SegmentStore:
@@ -58,15 +77,25 @@ class SegmentStore:
         fsync_interval_ms: int = 1000,
         producer_id_expiration_ms: int = DEFAULT_EXPIRATION_MS,
         slicer: TimeSlicer | None = None,
+        callbacks: NodeCallbacks = WITHOUT_NODE,
     ) -> None:
         self.folder = folder
         slicer = slicer or TimeSlicer(clock.monotonic)
-        self.resources = resources = StoreResources(files, clock, max_open_files, fsync_interval_ms, slicer)
-        self.files, self.counters, self.background = files, resources.counters, resources.background
+        self.files, self.counters = files, StoreCounters()
         self._partitions: dict[PartitionKey, Partition] = {}
         self.slow_writes = SlowWrites(files, self.counters, self._partitions.values())
-        resources.slow_writes = self.slow_writes
-        self.appends = AppendQueue(clock.now_ms, self.slow_writes, slicer)
+        self.resources = resources = StoreResources(
+            files, clock, max_open_files, fsync_interval_ms, slicer, counters=self.counters,
+            slow_writes=self.slow_writes, remote_reader=callbacks.remote_reader, mender=callbacks.mender,
+        )  # fmt: skip
+        self.background = resources.background
+        self.appends = AppendQueue(
+            clock.now_ms,
+            self.slow_writes,
+            slicer,
+            ask_about_earlier=callbacks.ask_about_earlier,
+            tickets=callbacks.tickets,
+        )
         self.held = LocalSegments(files, resources.searches)
         self.node_id: int | None = None
         """The node that owns these files. None if no other node holds any."""
@@ -75,8 +104,12 @@ class SegmentStore:
         self._producer_id_expiration_ms = producer_id_expiration_ms
         self._producer_totals = ProducerTotals()
         self._offers = Offers(resources)
-        self.followed = FollowerLogs(resources, lambda key: self._found.add(folder_name(*key)))
-        self.followed.expiration_ms = producer_id_expiration_ms
+        self.followed = FollowerLogs(
+            resources,
+            lambda key: self._found.add(folder_name(*key)),
+            lambda: self._producer_id_expiration_ms,
+            callbacks.follower,
+        )
         self._has_lost_power = True
         self.is_restored = False
         self.has_lost_journal = False
@@ -191,6 +224,7 @@ class SegmentStore:
         sealed: Sequence[SealedSegment],
         open_segment: OpenSegment,
         log_start_offset: int,
+        on_full: RequestRollover | None = None,
     ) -> Partition:
         """Open a partition as the cluster image knows it, and recover what the last stop left. Raises OSError."""
         key = (topic_id, index)
@@ -219,9 +253,10 @@ class SegmentStore:
         log.skip_to(log_start_offset)
         is_suspect = recovery is not None and not recovery.was_clean and config.effective_durability is Durability.NEVER
         chain = Chain(sealed, partial(self.resources.make_sealed_log, folder, is_suspect=is_suspect), self.holds)
-        partition = Partition(self.resources, topic, topic_id, index, config, chain, log, producers, log_start_offset)
-        partition.recovery = recovery
-        partition.unloaded, partition.cannot_load = point, is_missing
+        partition = Partition(
+            self.resources, topic, topic_id, index, config, chain, log, producers, log_start_offset,
+            on_full=on_full, recovery=recovery, unloaded=point, cannot_load=is_missing,
+        )  # fmt: skip
         self._partitions[key] = partition
         return partition
 
@@ -450,7 +485,7 @@ class SegmentStore:
 
     def forget_producers_after(self, expiration_ms: int) -> None:
         """Set how long the sequence numbers of idle producers are kept."""
-        self._producer_id_expiration_ms = self.followed.expiration_ms = expiration_ms
+        self._producer_id_expiration_ms = expiration_ms
         for partition in self._partitions.values():
             partition.producers.expiration_ms = expiration_ms
 

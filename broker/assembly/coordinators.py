@@ -36,9 +36,8 @@ class Coordinators:
         self._services: Services
 
     def attach(self, services: Services) -> None:
-        """Let the append queue and other nodes reach the coordinators. Called before the node starts."""
+        """Let other nodes reach the coordinators. Called before the node starts."""
         self._services = services
-        services.appends.tickets = lambda: self.transaction_peers().tickets
         services.cluster.register_handlers(self._peer_handlers)
 
     def start(self) -> None:

@@ -26,6 +26,7 @@ from walrusmq.runtime.background import Background, Pace
 from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.files import Files
 from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition_reads import crossing_aborts
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
 from walrusmq.segments.log_config import FOREVER, Compaction
 from walrusmq.segments.sealed.compacted_files import (
@@ -193,7 +194,7 @@ class CompactionRounds:
                 producers.last_markers(now_ms),
             ),
             _WhileLed(self._pace, partition),
-            partition.crossing_aborts(),
+            crossing_aborts(partition),
         )
 
     async def _compact(

@@ -33,6 +33,7 @@ from walrusmq.protocol.records.batch import Producer, RecordBatch, decode_batche
 from walrusmq.protocol.records.header import TRANSACTIONAL
 from walrusmq.protocol.records.markers import Marker, encode_marker
 from walrusmq.segments.leader.partition import Appended, Partition
+from walrusmq.segments.leader.partition_reads import read_records
 from walrusmq.segments.leader.tickets import MARKER
 from walrusmq.segments.segment import OpenSegment
 from walrusmq.segments.sync.commit import settles
@@ -265,7 +266,7 @@ class StateLog:
 
 def _read_piece(partition: Partition, offset: int) -> bytes | None:
     partition.verify_next_read()
-    region = partition.read(offset, LOAD_BYTES, True)
+    region = read_records(partition, offset, LOAD_BYTES, True)
     if region is None:
         return None
     if not isinstance(region, FileRegion):

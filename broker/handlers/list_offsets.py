@@ -20,6 +20,7 @@ from walrusmq.protocol.messages.list_offsets import (
 )
 from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition_lookups import offset_for_timestamp, offset_of_max_timestamp
 
 LATEST = -1
 EARLIEST = -2
@@ -138,7 +139,9 @@ def _tiered_offset(partition: Partition, timestamp: int, image: PartitionImage) 
 
 async def _find_record(partition: Partition, timestamp: int, end: int, image: PartitionImage) -> Found:
     """The first record at or after that time, or the first with the largest timestamp, if it is below ``end``."""
-    search = partition.max_timestamp() if timestamp == MAX_TIMESTAMP else partition.offset_for_timestamp(timestamp)
+    search = (
+        offset_of_max_timestamp(partition) if timestamp == MAX_TIMESTAMP else offset_for_timestamp(partition, timestamp)
+    )
     found = await search
     if found is None:
         return NOTHING

@@ -16,6 +16,7 @@ from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.work_queue import WorkQueue
+from walrusmq.segments.leader.partition_lookups import written_ms
 from walrusmq.segments.log.producer_files import save_producers
 from walrusmq.segments.segment import PartitionKey, SealedSegment
 
@@ -79,7 +80,7 @@ class LocalRetention:
         before_ms = self._parts.clock.now_ms() - partition.config.local_retention_ms
         for segment, is_due in await self._parts.slicer.run(self._candidates(partition, before_ms)):
             try:
-                if not is_due and await partition.written_ms(segment) >= before_ms:
+                if not is_due and await written_ms(partition, segment) >= before_ms:
                     continue
             except KafkaError as error:
                 logger.debug("%s: the age of segment %d isn't known: %s", partition, segment.id, error)

@@ -17,6 +17,7 @@ from walrusmq.protocol.messages.internal.describe_record_times import (
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.runtime.files import Files
 from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition_reads import read_records
 from walrusmq.segments.sealed.local_segments import LocalSegment
 from walrusmq.segments.segment import SealedSegment
 from walrusmq.segments.store import SegmentStore
@@ -62,7 +63,7 @@ async def _time_in_held(held: LocalSegment, offset: int, store: SegmentStore) ->
 
 def _time_in_led(partition: Partition, offset: int, files: Files) -> int:
     try:
-        found = partition.read(offset, 1, minimum_one=True)
+        found = read_records(partition, offset, 1, minimum_one=True)
         if not isinstance(found, FileRegion):
             return UNKNOWN_TIME
         try:

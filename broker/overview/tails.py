@@ -19,6 +19,7 @@ from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_he
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition_reads import read_committed
 from walrusmq.segments.segment import Abort
 
 logger = logging.getLogger("walrusmq.overview")
@@ -109,7 +110,7 @@ def _batches(
     partition: Partition, files: Files, offset: int, max_bytes: int
 ) -> Generator[tuple[BatchHeader, bool], None, None]:
     """The headers of one read, and whether a committed reader skips each batch."""
-    records, aborts, _ = partition.read_committed(offset, max_bytes, True)
+    records, aborts, _ = read_committed(partition, offset, max_bytes, True)
     if records is None:
         return
     by_producer: dict[int, list[Abort]] = {}

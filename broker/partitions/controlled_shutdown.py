@@ -45,7 +45,7 @@ async def move_active_partitions(
 async def redirect_clients(led: LedPartitions) -> None:
     """Send the clients of partitions that have just moved to the new leaders."""
     await asyncio.sleep(FORWARD_S)
-    led.moves.is_redirecting = True
+    led.moves.begin_redirecting()
     await asyncio.sleep(REDIRECT_S)
 
 

@@ -16,20 +16,21 @@ from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition_lookups import end_offset_for_epoch
 
 READ_TIMEOUT_S = 0.2
 """How long another node may take to send a batch. Without it, the later of the two possible ends counts."""
 
 
 async def end_of_epoch(partition: Partition, chain: PartitionImage, epoch: int) -> tuple[int, int] | None:
-    """Like `Partition.end_offset_for_epoch`. Raises KafkaError."""
-    found = partition.end_offset_for_epoch(epoch)
+    """Like `end_offset_for_epoch`. Raises KafkaError."""
+    found = end_offset_for_epoch(partition, epoch)
     if found is None:
         return None
     sealed = chain.sealed
     place = bisect_right(sealed, epoch, key=attrgetter("id"))
     first = sealed[place] if place < len(sealed) else chain.open
-    renumbered = partition.end_offset_for_epoch(first.leader_epoch)
+    renumbered = end_offset_for_epoch(partition, first.leader_epoch)
     if first.id <= epoch or renumbered is None or renumbered[1] <= found[1]:
         return found
     following = await _epoch_at(partition, found[1])

@@ -45,6 +45,7 @@ from walrusmq.protocol.messages.internal.hand_over_batches import (
     PartitionOutcomes,
 )
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
+from walrusmq.runtime.backoff import doubling_pauses_s
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.leader.partition import Appended
 from walrusmq.segments.leader.preparation import RecordsOutOfTime, RecordsWithoutKey
@@ -75,7 +76,7 @@ MAX_GAPS = 10_000
 """The limit on producers whose failed batch is remembered. Beyond it, tracking starts over."""
 TIMEOUT_MS = 30_000
 """How long a slow leader may take to answer. The connection to a silent leader is closed much sooner."""
-RETRY_PAUSES_S = (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.4, 0.6, 0.6)
+RETRY_PAUSES_S = doubling_pauses_s(first_s=0.0015, longest_s=0.6, count=11)
 """The pauses between tries while nodes disagree about who leads. After the last, the client gets the error."""
 MAX_UNCONNECTED_TRIES = 8
 """The limit on retries while there is no connection to a live leader, which may have just joined."""
@@ -180,9 +181,15 @@ class Forwarded:
 class HandOvers:
     """Forwards batches to their leaders. Each batch gets one outcome, and a stored one is acknowledged by then."""
 
-    def __init__(self, image: ClusterImage, send_request: SendRequest, earlier: EarlierBatches) -> None:
+    def __init__(
+        self,
+        image: ClusterImage,
+        send_request: SendRequest,
+        earlier: EarlierBatches,
+        is_failing_over: Callable[[PartitionImage], bool],
+    ) -> None:
         self.earlier = earlier
-        self.is_failing_over: Callable[[PartitionImage], bool] = lambda partition: False
+        self._is_failing_over = is_failing_over
         """Whether a partition is about to get a new leader. An error would make its clients back off for longer."""
         self.forwarded: dict[int, Forwarded] = {}
         """By sender."""
@@ -283,7 +290,7 @@ class HandOvers:
             return not lane.flights
         if topic is None:
             self._refuse_waiting(lane, UnknownTopicOrPartition("the topic was deleted"))
-        elif partition is not None and self.is_failing_over(partition):
+        elif partition is not None and self._is_failing_over(partition):
             self._pause(lane, FAILOVER_POLL_S)
         else:
             self._refuse_waiting(lane, NotLeaderOrFollower("the partition's leader is down: nothing was written"))
@@ -394,7 +401,7 @@ class HandOvers:
         partition = None if topic is None else topic.partitions[lane.key[1]]
         if partition is None or partition.open.leader_epoch != lane.leader_epoch:
             self.retries += len(refused)
-        elif self.is_failing_over(partition):
+        elif self._is_failing_over(partition):
             self._pause(lane, FAILOVER_POLL_S)
         elif lane.tries < (len(RETRY_PAUSES_S) if lane.is_connected else MAX_UNCONNECTED_TRIES):
             self._pause(lane, RETRY_PAUSES_S[lane.tries])

@@ -46,6 +46,7 @@ from walrusmq.protocol.errors import (
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.leader.append_queue import AppendQueue
+from walrusmq.segments.leader.chain_changes import move_log_start, switch_generation, switch_holders
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.segment import OpenSegment, SealedSegment, place_of
@@ -76,6 +77,7 @@ class LedPartitions:
         "_has_registry",
         "_image",
         "_me",
+        "_replicate",
         "_rollovers",
         "_settings",
         "_slicer",
@@ -86,7 +88,6 @@ class LedPartitions:
         "hand_overs",
         "is_starting",
         "moves",
-        "replicate",
         "traffic",
     )  # fmt: skip
 
@@ -99,6 +100,7 @@ class LedPartitions:
         rollovers: Rollovers,
         slicer: TimeSlicer,
         hand_overs: HandOvers,
+        replicate: Callable[[Partition], None],
     ) -> None:
         self._me = me
         self._image = image
@@ -115,9 +117,8 @@ class LedPartitions:
         self.by_id: dict[bytes, Topic] = {}
         self.by_name: dict[str, Topic] = {}
         self.traffic = TopicTraffic()
-        self.replicate: Callable[[Partition], None]
-        """Begins to stream a new open segment to its followers. Set before the start."""
-        """Set before the start."""
+        self._replicate = replicate
+        """Begins to stream a new open segment to its followers."""
         self.is_starting = False
         """While set, no request of another node opens a partition: its metadata may not match its files yet."""
 
@@ -196,6 +197,10 @@ class LedPartitions:
             )
         return NotLeaderOrFollower(f"node {self._me.node_id} doesn't lead {known.name}/{index}")
 
+    def defer_opening(self) -> None:
+        """Open no partition until `open_all`. At startup, the metadata may not match the files yet."""
+        self.is_starting = True
+
     def open_all(self) -> None:
         """At startup: open partitions with files, set aside unknown ones, and seal segments after an unclean stop."""
         self.is_starting = False
@@ -243,7 +248,7 @@ class LedPartitions:
             return
         if is_next:
             self._opened_next(partition, image.open, next((each for each in image.sealed if each.id == last.id), None))
-        partition.move_log_start(image.log_start_offset)
+        move_log_start(partition, image.log_start_offset)
         known = {segment.id: segment for segment in image.sealed}
         for segment in list(partition.chain.sealed):
             self._replace_sealed(partition, segment, known.get(segment.id))
@@ -259,12 +264,12 @@ class LedPartitions:
                 logger.info("deleted topic %s (partitions: %d)", result.name, len(result.partitions))
                 self._delete_topic(result)
             case MoveLogStart() if (partition := self._named_by(command)) is not None:
-                partition.move_log_start(command.log_start_offset)
+                move_log_start(partition, command.log_start_offset)
             case CompactSegment() if (partition := self._named_by(command)) is not None:
-                partition.compacted(command.segment_id, result)
+                switch_generation(partition, command.segment_id, result)
                 self._follow_heir(partition, command.segment_id)
             case MoveSegment() if (partition := self._named_by(command)) is not None:
-                partition.moved(result)
+                switch_holders(partition, result)
             case SetHolders() if (partition := self._named_by(command)) is not None:
                 self._replace_sealed(partition, result.old, result.new)
                 self._follow_heir(partition, command.segment_id)
@@ -289,16 +294,16 @@ class LedPartitions:
     def _open(self, topic: TopicImage, index: int) -> Partition:
         image = topic.partitions[index]
         partition = self._store.open_partition(
-            topic.name, topic.id, index, self.log_config(topic), image.sealed, image.open, image.log_start_offset
-        )
-        partition.on_full = self._rollovers.begin
+            topic.name, topic.id, index, self.log_config(topic), image.sealed, image.open, image.log_start_offset,
+            on_full=self._rollovers.begin,
+        )  # fmt: skip
         self.traffic.opened(partition, self._settings.metrics_partitions)
         partitions = self.by_id.get(topic.id)
         if partitions is None:
             partitions = self.by_id[topic.id] = self.by_name[topic.name] = {}
         partitions[index] = partition
         if image.open.is_replicated:
-            self.replicate(partition)
+            self._replicate(partition)
         if image.copies != 1 and len(image.open.members) < min_insync(self._image, image, partition.config):
             self._rollovers.begin(partition, "replica_gained")
         return partition
@@ -400,15 +405,15 @@ class LedPartitions:
         self.traffic.closed(partition)
         partition.open_next(segment, sealed)
         if segment.is_replicated:
-            self.replicate(partition)
+            self._replicate(partition)
         self.traffic.opened(partition, self._settings.metrics_partitions)
         self._store.appends.resume(partition)
 
     def _replace_sealed(self, partition: Partition, old: SealedSegment, new: SealedSegment | None) -> None:
         if new is None or new.generation != old.generation:
-            partition.compacted(old.id, new)
+            switch_generation(partition, old.id, new)
         elif new != old:
-            partition.moved(new)
+            switch_holders(partition, new)
         if new != old:
             partition.notify()  # a reader may wait for a damaged copy to be mended
 

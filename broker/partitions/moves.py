@@ -41,6 +41,10 @@ class Moves:
         since = self._intact_since.get(topic_id, {}).get(index)
         return since is not None and leader_epoch >= since
 
+    def begin_redirecting(self) -> None:
+        """Stop forwarding for moved partitions, so that clients find the new leaders before this node shuts down."""
+        self.is_redirecting = True
+
     def fenced(self) -> None:
         """This node's session has ended, so it no longer stands in for any leader."""
         self._led.clear()

@@ -1,6 +1,6 @@
 """Reads that can't be served at once, because their records are on another node or in the object store.
 
-`Partition.read` never waits. It returns None, and the partition's watchers are told when it is worth another try.
+`read_records` never waits. It returns None, and the partition's watchers are told when it is worth another try.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.runtime.tasks import Tasks
+from walrusmq.segments.leader.partition_reads import read_records
 
 if TYPE_CHECKING:
     from walrusmq.protocol.frames import FileRegion
@@ -80,12 +81,12 @@ class PendingReads(Generic[Key]):
 
 
 async def read_when_ready(partition: Partition, offset: int, max_bytes: int) -> FileRegion | bytes | None:
-    """Like `Partition.read`, but wait for at least one batch. None if the partition goes away meanwhile.
+    """Like `read_records`, but wait for at least one batch. None if the partition goes away meanwhile.
 
     The caller limits the time.
     """
     while not partition.is_gone:
-        if (records := partition.read(offset, max_bytes, minimum_one=True)) is not None:
+        if (records := read_records(partition, offset, max_bytes, minimum_one=True)) is not None:
             return records
         await wait_for_change(partition)
     return None

@@ -46,9 +46,6 @@ class UncleanFailover(Protocol):
 class RequestedRollovers:
     """Carries out requested rollovers and unclean elections, on this node or by asking the one that is in charge."""
 
-    failover: Callable[[], UncleanFailover]
-    """Set before the start."""
-
     def __init__(
         self,
         me: NodeIdentity,
@@ -57,6 +54,7 @@ class RequestedRollovers:
         led: LedPartitions,
         rollovers: Rollovers,
         call_peer: CallPeer,
+        failover: Callable[[], UncleanFailover],
     ) -> None:
         self._me = me
         self._image = image
@@ -64,6 +62,7 @@ class RequestedRollovers:
         self._led = led
         self._rollovers = rollovers
         self._call_peer = call_peer
+        self._failover = failover
 
     def peer_handlers(self) -> Mapping[type, PeerHandler]:
         """The handlers for requests from other nodes."""
@@ -113,7 +112,7 @@ class RequestedRollovers:
     async def _close_here(self, topic_id: bytes, index: int) -> None:
         """The permission to lose records covers one segment, and ends with the request."""
         segment_id = self._image.partition(topic_id, index).open.id
-        failover, segment = self.failover(), ((topic_id, index), segment_id)
+        failover, segment = self._failover(), ((topic_id, index), segment_id)
         until_s = asyncio.get_running_loop().time() + TIMEOUT_S
         failover.unclean.add(segment)
         try:

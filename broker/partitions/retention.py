@@ -19,6 +19,7 @@ from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.chain import expired
 from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition_lookups import is_open_past, open_written_ms, written_ms
 from walrusmq.segments.segment import SealedSegment, place_of
 
 logger = logging.getLogger("walrusmq.retention")
@@ -56,13 +57,13 @@ class _FileTimes:
             if not segment.size_bytes or (segment.holders in self._unreachable and not segment.stored_key):
                 continue
             try:
-                return segment.id, await partition.written_ms(segment)
+                return segment.id, await written_ms(partition, segment)
             except KafkaStorageError as error:
                 if isinstance(error, HolderUnreachable):
                     self._unreachable.add(segment.holders)
                 if segment is first:
                     logger.warning("%s: segment %d expires with the next one: %s", partition, segment.id, error)
-        return partition.log.segment.id, partition.open_written_ms() or self._now_ms
+        return partition.log.segment.id, open_written_ms(partition) or self._now_ms
 
 
 class Retention:
@@ -113,7 +114,7 @@ class Retention:
         # records may arrive already expired: seal them now, and the next check drops them, as in Kafka
         limits_ms = config.retention_ms, config.local_retention_ms if config.relies_on_store else -1
         retention_ms = min((each for each in limits_ms if each >= 0), default=-1)
-        if retention_ms >= 0 and partition.is_open and partition.is_open_past(now_ms - retention_ms):
+        if retention_ms >= 0 and partition.is_open and is_open_past(partition, now_ms - retention_ms):
             self._rollovers.begin(partition, "age")
 
     async def _move_log_start(self, partition: Partition, offset: int) -> None:

@@ -74,9 +74,6 @@ class ReplicatedSeals(Protocol):
 class Rollovers:
     """Runs at most one rollover per segment. Once a segment is stopped, its rollover retries until it is sealed."""
 
-    seals: Callable[[], ReplicatedSeals]
-    """Set before the start."""
-
     def __init__(
         self,
         me: NodeIdentity,
@@ -85,6 +82,7 @@ class Rollovers:
         metrics: Metrics,
         appends: AppendQueue,
         call_peer: CallPeer,
+        seals: Callable[[], ReplicatedSeals],
     ) -> None:
         self._me = me
         self._image = image
@@ -92,6 +90,7 @@ class Rollovers:
         self._metrics = metrics
         self._appends = appends
         self._call_peer = call_peer
+        self._seals = seals
         self._running: dict[tuple[Partition, int], asyncio.Task[None]] = {}
         self._began_s: dict[tuple[Partition, int], float] = {}
         self._is_finishing = False
@@ -178,7 +177,7 @@ class Rollovers:
             or partition.log.segment.is_replicated
             or known.former_assigned
         ):
-            await self.seals().roll_over(partition, sealed, why, leaders, requested is not None)
+            await self._seals().roll_over(partition, sealed, why, leaders, requested is not None)
             return
         leader = await self._next_leader(partition, sealed, leaders)
         still_open = partition.log.transactions.still_open()
@@ -255,11 +254,11 @@ async def propose_rollover(proposer: Proposer, command: RolloverSegment, partiti
     if partition is None or command.next_leader == command.leader or partition.may_have_moved:
         await proposer.propose_batched(command)
         return
-    partition.may_have_moved = True
+    partition.begin_move()
     try:
         await proposer.propose_batched(command)
     except StaleIncarnation:
-        partition.may_have_moved = False
+        partition.cancel_move()
         raise
 
 

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import CallPeer, PeerHandler
     from walrusmq.broker.metadata.image import TopicImage
     from walrusmq.broker.node_parts import NodeParts
+    from walrusmq.segments.log.sealed_log import ReportDamage
     from walrusmq.segments.log_config import LogConfig
     from walrusmq.segments.store import SegmentStore
 
@@ -34,7 +35,6 @@ class RepairServices:
         log_config: Callable[[TopicImage], LogConfig],
     ) -> None:  # fmt: skip
         self._image = parts.image
-        self._store = store
         copy_reads = CopyReads(store, call_peer)
         self.transfers = Transfers(parts, store, copy_reads, RepairRoom(parts, store, log_config).check)
         self._before_copies = BeforeCopies(parts, store, self.transfers, call_peer)
@@ -42,6 +42,8 @@ class RepairServices:
         self.reconciler = Reconciler(parts, self.changes, log_config)
         self.inventory = Inventory(parts, store, self.changes, copy_reads, log_config)
         self.is_running = self._was_started = False
+        self.mender: ReportDamage | None = None
+        """Has a damaged log repaired from other copies. None until `start`."""
 
     def peer_handlers(self) -> dict[type, PeerHandler]:
         """The handlers, by request type."""
@@ -52,7 +54,7 @@ class RepairServices:
         if self._was_started:
             return
         self._was_started = self.is_running = self.transfers.is_serving = True
-        self._store.resources.mender = self.inventory.report_damage
+        self.mender = self.inventory.report_damage
         self._image.subscribe(self._follow)
         self.check_all()
 

@@ -61,24 +61,21 @@ class ReplicationServices:
         self._has_opened = has_opened = asyncio.Event()
         self._rejoins = Rejoins(lambda: parts.settings.replica_rejoin_ms / 1000)
         self.stream = Stream(
-            parts, store.appends, cluster.stream_to, on_lost=self._lost, on_failed_sync=self._report_loss
+            parts, store.appends, cluster.stream_to, on_lost=self._lost, on_failed_sync=self.report_failed_sync
         )
         self._followers = Followers(parts, store, led.log_config, has_opened)
-        self._handler = CloseHandler(parts, store, CopyReads(store, cluster.call), led.log_config, has_opened)
-        requests = CloseRequests(parts, cluster.call, self._handler, lambda: self.stream.max_lag_ms)
+        self.close_handler = CloseHandler(parts, store, CopyReads(store, cluster.call), led.log_config, has_opened)
+        requests = CloseRequests(parts, cluster.call, self.close_handler, lambda: self.stream.max_lag_ms)
         self.seals = Seals(parts, requests, self._rejoins)
         self.failover = Failover(
-            parts, store, led, requests, self._handler, self.seals, rollovers.slots, is_copy=cluster.is_copy
+            parts, store, led, requests, self.close_handler, self.seals, rollovers.slots, is_copy=cluster.is_copy
         )
         self._member_changes = MemberChanges(parts, led, rollovers, self._rejoins)
         cluster.streamed = self._followers.streamed
-        store.followed.report_loss = cluster.report_loss
-        store.followed.borrow_producers = self._handler.borrow_producers
-        store.followed.on_failed_sync = self._report_loss
 
     def peer_handlers(self) -> dict[type, PeerHandler]:
         """The handlers, by request type."""
-        return {CloseSegmentsRequest: self._handler.answer_all}
+        return {CloseSegmentsRequest: self.close_handler.answer_all}
 
     def start(self) -> None:
         """Follow the image, once the node has registered and has opened its partitions."""
@@ -98,7 +95,7 @@ class ReplicationServices:
             self._has_opened.clear()
             self._parts.image.unsubscribe(self._follow)
         self.stream.stop()
-        for part in (self.failover, self._member_changes, self._followers, self._handler, self._store.followed):
+        for part in (self.failover, self._member_changes, self._followers, self.close_handler, self._store.followed):
             await part.stop()
         await self._tasks.end()
         await self._warming_up.end()
@@ -155,6 +152,6 @@ class ReplicationServices:
     def _rest(self, node_id: int) -> None:
         self._rejoins.failed(node_id, self._parts.clock.monotonic())
 
-    def _report_loss(self) -> None:
+    def report_failed_sync(self) -> None:
         if not self._tasks:
             self._tasks.run(self._cluster.report_loss(), "reporting a failed sync")

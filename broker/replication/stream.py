@@ -172,7 +172,7 @@ class Stream:
         """Begin to stream a partition's open segment, which is empty."""
         others = partition.log.segment.members[1:]
         followers = [self._followers.setdefault(node_id, Follower(node_id)) for node_id in others]
-        partition.followers = ReplicatedSegment(self, partition, followers)
+        partition.replicate_to(ReplicatedSegment(self, partition, followers))
 
     def stop(self) -> None:
         """Send and check nothing more."""

@@ -9,6 +9,7 @@ from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.settings import group_configs
 from walrusmq.broker.shares.share_partition import MAX_WINDOW, Rules
 from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition_lookups import offset_for_timestamp
 
 _UNIT_MS = {"D": 86_400_000, "H": 3_600_000, "M": 60_000, "S": 1000}
 
@@ -43,7 +44,7 @@ class GroupRules:
         if reset == "latest":
             return latest
         since_ms = max(0, self._node.clock.now_ms() - duration_ms(reset.partition(":")[2]))
-        found = await partition.offset_for_timestamp(since_ms)
+        found = await offset_for_timestamp(partition, since_ms)
         return latest if found is None else found[1]
 
     def _read(self, group_id: str) -> Rules:

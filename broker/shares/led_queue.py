@@ -96,7 +96,7 @@ class LedQueue:
         self._expiry: asyncio.TimerHandle | None = None
         self._expiry_ms = 0
         self._is_writing_dead_letters = False
-        partition.share_groups += 1
+        partition.add_share_group()
         partition.watch(self._partition_changed)
         parts.tasks.run(self._load(partition.high_watermark), f"loading {self}")
 
@@ -178,7 +178,7 @@ class LedQueue:
         if self.error is not None:
             return
         self.error = error
-        self.partition.share_groups -= 1
+        self.partition.remove_share_group()
         self.partition.unwatch(self._partition_changed)
         if not self.partition.share_groups:
             self._parts.reader.forget(self.partition)

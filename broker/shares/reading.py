@@ -18,6 +18,7 @@ from walrusmq.protocol.records.header import CONTROL, TRANSACTIONAL, BatchHeader
 from walrusmq.protocol.records.legacy import LOG_OVERHEAD_BYTES
 from walrusmq.protocol.records.scan import DamagedLog, scan_headers
 from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition_reads import may_have_uncommitted, read_committed, read_records
 from walrusmq.segments.segment import Abort
 
 MAX_READ_BYTES = 1 << 22
@@ -91,7 +92,7 @@ class Reader:
     def deliver(self, partition: Partition, state: SharePartition, limits: FetchLimits, now_ms: int) -> Delivery | None:
         """Read once, and acquire records. None if there are none now, or if the read only found offsets to skip.
 
-        Raises the errors of `Partition.read`.
+        Raises the errors of `read_records`.
         """
         offset = state.next_offset
         piece = None if offset is None else self._read(partition, offset, limits, state.rules.is_committed_only)
@@ -141,10 +142,10 @@ class Reader:
                 if piece.offset <= offset < piece.end_offset and piece.is_committed_only == is_committed_only:
                     return piece
         aborts: Sequence[Abort] = ()
-        if is_committed_only and partition.may_have_uncommitted(offset, partition.last_stable_offset):
-            records, aborts, _ = partition.read_committed(offset, max_bytes, limits.minimum_one)
+        if is_committed_only and may_have_uncommitted(partition, offset, partition.last_stable_offset):
+            records, aborts, _ = read_committed(partition, offset, max_bytes, limits.minimum_one)
         else:
-            records = partition.read(offset, max_bytes, limits.minimum_one)
+            records = read_records(partition, offset, max_bytes, limits.minimum_one)
         if records is None:
             return None
         piece = _Piece(records, aborts, offset, is_committed_only)

@@ -48,7 +48,14 @@ class FollowerLog:
         "is_stopped", "log", "on_failed_sync", "producers", "received_position", "written_s",
     )  # fmt: skip
 
-    def __init__(self, resources: StoreResources, log: OpenLog, producers: Producers, config: LogConfig) -> None:
+    def __init__(
+        self,
+        resources: StoreResources,
+        log: OpenLog,
+        producers: Producers,
+        config: LogConfig,
+        on_failed_sync: Callable[[], object] | None,
+    ) -> None:
         self._resources = resources
         self.log = log
         self.producers = producers
@@ -59,7 +66,7 @@ class FollowerLog:
         """Whether it acknowledges nothing more to the leader."""
         self.failure: KafkaError | None = None
         """Why it takes no bytes. After a failed write, `retry` clears it."""
-        self.on_failed_sync: Callable[[], object] | None = None
+        self.on_failed_sync = on_failed_sync
         self.written_s = 0.0
         """When it last took bytes, by `perf_counter`."""
         self._is_closed = False

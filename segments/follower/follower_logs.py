@@ -41,10 +41,31 @@ class StoredCopy(NamedTuple):
     is_offered: bool = False
 
 
+async def _report_nowhere() -> None:
+    """Do nothing: a store without a node has no cluster to tell."""
+
+
+class FollowerCallbacks(NamedTuple):
+    """The calls that a store's follower logs make to the rest of the node."""
+
+    report_loss: Callable[[], Awaitable[None]] = _report_nowhere
+    """Tells the cluster that this node may have lost acknowledged records, and returns once that is recorded."""
+    borrow_producers: Callable[[PartitionKey, OpenSegment], Awaitable[Snapshot | None]] | None = None
+    """Fetches the producer state at a segment's first offset from another replica."""
+    on_failed_sync: Callable[[], object] | None = None
+    """Called once for each log whose sync fails."""
+
+
 class FollowerLogs:
     """A store's `FollowerLog`s, one for each partition. A copy that was never written has no object and no file."""
 
-    def __init__(self, resources: StoreResources, register_folder: Callable[[PartitionKey], None]) -> None:
+    def __init__(
+        self,
+        resources: StoreResources,
+        register_folder: Callable[[PartitionKey], None],
+        expiration_ms: Callable[[], int],
+        callbacks: FollowerCallbacks,
+    ) -> None:
         """``register_folder`` tells the store that a partition has a folder now."""
         self._resources = resources
         self._register_folder = register_folder
@@ -54,13 +75,8 @@ class FollowerLogs:
         self._recovering: dict[PartitionKey, int] = {}
         self._has_reported = False
         self.get = self._logs.get
-        self.expiration_ms = 0
-        """How long producers are remembered."""
-        self.report_loss: Callable[[], Awaitable[None]]
-        """Returns once the cluster knows that this node may have lost what it acknowledged. Set by the node."""
-        self.borrow_producers: Callable[[PartitionKey, OpenSegment], Awaitable[Snapshot | None]] | None = None
-        """Gets a segment's first producer state from another member. Set by the node."""
-        self.on_failed_sync: Callable[[], object] | None = None
+        self._expiration_ms = expiration_ms
+        self._callbacks = callbacks
 
     def __iter__(self) -> Iterator[tuple[PartitionKey, FollowerLog]]:
         return iter(list(self._logs.items()))
@@ -72,10 +88,11 @@ class FollowerLogs:
     def add(self, key: PartitionKey, log: OpenLog, snapshot: Snapshot, config: LogConfig) -> FollowerLog:
         """Continue a log whose end and producer state are known."""
         assert key not in self._logs, "a partition has one open segment"
-        producers = Producers(self.expiration_ms, self._totals)
+        producers = Producers(self._expiration_ms(), self._totals)
         producers.restore(snapshot)
-        follower = self._logs[key] = FollowerLog(self._resources, log, producers, config)
-        follower.on_failed_sync = self.on_failed_sync
+        follower = self._logs[key] = FollowerLog(
+            self._resources, log, producers, config, self._callbacks.on_failed_sync
+        )
         return follower
 
     def begin(self, key: PartitionKey, segment: OpenSegment, stored: StoredCopy, config: LogConfig) -> FollowerLog:
@@ -101,7 +118,7 @@ class FollowerLogs:
         self, key: PartitionKey, segment: OpenSegment, find: Callable[[], StoredCopy], config: LogConfig, *,
         is_member: bool,
     ) -> FollowerLog:  # fmt: skip
-        resources, producers = self._resources, Producers(self.expiration_ms)
+        resources, producers = self._resources, Producers(self._expiration_ms())
         try:
             stored = find()
             thread = resources.file_thread(stored.folder)
@@ -115,10 +132,10 @@ class FollowerLogs:
                 has_lost_power=stored.has_lost_power,
                 synced_bytes=stored.synced_bytes,
             )
-            if is_member and stored.point is None and self.borrow_producers is not None:
+            if is_member and stored.point is None and self._callbacks.borrow_producers is not None:
                 own = partial(read_producers, resources.files, stored.folder, segment.id, segment.first_offset)
                 if segment.first_offset and await thread.run(own) is None:
-                    scan.borrowed_producers = await self.borrow_producers(key, segment)
+                    scan.borrowed_producers = await self._callbacks.borrow_producers(key, segment)
                     producers.restore(scan.borrowed_producers or [])
             if stored.point is not None and await thread.run(partial(log.ends_at, stored.point)):
                 await thread.run(partial(scan.trust, stored.point))
@@ -143,7 +160,7 @@ class FollowerLogs:
     async def _report(self, log: OpenLog) -> None:
         logger.error("%s (%s) is damaged or missing: other copies replace it", log.file.path, log.folder.topic)
         if not self._has_reported:  # one report covers all that the last run has left, and each disturbs the cluster
-            await self.report_loss()
+            await self._callbacks.report_loss()
             self._has_reported = True
 
     def verify(self, key: PartitionKey, log: OpenLog) -> None:
@@ -157,7 +174,7 @@ class FollowerLogs:
             if await resources.searches.run(check) == size:
                 return
             logger.error("%s (%s) is damaged or missing: other copies replace it", log.file.path, log.folder.topic)
-            await self.report_loss()
+            await self._callbacks.report_loss()
             if (follower := self._logs.get(key)) is not None and follower.log is log:
                 await follower.written()
                 await resources.commit.sync_file(log)  # no replay may write to it once it is cut

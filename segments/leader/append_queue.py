@@ -63,13 +63,24 @@ MAX_TICKETS = 3
 MAX_THREADS = 4
 """Threads that unpack batches. Each may hold a batch and what it unpacks to."""
 
+AskAboutEarlier = Callable[[Partition, memoryview, Callable[[], None]], None]
+"""Asks all nodes whether an unknown producer has sent batches before the given one, and calls back if it hasn't."""
+
 _new_tuple = tuple.__new__
 
 
 class AppendQueue:
     """Appends each batch of a store's partitions, now or later. The memory of waiting batches is limited."""
 
-    def __init__(self, now_ms: Callable[[], int], slow_writes: SlowWrites, slicer: TimeSlicer) -> None:
+    def __init__(
+        self,
+        now_ms: Callable[[], int],
+        slow_writes: SlowWrites,
+        slicer: TimeSlicer,
+        *,
+        ask_about_earlier: AskAboutEarlier | None,
+        tickets: Callable[[], TicketSource] | None,
+    ) -> None:
         self._slicer = slicer
         self._now_ms = now_ms
         self._slow_writes = slow_writes
@@ -81,9 +92,8 @@ class AppendQueue:
         self.waiting_bytes = 0
         self.waiting_batches = 0
         self._max_waiting_bytes = MAX_WAITING_BYTES
-        self.ask_about_earlier: Callable[[Partition, memoryview, Callable[[], None]], None] | None = None
-        """Asks all nodes for an unknown producer's earlier batches. If there are none, it admits this one."""
-        self.tickets: Callable[[], TicketSource] | None = None
+        self._ask_about_earlier = ask_about_earlier
+        self.tickets = tickets
         """Without it, a batch that needs a ticket is refused."""
 
     def limit_memory(self, max_bytes: int) -> None:
@@ -191,9 +201,8 @@ class AppendQueue:
             return False
         if not partition.is_open or partition.log.lacks_file or self._slow_writes.is_slow():
             return False
-        config = partition.config
-        partition.takes_directly = not config.inspects_records
-        return partition.takes_directly or origin is MARKER or not needs_preparation(batch, config)
+        partition.allow_direct_appends()
+        return partition.takes_directly or origin is MARKER or not needs_preparation(batch, partition.config)
 
     def _wait(
         self,
@@ -388,8 +397,8 @@ class AppendQueue:
         queue.early.setdefault(producer_id, []).append(waiting)
         if waiting.timer is None:
             waiting.timer = asyncio.get_running_loop().call_later(MAX_EARLY_S, self._overdue, queue, waiting)
-            if self.ask_about_earlier is not None and not partition.producers.knows(producer_id, self._now_ms()):
-                self.ask_about_earlier(partition, waiting.batch, partial(self._admitted, partition, waiting))
+            if self._ask_about_earlier is not None and not partition.producers.knows(producer_id, self._now_ms()):
+                self._ask_about_earlier(partition, waiting.batch, partial(self._admitted, partition, waiting))
 
     def _admitted(self, partition: Partition, waiting: QueuedBatch) -> None:
         if (queue := self._queues.get(partition)) is not None:

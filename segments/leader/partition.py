@@ -9,7 +9,7 @@ All calls are made on the event loop's thread, and most are synchronous.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from enum import Enum
 from functools import partial
 from typing import Any, NamedTuple, Protocol, final
@@ -25,13 +25,11 @@ from walrusmq.protocol.errors import (
     NotEnoughReplicas,
     NotEnoughReplicasAfterAppend,
     NotLeaderOrFollower,
-    OffsetOutOfRange,
     OutOfOrderSequenceNumber,
     TransactionalIdAuthorizationFailed,
     UnknownLeaderEpoch,
     UnknownTopicOrPartition,
 )
-from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.header import (
     CODEC_AT,
     CONTROL,
@@ -46,9 +44,7 @@ from walrusmq.protocol.records.header import (
     set_log_append_time,
 )
 from walrusmq.protocol.records.markers import read_marker
-from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.clock import perf_counter
-from walrusmq.runtime.files import Files
 from walrusmq.segments.chain import Chain
 from walrusmq.segments.leader.preparation import time_to_check
 from walrusmq.segments.leader.thresholds import AT_ONCE, MAX_ENTRIES, Thresholds
@@ -56,32 +52,20 @@ from walrusmq.segments.leader.tickets import MARKER, Origin, check_ticket, is_la
 from walrusmq.segments.lease import ENDLESS
 from walrusmq.segments.log.checkpoint import RecoveryPoint
 from walrusmq.segments.log.open_log import OpenLog
-from walrusmq.segments.log.partition_folder import CHECKPOINT, LOG
-from walrusmq.segments.log.producer_files import save_producers
+from walrusmq.segments.log.partition_folder import CHECKPOINT
 from walrusmq.segments.log.producers import UNKNOWN_SENDER, ProducerBatch, Producers, Snapshot
 from walrusmq.segments.log.recovery import LogRecovery, Recovery
-from walrusmq.segments.log.sealed_log import IndexBeingRebuilt
-from walrusmq.segments.log.transactions import MAX_OPEN_TRANSACTIONS, Aborts
+from walrusmq.segments.log.transactions import MAX_OPEN_TRANSACTIONS
 from walrusmq.segments.log.verification import FreshOffsets
 from walrusmq.segments.log_config import FOREVER, Durability, LogConfig, TimestampType
-from walrusmq.segments.reads.committed_reads import (
-    CommittedRead,
-    Cut,
-    cut_committed,
-    cut_remote,
-    cut_sealed_committed,
-    empty_batch,
-)
-from walrusmq.segments.reads.lookups import first_in_chain, first_in_log
-from walrusmq.segments.reads.reading import OffsetInGap, ReadEnds, UnreadableRanges, cut_region, read_sealed
+from walrusmq.segments.reads.reading import ReadEnds, UnreadableRanges
 from walrusmq.segments.resources import StoreResources
-from walrusmq.segments.segment import NO_TIMESTAMP, Abort, OpenSegment, SealedSegment, place_of
+from walrusmq.segments.segment import NO_TIMESTAMP, OpenSegment, SealedSegment
 from walrusmq.segments.sync.commit import Acknowledged, Acknowledgements, LogSync
 from walrusmq.segments.sync_policy import begin_checkpoint, sync_later, syncs_each
 
 logger = logging.getLogger("walrusmq.segments")
 
-_NOTHING = CommittedRead(None)
 
 SLOW_WRITE_S = 0.05
 """A write that held the event loop for longer is counted: heartbeats and other clients waited for it."""
@@ -110,6 +94,9 @@ ValidatedBatch = tuple[int, int, int, int, int, int, int]
 """A batch that is ready to be written. It is a plain tuple, because that is faster: size, entries, largest timestamp,
 log append time, and the producer's id, epoch and first sequence number."""
 
+
+RequestRollover = Callable[["Partition", str], object]
+"""Starts the rollover of a partition. The second argument is the reason."""
 
 Mark = tuple[int, int, int]
 """A place between two batches of the open log: its offset, its position, and the largest timestamp before it."""
@@ -155,7 +142,6 @@ class Partition:
         "_before_max_ms",
         "_config",
         "_for_followers",
-        "_fresh",
         "_lease",
         "_max_message_bytes",
         "_never_syncs",
@@ -167,6 +153,7 @@ class Partition:
         "cannot_load",
         "chain",
         "followers",
+        "fresh_offsets",
         "high_position",
         "high_timestamp",
         "high_watermark",
@@ -204,6 +191,11 @@ class Partition:
         log: OpenLog,
         producers: Producers,
         log_start_offset: int,
+        *,
+        on_full: RequestRollover | None,
+        recovery: Recovery | None,
+        unloaded: RecoveryPoint | None,
+        cannot_load: bool,
     ) -> None:
         self.resources = resources
         self.topic = topic
@@ -221,14 +213,14 @@ class Partition:
         """The high watermark's position in the open log, if it is in that log."""
         self.high_timestamp = log.indexes.max_timestamp
         """The open log's largest timestamp below the high watermark, while that is behind its end."""
-        self.unloaded: RecoveryPoint | None = None
+        self.unloaded = unloaded
         """The open segment's state from a clean shutdown, until its first use loads the rest."""
-        self.cannot_load = False
+        self.cannot_load = cannot_load
         """Whether the files of `unloaded` are missing or unreadable, so that the segment takes no records."""
         self.unreadable: UnreadableRanges | None = None
         """The offsets that consumers skip."""
         self.read_ends = ReadEnds()
-        self._fresh = FreshOffsets()
+        self.fresh_offsets = FreshOffsets()
         self._watchers: dict[Callable[[Any], None], None] = {}
         self.state = OPEN
         self.takes_directly = False
@@ -247,13 +239,13 @@ class Partition:
         self._for_followers = Acknowledgements()
         self._syncs_each = False
         self._lease = resources.lease
-        self.on_full: Callable[[Partition, str], object] | None = None
+        self.on_full = on_full
         """Called when a rollover is urgent.
 
         Each append that finds the segment at twice a threshold passes that threshold's name, until the segment is
         stopped. A failed sync passes `recovery`.
         """
-        self.recovery: Recovery | None = None
+        self.recovery = recovery
         """The result of recovery at startup, or None for a partition that had no files."""
         self.sealed: SealedSegment | None = None
         """The metadata of the open segment once `seal` (in `sealing`) has found it."""
@@ -270,6 +262,14 @@ class Partition:
     def rotates_leader(self) -> bool:
         """Whether the next segment opens on another node. Share consumers would lose the records that they hold."""
         return self._config.rotates_leader and not self.share_groups
+
+    def add_share_group(self) -> None:
+        """Count a share group that has begun to read the partition. This suspends rotation: see `rotates_leader`."""
+        self.share_groups += 1
+
+    def remove_share_group(self) -> None:
+        """Stop counting a share group that no longer reads the partition."""
+        self.share_groups -= 1
 
     @property
     def config(self) -> LogConfig:
@@ -477,6 +477,19 @@ class Partition:
         """`entries`, `bytes` or `age`: the threshold that the open segment has reached, if any."""
         return self.thresholds.due(self.log, now_ms)
 
+    def finish_seal(self, sealed: SealedSegment, unwritten_producers: Snapshot | None) -> None:
+        """Keep the result of `sealing.seal` until `open_next`, so that a retried rollover proposes the same end."""
+        assert not self.is_open, "a segment is stopped before it is sealed"
+        self.sealed, self.next_producers = sealed, unwritten_producers
+
+    def begin_move(self) -> None:
+        """Set `may_have_moved`. Call this before proposing a rollover to another leader."""
+        self.may_have_moved = True
+
+    def cancel_move(self) -> None:
+        """Clear `may_have_moved`, because the metadata log has definitely refused the proposal."""
+        self.may_have_moved = False
+
     def open_next(self, segment: OpenSegment, sealed: SealedSegment | None) -> None:
         """The rollover was recorded: `segment` takes the appends from now on. None: the empty one left the chain."""
         log = self.log
@@ -539,7 +552,7 @@ class Partition:
                 self.producers.refuse(producer_id, epoch, sequence, error, now_ms)
             raise
 
-    def _mark_open_log_suspect(self) -> None:
+    def mark_open_log_suspect(self) -> None:
         if self.is_open:
             self._ask_for_rollover("recovery")
 
@@ -584,6 +597,10 @@ class Partition:
     def queue_appends(self) -> None:
         """Send the next append through `AppendQueue`, which finds out whether it must wait."""
         self.takes_directly = False
+
+    def allow_direct_appends(self) -> None:
+        """Let appends bypass `AppendQueue`, unless the topic's records need checks. The queue calls this when idle."""
+        self.takes_directly = not self._config.inspects_records
 
     def hold(self) -> None:
         """Make batches wait until `release`."""
@@ -630,6 +647,11 @@ class Partition:
             if end_offset > self.log.synced_offset and not self.log.is_rewound:
                 self.sync_soon()
         self.when_acknowledged(end_offset, callback)
+
+    def replicate_to(self, followers: Followers) -> None:
+        """Send all batches of the open segment to these followers. Call this before the segment's first append."""
+        assert self.followers is None, "a segment's followers never change"
+        self.followers = followers
 
     def raise_high_watermark(self) -> None:
         """In a replicated segment: move it to the lowest end that all members have acknowledged."""
@@ -763,162 +785,19 @@ class Partition:
         stable = self.log.transactions.first_unstable(self.high_watermark)
         return stable if stable == self.high_watermark else max(stable, self.log_start_offset)
 
-    def read(self, offset: int, max_bytes: int, minimum_one: bool) -> FileRegion | bytes | None:
-        """Read whole batches below the high watermark, from the one that holds `offset`, up to `max_bytes`.
-
-        Returns None if there is nothing yet. Without `minimum_one`, it also does so if the first batch exceeds
-        `max_bytes`, or while many files are pinned. The region's handle is pinned, and the caller must unpin it. Raises
-        OffsetOutOfRange, KafkaStorageError, and NotLeaderOrFollower for an offset past the end while another node may
-        have appended it.
-
-        The batches are intact. A read may be shorter than it could be, to limit the work of `verification`.
-        """
-        if self.unreadable is not None:
-            offset = self.unreadable.past(offset)
-        if not self.log_start_offset <= offset < self.high_watermark:
-            if self.log_start_offset <= offset <= self.log.end_offset:
-                return None
-            if offset > self.log.end_offset and not self.resources.lease.is_valid:
-                # OffsetOutOfRange would make a consumer reset its position
-                raise NotLeaderOrFollower(f"{self} ends before offset {offset} here: another node may lead it by now")
-            held = f"{self.log_start_offset} to {self.log.end_offset}"
-            raise OffsetOutOfRange(f"{self} has no offset {offset}: it has {held}")
-        try:
-            if offset < self.log.segment.first_offset:
-                try:
-                    return self._read_sealed(offset, max_bytes, minimum_one)[1]
-                except OffsetInGap:
-                    offset = self.log.segment.first_offset
-                    if offset == self.high_watermark:  # readers must get across the gap, to the end
-                        return empty_batch(offset - 1, self.leader_epoch)
-            return self._read_open(offset, max_bytes, minimum_one) if offset < self.high_watermark else None
-        except OSError as error:
-            raise KafkaStorageError(f"{self} can't be read at offset {offset}: {error}") from error
-
-    def may_have_uncommitted(self, offset: int, stable_offset: int) -> bool:
-        """Whether `read_committed` is needed at this offset. If not, `read` gives the same, and is quicker."""
-        log = self.log
-        return (
-            stable_offset < self.high_watermark or log.transactions.abort_count > 0 or offset < log.segment.first_offset
-        )
-
-    def read_committed(self, offset: int, max_bytes: int, minimum_one: bool) -> CommittedRead:
-        """Like `read`, but below the last stable offset, and with the aborted transactions among the records."""
-        stable = self.last_stable_offset
-        if self.unreadable is not None:
-            offset = self.unreadable.past(offset)
-        if not self.log_start_offset <= offset < self.high_watermark:
-            return CommittedRead(self.read(offset, max_bytes, minimum_one))
-        if offset >= stable:
-            return _NOTHING
-        first_offset = self.log.segment.first_offset
-        try:
-            if offset < first_offset:
-                try:
-                    return self._read_sealed_committed(offset, stable, max_bytes, minimum_one)
-                except OffsetInGap:
-                    if stable <= first_offset:
-                        return CommittedRead(empty_batch(stable - 1, self.leader_epoch), is_all=True)
-            return self._read_open_committed(max(offset, first_offset), stable, max_bytes, minimum_one)
-        except OSError as error:
-            raise KafkaStorageError(f"{self} can't be read at offset {offset}: {error}") from error
-
-    def crossing_aborts(self) -> Aborts:
-        """A copy of all aborted transactions that span segments."""
-        return Aborts([*self.chain.crossing_aborts(), *self.log.transactions.crossing])
-
-    def _aborts_after(self, segment: SealedSegment, end_offset: int) -> list[Abort]:
-        """The aborted transactions that began before `end_offset`, and whose marker is in a later segment."""
-        sealed, opened = self.chain.crossing_aborts(), self.log.transactions.crossing
-        return sealed.overlapping(segment.end_offset, end_offset) + opened.overlapping(0, end_offset)
-
-    def _read_sealed_committed(self, offset: int, stable: int, max_bytes: int, minimum_one: bool) -> CommittedRead:
-        place, records = self._read_sealed(offset, max_bytes, minimum_one)
-        segment = self.chain.sealed[place]
-        if records is None:
-            return _NOTHING
-        if isinstance(records, bytes):
-            cut = cut_remote(records, stable, segment.end_offset, segment.leader_epoch)
-        elif not self.chain.holds(segment):
-            cut = Cut(records, [], segment.end_offset)
-        else:
-            try:
-                cut = cut_sealed_committed(self.resources.files, records, self.chain.log(place), offset, stable)
-            except IndexBeingRebuilt:
-                return _NOTHING
-        return CommittedRead(cut.records, cut.aborts + self._aborts_after(segment, cut.end_offset))
-
-    def _read_open_committed(self, offset: int, stable: int, max_bytes: int, minimum_one: bool) -> CommittedRead:
-        region = self._read_open(offset, max_bytes, minimum_one)
-        if region is None:
-            return _NOTHING
-        log, size = self.log, region.size
-        is_at_end = region.position + size == self.high_position
-        try:
-            if not log.transactions.has_all_aborts:
-                raise KafkaStorageError(f"{log.file.path} is damaged, and its aborted transactions aren't known")
-            cut = cut_committed(
-                self.resources.files, region, log.indexes.offsets, log.transactions.aborts, range(offset, stable),
-                self.high_watermark, self.leader_epoch,
-            )  # fmt: skip
-        except (KafkaStorageError, OSError) as error:
-            region.handle.unpin()
-            if isinstance(error, KafkaStorageError):
-                self._mark_open_log_suspect()
-            raise
-        return CommittedRead(cut.records, cut.aborts, cut.end_offset == stable and (is_at_end or region.size < size))
-
-    def _read_sealed(self, offset: int, max_bytes: int, minimum_one: bool) -> tuple[int, FileRegion | bytes | None]:
-        verifier = self.resources.verifier
-        return read_sealed(verifier, self.chain, self._read_remote, offset, max_bytes, minimum_one, self.notify)
-
-    def _read_remote(
-        self, segment: SealedSegment, offset: int, max_bytes: int, minimum_one: bool
-    ) -> FileRegion | bytes | None:
-        return self.resources.elsewhere.read(self, segment, offset, max_bytes, minimum_one)
-
-    async def _search_remote(self, segment: SealedSegment, timestamp: int, start_offset: int) -> tuple[int, int] | None:
-        return await self.resources.elsewhere.first_since(self, segment, timestamp, start_offset)
-
-    def _read_open(self, offset: int, max_bytes: int, minimum_one: bool) -> FileRegion | None:
-        if self.unloaded is not None:
-            self.load()
-        log, ends, limit = self.log, self.read_ends, self.high_position
-        resources, index = self.resources, log.indexes.offsets
-        is_fresh = self._fresh.is_fresh(offset, self.high_watermark, resources.clock.monotonic())
-        if not is_fresh:
-            max_bytes = resources.verifier.allowance(max_bytes, minimum_one)
-        elif minimum_one:
-            resources.verifier.begin_response()
-        try:
-            start = ends.get(offset)
-            region = cut_region(
-                resources.files, log.file, index, log.place, offset, start, limit, max_bytes, minimum_one
-            )
-            if not is_fresh:
-                region = resources.verifier.verified(region, index, log.place(), self.notify)
-        except OffsetInGap:
-            return None
-        except DamagedLog as damage:
-            if self.is_open:
-                logger.warning("%s (%s) is damaged, and is sealed for repair: %s", log.file.path, self.topic, damage)
-            self._mark_open_log_suspect()
-            raise KafkaStorageError(f"{log.file.path} is damaged: {damage}") from damage
-        except KafkaStorageError:
-            self._mark_open_log_suspect()
-            raise
-        if region is not None and region.position + region.size == limit:
-            ends.remember(self.high_watermark, limit)
-        return region
-
     def verify_next_read(self) -> None:
         """Have the next read verified even if its records are fresh, because lasting state is built from it."""
-        self._fresh = FreshOffsets()
+        self.fresh_offsets = FreshOffsets()
+
+    def skip_unreadable(self, start: int, end: int) -> None:
+        """Make consumers skip the offsets from `start` up to `end`, whose records no client can decode."""
+        self.unreadable = self.unreadable or UnreadableRanges()
+        self.unreadable.add(start, end)
 
     def mark_suspect(self, offset: int) -> None:
         """The log is damaged at this offset: have it repaired. Other nodes check the segments that they hold."""
         if offset >= self.log.segment.first_offset:
-            self._mark_open_log_suspect()
+            self.mark_open_log_suspect()
         elif (place := self.chain.at_offset(offset)) >= 0 and self.chain.holds(self.chain.sealed[place]):
             self.chain.log(place).mark_suspect()
 
@@ -934,39 +813,6 @@ class Partition:
         for callback in tuple(self._watchers):
             callback(self)
 
-    async def offset_for_timestamp(self, timestamp: int) -> tuple[int, int] | None:
-        """(timestamp, offset) of the first record that consumers see with that time (ms) or a later one.
-
-        Raises KafkaStorageError if a log can't be read now.
-        """
-        self.load()
-        files, searches, start_offset = self.resources.files, self.resources.searches, self.log_start_offset
-        try:
-            found = await first_in_chain(files, searches, self.chain, self._search_remote, timestamp, start_offset)
-            log = self.log
-            if found is None and log.end_offset > start_offset:
-                place = log.place()
-                try:
-                    found = await first_in_log(files, searches, log.file, log.indexes, place, timestamp, start_offset)
-                except (KafkaStorageError, DamagedLog):
-                    self.mark_suspect(log.segment.first_offset)
-                    raise
-        except (OSError, DamagedLog) as error:
-            raise KafkaStorageError(f"{self} can't be searched: {error}") from error
-        return found if found is not None and found[1] < self.high_watermark else None
-
-    async def max_timestamp(self) -> tuple[int, int] | None:
-        """(timestamp, offset) of the first record with the largest timestamp (KIP-734), or None.
-
-        Raises KafkaStorageError if a log can't be read now.
-        """
-        self.load()
-        sealed = [segment.max_timestamp for segment in self.chain.sealed if segment.end_offset > self.log_start_offset]
-        log = self.log
-        is_all_seen = self.high_watermark >= log.end_offset
-        latest = max(*sealed, log.indexes.max_timestamp if is_all_seen else self.high_timestamp, NO_TIMESTAMP)
-        return None if latest == NO_TIMESTAMP else await self.offset_for_timestamp(latest)
-
     def check_leader_epoch(self, current_leader_epoch: int) -> None:
         """Check a client's leader epoch against the partition's (KIP-320). -1 skips the check.
 
@@ -975,85 +821,6 @@ class Partition:
         if 0 <= current_leader_epoch != self.leader_epoch:
             text = f"epoch {current_leader_epoch} for {self}, whose leader epoch is {self.leader_epoch}"
             raise FencedLeaderEpoch(text) if current_leader_epoch < self.leader_epoch else UnknownLeaderEpoch(text)
-
-    def end_offset_for_epoch(self, epoch: int) -> tuple[int, int] | None:
-        """(the largest known epoch up to `epoch`, its end offset), for OffsetForLeaderEpoch.
-
-        An epoch below all known ones ends where they begin. Returns None for a future or negative epoch.
-        """
-        if not 0 <= epoch <= self.leader_epoch:
-            return None
-        if epoch == self.leader_epoch:
-            return epoch, self.log.end_offset
-        place = self.chain.at_epoch(epoch)
-        following = self.chain.sealed[place] if place < len(self.chain) else self.log.segment
-        existed = self.chain.sealed[place - 1].leader_epoch if place else epoch
-        return existed, max(following.first_offset, self.log_start_offset)
-
-    async def written_ms(self, segment: SealedSegment) -> int:
-        """When a sealed segment's file was written. Raises KafkaStorageError."""
-        if not self.chain.holds(segment):
-            return await self.resources.elsewhere.written_ms(self, segment)
-        path = self.log.folder.file(segment.id, LOG, segment.generation)
-        try:
-            return await self.resources.searches.run(partial(self.resources.files.modified_ms, path))
-        except OSError as error:
-            raise KafkaStorageError(str(error)) from error
-
-    def open_written_ms(self) -> int | None:
-        """When the open segment's file was last written. None if it has no records, or its file is missing."""
-        log = self.log
-        try:
-            return self.resources.files.modified_ms(log.file.path) if log.position else None
-        except FileNotFoundError:
-            return None
-
-    def is_open_past(self, timestamp: int) -> bool:
-        """Whether the open segment has records, and all of them are older than `timestamp` (ms).
-
-        Without timestamps, they are as old as their file. Raises OSError.
-        """
-        log = self.log
-        if log.end_offset == log.segment.first_offset:
-            return False
-        newest_ms = log.indexes.max_timestamp if log.indexes.max_timestamp >= 0 else self.open_written_ms()
-        return newest_ms is not None and newest_ms < timestamp
-
-    def move_log_start(self, offset: int) -> list[SealedSegment]:
-        """Advance the log start to `offset`. Removes the sealed segments before it, and returns their metadata.
-
-        Nothing happens for an offset below the current start. The files are removed in the background.
-        """
-        if offset < self.log_start_offset:
-            return []
-        self.log_start_offset = offset
-        dropped = self.chain.drop_below(offset)
-        if dropped:
-            work = partial(_remove_segments, self.resources.files, self.log, dropped)
-            self.resources.removals.add(f"removing segments of {self}", work, self._config.file_delete_delay_ms)
-        return dropped
-
-    def compacted(self, segment_id: int, segment: SealedSegment | None) -> None:
-        """Switch reads to a sealed segment's new generation. None means that nothing is left of it."""
-        place = place_of(self.chain.sealed, segment_id)
-        if place is None:
-            return
-        old = self.chain.sealed[place]
-        if segment is None:
-            self.chain.remove(place)
-            work = partial(_remove_segments, self.resources.files, self.log, [old])
-        else:
-            self.chain.replace(place, segment)
-            work = partial(self.log.folder.remove_log, old.id, old.generation)
-        what = f"removing generation {old.generation} of {self}:{old.id}"
-        self.resources.removals.add(what, work, self._config.file_delete_delay_ms)
-
-    def moved(self, segment: SealedSegment) -> None:
-        """Switch reads to a sealed segment's new holders. The inventory removes a copy that isn't needed."""
-        place = place_of(self.chain.sealed, segment.id)
-        if place is not None:
-            self.chain.replace(place, segment)
-            self.notify()  # readers may be waiting for an intact copy
 
     def load(self) -> None:
         """Load what a clean stop left of the open segment. Raises KafkaStorageError."""
@@ -1071,10 +838,3 @@ class Partition:
         recovery.trust(point)
         if recovery.recovery.rebuilt:
             logger.warning("%s: rebuilt from the log: %s", log.file.path, ", ".join(recovery.recovery.rebuilt))
-
-
-def _remove_segments(files: Files, log: OpenLog, segments: Sequence[SealedSegment]) -> None:
-    """On the file thread, remove sealed segments that lie before the open one. Raises OSError."""
-    if log.unwritten_producers is not None:  # save the producer state: only these logs can rebuild it
-        save_producers(files, log, log.unwritten_producers)
-    log.folder.remove_segments((segment.id, segment.generation) for segment in segments)

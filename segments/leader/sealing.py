@@ -43,7 +43,7 @@ async def seal(partition: Partition) -> SealedSegment:
     assert not partition.is_open, "a segment is stopped before it is sealed"
     if partition.sealed is None:
         await partition.resources.slow_writes.settle(partition)
-        partition.sealed = await _seal(partition)
+        return await _seal(partition)
     return partition.sealed
 
 
@@ -77,7 +77,7 @@ async def _seal(partition: Partition) -> SealedSegment:
         blocks = log.index_files.next_blocks(log.indexes, log.position, log.end_offset)
     snapshot = partition.producers.snapshot(now_ms)
     sealed, are_producers_written = await _run(partition, partial(finish, resources.files, log, blocks, snapshot))
-    partition.next_producers = None if are_producers_written else snapshot
+    partition.finish_seal(sealed, None if are_producers_written else snapshot)
     return sealed
 
 

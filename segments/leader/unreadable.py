@@ -22,6 +22,7 @@ from walrusmq.protocol.records.scan import DamagedLog, Read, scan_verified
 from walrusmq.runtime.background import Pace
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition_reads import read_records
 from walrusmq.segments.reads.reading import UnreadableRanges
 
 logger = logging.getLogger("walrusmq.segments")
@@ -50,7 +51,7 @@ def check_for_unreadable(partition: Partition, offset: int) -> None:
         return
     if partition.unreadable is not None:
         offset = partition.unreadable.past(offset)
-    region = partition.read(offset, MAX_CHECK_BYTES, minimum_one=True)
+    region = read_records(partition, offset, MAX_CHECK_BYTES, minimum_one=True)
     if region is None:
         return
     resources.is_checking_unreadable = True
@@ -85,9 +86,9 @@ def _check_ended(
         logger.warning("%s: couldn't check the records at which a consumer is stuck: %s", partition, check)
         return
     found = check.result()
-    known = partition.unreadable = partition.unreadable or UnreadableRanges()
+    known = partition.unreadable or UnreadableRanges()
     if found is not None and found.end <= partition.high_watermark and known.past(found.start) == found.start:
-        known.add(found.start, found.end)
+        partition.skip_unreadable(found.start, found.end)
         logger.error(
             "%s: consumers skip offsets %d to %d, because their producer wrote records that no client can read (%s)",
             partition,

@@ -20,6 +20,7 @@ from support.stepped_threads import SteppedThreads
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError, NotLeaderOrFollower
 from walrusmq.protocol.records.batch import Producer, decode_batches
 from walrusmq.segments.leader import thresholds
+from walrusmq.segments.leader.chain_changes import move_log_start
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log import index_files
 from walrusmq.segments.log_config import Durability, LogConfig
@@ -187,7 +188,7 @@ class _History:
     def _trim(self, model: _Model, partition: Partition) -> None:
         offset = self.chance.randint(0, model.acknowledged)
         model.image.move_log_start(offset)
-        partition.move_log_start(offset)
+        move_log_start(partition, offset)
 
     async def _break_a_sync(self, model: _Model, partition: Partition) -> None:
         self.disk.fail("fdatasync", errno.EIO, path=partition.log.file.path)

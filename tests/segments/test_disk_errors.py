@@ -24,7 +24,10 @@ from support.waiting import until
 
 from walrusmq.protocol.errors import KafkaStorageError, NotEnoughReplicasAfterAppend
 from walrusmq.protocol.records.batch import Producer
+from walrusmq.segments.leader.chain_changes import move_log_start
 from walrusmq.segments.leader.partition import Partition, SegmentStopped
+from walrusmq.segments.leader.partition_lookups import offset_of_max_timestamp
+from walrusmq.segments.leader.partition_reads import read_records
 from walrusmq.segments.leader.sealing import seal
 from walrusmq.segments.log import index_files
 from walrusmq.segments.log_config import Durability, LogConfig
@@ -131,10 +134,10 @@ async def test_read_errors_are_reported_and_do_not_persist(tmp_path: Path) -> No
     append(partition, "c")
     disk.fail("pread", errno.EIO)
     with pytest.raises(KafkaStorageError, match="can't be read at offset 2"):
-        partition.read(2, 1000, True)
+        read_records(partition, 2, 1000, True)
     disk.fail("pread", errno.EIO)
     with pytest.raises(KafkaStorageError):
-        await partition.max_timestamp()
+        await offset_of_max_timestamp(partition)
     assert values(read_all(partition)) == [b"a", b"b", b"c"]
     await store.stop()
 
@@ -266,7 +269,7 @@ async def test_a_segment_is_sealed_even_if_its_auxiliary_files_cannot_be_written
     disk.fail(call, errno.ENOSPC, path=path)
     assert (await roll(partition, image)).end_offset == 1
     await append_durably(partition, "b", producer=Producer(7, 0, 1))
-    assert [facts.id for facts in partition.move_log_start(1)] == [1]
+    assert [facts.id for facts in move_log_start(partition, 1)] == [1]
     image.move_log_start(1)
     disk.power_off()
     await store.stop()

@@ -20,6 +20,7 @@ from support.segment_stores import (
 )
 from support.waiting import until
 
+from walrusmq.segments.leader.partition_reads import read_records
 from walrusmq.segments.leader.sealing import seal
 from walrusmq.segments.log_config import Durability, LogConfig
 
@@ -49,7 +50,7 @@ async def test_nothing_is_acknowledged_or_visible_while_a_sync_is_blocked(tmp_pa
         assert answers == []
         assert woken == []
         assert partition.high_watermark == 0
-        assert partition.read(0, 1000, True) is None
+        assert read_records(partition, 0, 1000, True) is None
     assert await acknowledged(partition, 6) is None
     assert answers == [None, None, None]
     assert partition.high_watermark == woken[-1] == 6

@@ -9,6 +9,7 @@ from support.segment_stores import StillClock, a_partition, a_store, append, rea
 
 from walrusmq.protocol.errors import NotLeaderOrFollower, OffsetOutOfRange
 from walrusmq.protocol.records.batch import Producer
+from walrusmq.segments.leader.partition_reads import read_records
 
 
 async def test_an_append_needs_an_unexpired_lease(tmp_path: Path) -> None:
@@ -37,11 +38,11 @@ async def test_without_a_lease_no_offset_is_reported_as_out_of_range(tmp_path: P
     append(partition, "a")
     store.resources.lease.valid_until_s = clock.monotonic() + 3
     with pytest.raises(OffsetOutOfRange):
-        partition.read(2, 1000, minimum_one=True)
+        read_records(partition, 2, 1000, minimum_one=True)
     clock.ms += 3_000
     with pytest.raises(NotLeaderOrFollower):
-        partition.read(2, 1000, minimum_one=True)
-    assert partition.read(1, 1000, minimum_one=True) is None
+        read_records(partition, 2, 1000, minimum_one=True)
+    assert read_records(partition, 1, 1000, minimum_one=True) is None
     await store.stop()
 
 

@@ -133,7 +133,7 @@ class FakeNode:
         self._locks: dict[tuple[int, str], asyncio.Lock] = defaultdict(asyncio.Lock)
         self.metadata_entries: ImageCache[Any] = ImageCache(self.image)
         self.encoded_responses: ImageCache[EncodedResponse] = ImageCache(self.image, MAX_ENCODED_RESPONSES)
-        self.led: Any = LedPartitions(self.me, self.image, self.settings, *[cast(Any, None)] * 4)
+        self.led: Any = LedPartitions(self.me, self.image, self.settings, *[cast(Any, None)] * 5)
         self.refusals: list[KafkaError] = []
         """What the next proposals raise instead of being applied."""
         self.proposed: list[Any] = []

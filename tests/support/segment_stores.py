@@ -12,6 +12,7 @@ from walrusmq.protocol.records.batch import Producer, Record, RecordBatch, decod
 from walrusmq.runtime.files import Files, OsFiles
 from walrusmq.runtime.system import native
 from walrusmq.segments.leader.partition import Appended, Partition
+from walrusmq.segments.leader.partition_reads import read_records
 from walrusmq.segments.leader.sealing import seal
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.restarts.folder_use import record_use
@@ -61,7 +62,7 @@ def a_store(
     clock: StillClock | None = None,
     *,
     is_restored: bool = False,
-    **settings: int,
+    **settings: object,
 ) -> SegmentStore:
     """A store that has started."""
     store = SegmentStore(str(folder), files or OsFiles(), clock or StillClock(), **settings)  # type: ignore[arg-type]
@@ -127,7 +128,7 @@ async def removals_done(store: SegmentStore) -> None:
 
 def read_bytes(partition: Partition, offset: int, max_bytes: int = 1 << 20, *, minimum_one: bool = True) -> bytes:
     """What a consumer gets."""
-    region = partition.read(offset, max_bytes, minimum_one)
+    region = read_records(partition, offset, max_bytes, minimum_one)
     if region is None or isinstance(region, bytes):
         return region or b""
     try:

@@ -15,6 +15,7 @@ from walrusmq.protocol.records.header import TRANSACTIONAL
 from walrusmq.protocol.records.markers import Marker, encode_marker, next_number
 from walrusmq.runtime.system import native
 from walrusmq.segments.leader.partition import Appended, Partition
+from walrusmq.segments.leader.partition_reads import read_committed
 from walrusmq.segments.leader.tickets import MARKER, TICKET_MS, Origin, Ticket
 
 READ_COMMITTED = 1
@@ -76,7 +77,7 @@ def _after(records: bytes) -> int:
 def committed(partition: Partition, offset: int = 0, max_bytes: int = 1 << 20) -> list[bytes | None]:
     """The values that a read_committed consumer gets."""
     values: list[bytes | None] = []
-    while (read := partition.read_committed(offset, max_bytes, minimum_one=True)).records is not None:
+    while (read := read_committed(partition, offset, max_bytes, minimum_one=True)).records is not None:
         records = read.records
         if isinstance(region := records, FileRegion):
             records = native.pread(region.handle.fd, region.size, region.position)

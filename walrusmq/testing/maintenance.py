@@ -5,6 +5,7 @@ from __future__ import annotations
 from walrusmq.broker.handlers.context import Services
 from walrusmq.protocol.errors import NotLeaderOrFollower, UnknownTopicOrPartition
 from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition_lookups import is_open_past
 
 __tracebackhide__ = True
 
@@ -36,7 +37,7 @@ async def check_is_gathered(node: Services, partition: Partition) -> None:
 async def seal_expired(node: Services, partition: Partition) -> None:
     """Seal the records that exceed their topic's retention time, because only sealed segments are removed."""
     retention_ms = partition.config.retention_ms
-    if retention_ms >= 0 and partition.is_open_past(node.clock.now_ms() - retention_ms):
+    if retention_ms >= 0 and is_open_past(partition, node.clock.now_ms() - retention_ms):
         await _seal_records(node, partition)
 
 

@@ -14,6 +14,7 @@ from walrusmq.protocol.frames import FileRegion
 from walrusmq.protocol.records.batch import decode_batches
 from walrusmq.runtime.system import native
 from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition_reads import read_committed, read_records
 from walrusmq.segments.reads.committed_reads import CommittedRead
 from walrusmq.testing.contents import Span, View
 
@@ -44,9 +45,9 @@ async def records_in(partition: Partition, view: View) -> list[Record]:
     while (offset := max(offset, partition.log_start_offset)) < end:
         _check_is_here(partition)
         if view == "read_uncommitted":
-            read = CommittedRead(partition.read(offset, READ_BYTES, True))
+            read = CommittedRead(read_records(partition, offset, READ_BYTES, True))
         else:
-            read = partition.read_committed(offset, READ_BYTES, True)
+            read = read_committed(partition, offset, READ_BYTES, True)
         if read.records is None:
             await _pause(partition)
             continue

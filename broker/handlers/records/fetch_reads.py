@@ -31,6 +31,8 @@ from walrusmq.protocol.messages.fetch import (
 from walrusmq.protocol.packed import EncodedElement
 from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition_lookups import end_offset_for_epoch
+from walrusmq.segments.leader.partition_reads import may_have_uncommitted, read_committed, read_records
 
 READ_COMMITTED = 1
 
@@ -210,11 +212,11 @@ class FetchReader:
         stable, aborted = partition.last_stable_offset, []
         has_more = not minimum_one and offset < (stable if self._is_committed_only else partition.high_watermark)
         if left > 0 or minimum_one:
-            if self._is_committed_only and partition.may_have_uncommitted(offset, stable):
-                region, aborts, is_all = partition.read_committed(offset, max_bytes, minimum_one)
+            if self._is_committed_only and may_have_uncommitted(partition, offset, stable):
+                region, aborts, is_all = read_committed(partition, offset, max_bytes, minimum_one)
                 aborted = [AbortedTransaction(producer_id=key, first_offset=first) for key, first, _ in aborts]
             else:
-                region, is_all = partition.read(offset, max_bytes, minimum_one), False
+                region, is_all = read_records(partition, offset, max_bytes, minimum_one), False
             if region is not None:
                 data.records = region
                 is_sealed = offset < partition.log.segment.first_offset
@@ -230,7 +232,7 @@ class FetchReader:
     @staticmethod
     def _diverges(partition: Partition, wanted: WantedPartition, data: PartitionData) -> bool:
         """Whether the client's log has diverged from this one. If so, report where in ``data`` (KIP-595)."""
-        end = partition.end_offset_for_epoch(wanted.last_fetched_epoch)
+        end = end_offset_for_epoch(partition, wanted.last_fetched_epoch)
         if end is None:
             raise OffsetOutOfRange(f"no segment has the epoch {wanted.last_fetched_epoch}")
         epoch, end_offset = end

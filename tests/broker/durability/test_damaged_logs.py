@@ -17,6 +17,7 @@ from support.waiting import PATIENCE_S, until
 from walrusmq.broker.node import Node
 from walrusmq.protocol.errors import CorruptMessage, KafkaStorageError
 from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition_lookups import offset_for_timestamp
 
 pytestmark = [pytest.mark.asyncio(loop_scope="module"), pytest.mark.parametrize("where", ["open", "sealed", "remote"])]
 
@@ -77,7 +78,7 @@ async def test_a_search_by_time_gets_past_the_damage(nodes: Sequence[Node], wher
     async with asyncio.timeout(PATIENCE_S):
         while found is None:
             with suppress(KafkaStorageError):
-                found = await partition_of(nodes, where).offset_for_timestamp(0)
+                found = await offset_for_timestamp(partition_of(nodes, where), 0)
             await asyncio.sleep(0)
     assert found[1] == 1
 

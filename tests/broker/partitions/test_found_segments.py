@@ -13,6 +13,7 @@ from support.reading import only_partition, read_compacted
 
 from walrusmq.broker.node import Node
 from walrusmq.protocol.records.batch import Record, encode_batch
+from walrusmq.segments.leader.partition_lookups import end_offset_for_epoch
 
 COMPACTING = {"log_cleaner_backoff_ms": 5, "log_cleaner_min_cleanable_ratio": 0}
 
@@ -50,7 +51,7 @@ async def test_segments_missing_from_the_metadata_are_recovered(
         await put(wire, b"4")
         assert [record.value for record in await read_compacted(wire, "t")] == [b"0", b"1", b"2", b"3", b"4"]
         assert node.led.by_name["t"][0].leader_epoch > epoch
-        assert node.led.by_name["t"][0].end_offset_for_epoch(epoch)[1] >= 4, "the found segments keep their epoch"
+        assert end_offset_for_epoch(node.led.by_name["t"][0], epoch)[1] >= 4, "the found segments keep their epoch"
         assert node.monitoring.readiness.warnings() == []
         check_image(node.image)
     assert "the metadata was older than the files of t-0: recorded the segments found on disk (3)" in caplog.text

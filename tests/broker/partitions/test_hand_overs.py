@@ -42,8 +42,7 @@ class Stage:
         topic = SimpleNamespace(partitions=[SimpleNamespace(open=self.segment)] * 3)
         image: Any = SimpleNamespace(topics={TOPIC_ID: topic}, applied_index=1, has_leader=lambda _: self.has_leader)
         image.feature_level = feature_level
-        self.lanes = hand_overs.HandOvers(image, self._ask, Mock())
-        self.lanes.is_failing_over = lambda _: self.is_failing_over
+        self.lanes = hand_overs.HandOvers(image, self._ask, Mock(), lambda _: self.is_failing_over)
 
     def _ask(self, node_id: int, request: Any, timeout_ms: float) -> asyncio.Future[Any]:
         parts = request.partitions or [request]

@@ -14,8 +14,9 @@ from support.segment_stores import a_partition, a_store, append
 from support.waiting import until
 
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
+from walrusmq.broker.partitions import retention
 from walrusmq.protocol.records.batch import NO_TIMESTAMP, Record, encode_batch
-from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition_lookups import is_open_past
 from walrusmq.testing.maintenance import roll_over, seal_expired
 
 DAY_MS = 86_400_000
@@ -132,14 +133,14 @@ async def test_the_minimum_compaction_lag_goes_by_the_age_of_the_file(tmp_path):
 
 
 async def test_a_partition_that_fails_does_not_end_the_check(tmp_path, monkeypatch, caplog):
-    written_ms = Partition.written_ms
+    written_ms = retention.written_ms
 
     async def failing(partition, facts):
         if partition.topic == "broken":
             raise RuntimeError("a defect")
         return await written_ms(partition, facts)
 
-    monkeypatch.setattr(Partition, "written_ms", failing)
+    monkeypatch.setattr(retention, "written_ms", failing)
     async with running_node(tmp_path) as node:
         for topic in ("broken", "t"):
             await create(node, topic)
@@ -158,7 +159,7 @@ async def test_segments_are_sealed_while_retention_waits_and_a_new_limit_stops_i
         await answer.wait()
         return 0
 
-    monkeypatch.setattr(Partition, "written_ms", slow)
+    monkeypatch.setattr(retention, "written_ms", slow)
     async with running_node(tmp_path, monitor_check_ms=2, log_retention_check_interval_ms=2) as node:
         await create(node, walrus_segment_entries="1")
         await put(node)
@@ -180,16 +181,16 @@ async def test_a_limit_that_is_lifted_during_a_check_deletes_nothing(tmp_path, m
         await create(node)
         await put(node)
         await roll_over(node.services, "t")
-        monkeypatch.setattr(Partition, "written_ms", lift_the_limit)
+        monkeypatch.setattr(retention, "written_ms", lift_the_limit)
         assert await start_after_retention(node) == 0
 
 
 async def test_an_open_segment_is_as_old_as_its_newest_record(tmp_path):
     store = a_store(tmp_path)
     partition = a_partition(store)
-    assert not partition.is_open_past(DAY_MS)
+    assert not is_open_past(partition, DAY_MS)
     append(partition, "old", timestamps=[0])
-    assert [partition.is_open_past(each) for each in (0, 1)] == [False, True]
+    assert [is_open_past(partition, each) for each in (0, 1)] == [False, True]
     await store.stop()
 
 

@@ -18,10 +18,11 @@ from support.segment_stores import acknowledged
 from support.transactional_log import end, fetch_committed, write
 from support.waiting import until
 
+from walrusmq.broker.compaction import compaction_rounds
 from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.segments.follower import follower_log
-from walrusmq.segments.leader import thresholds
+from walrusmq.segments.leader import partition_reads, thresholds
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log import indexes
 from walrusmq.segments.log.transactions import Aborts, Transactions
@@ -194,12 +195,12 @@ MISTAKES = {
     "a marker counts before it is synced": (Transactions, "_settle", lambda self, _: setattr(self, "_ending", None)),
     "a rollover forgets open transactions": (Transactions, "still_open", _always(())),
     "a checkpoint forgets transactions": (Transactions, "encode", _always(b"")),
-    "aborts in later segments are not named": (Partition, "_aborts_after", _always([])),
+    "aborts in later segments are not named": (partition_reads, "_aborts_after", _always([])),
     "aborts before the fetch offset are named": (
         Aborts, "overlapping", lambda self, _, end: [each for each in self if each.first_offset < end]
     ),
     "compaction takes aborted records for committed": (compaction.Outcomes, "is_aborted", _always(False)),
-    "compaction overlooks aborts in later segments": (Partition, "crossing_aborts", _always(Aborts())),
+    "compaction overlooks aborts in later segments": (compaction_rounds, "crossing_aborts", _always(Aborts())),
 }  # fmt: skip
 
 

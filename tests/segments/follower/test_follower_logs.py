@@ -16,11 +16,12 @@ from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch
 from walrusmq.segments.follower import follower_log
 from walrusmq.segments.follower.follower_log import FollowerLog
+from walrusmq.segments.follower.follower_logs import FollowerCallbacks
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
 from walrusmq.segments.log.producers import ProducerBatch, ProducerSnapshot
 from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.segment import OpenSegment
-from walrusmq.segments.store import SegmentStore
+from walrusmq.segments.store import NodeCallbacks, SegmentStore
 from walrusmq.segments.sync.commit import settles
 
 KEY = TOPIC_ID, 0
@@ -44,8 +45,8 @@ class Follower:
         async def report_loss() -> None:
             self.losses.append(self.path.stat().st_size if self.path.exists() else 0)
 
-        store = a_store(self.folder, self.disk)
-        store.node_id, store.followed.report_loss = 2, report_loss
+        store = a_store(self.folder, self.disk, callbacks=NodeCallbacks(follower=FollowerCallbacks(report_loss)))
+        store.node_id = 2
         return store
 
     @property

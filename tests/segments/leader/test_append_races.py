@@ -16,6 +16,7 @@ from support.stepped_threads import SteppedThreads
 
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.segments.leader import append_queue, slow_writes
+from walrusmq.segments.leader.chain_changes import move_log_start
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.sealing import SegmentGone, seal
 from walrusmq.segments.lease import ENDLESS
@@ -97,7 +98,7 @@ class _History:
                 self.disk.room = chance.choice([chance.randrange(300), None, None, None])
             case "trim" if chance.random() < 0.3:
                 self.images[index].move_log_start(chance.randint(0, partition.log.synced_offset))
-                partition.move_log_start(self.images[index].log_start_offset)
+                move_log_start(partition, self.images[index].log_start_offset)
             case "fault" if chance.random() < 0.5:
                 self.disk.fail(chance.choice(["fdatasync", "fdatasync", "ftruncate", "open"]), path=".log")
             case "drop" if chance.random() < 0.1:

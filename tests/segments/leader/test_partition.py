@@ -33,6 +33,7 @@ from walrusmq.protocol.errors import (
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.protocol.records.header import LOG_APPEND_TIME, parse_header, set_log_append_time
 from walrusmq.segments.leader.partition import Partition, SegmentStopped
+from walrusmq.segments.leader.partition_lookups import offset_for_timestamp, offset_of_max_timestamp
 from walrusmq.segments.leader.sealing import SegmentGone, seal
 from walrusmq.segments.log_config import Durability, LogConfig, TimestampType
 
@@ -114,8 +115,8 @@ async def test_with_log_append_time_batches_get_the_brokers_clock(tmp_path: Path
     appended = append(partition, "a", "b", timestamps=[5, NOW_MS * 2], now_ms=NOW_MS + 7)
     assert appended.log_append_time_ms == NOW_MS + 7
     assert [record.timestamp for record in read_all(partition)] == [NOW_MS + 7, NOW_MS + 7]
-    assert await partition.max_timestamp() == (NOW_MS + 7, 0)
-    assert await partition.offset_for_timestamp(NOW_MS) == (NOW_MS + 7, 0)
+    assert await offset_of_max_timestamp(partition) == (NOW_MS + 7, 0)
+    assert await offset_for_timestamp(partition, NOW_MS) == (NOW_MS + 7, 0)
     await store.stop()
 
 

@@ -30,7 +30,14 @@ from walrusmq.protocol.errors import OffsetOutOfRange
 from walrusmq.protocol.records.batch import decode_batches
 from walrusmq.runtime.files import OsFiles
 from walrusmq.runtime.system import native
+from walrusmq.segments.leader.chain_changes import move_log_start
 from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition_lookups import (
+    end_offset_for_epoch,
+    offset_for_timestamp,
+    offset_of_max_timestamp,
+)
+from walrusmq.segments.leader.partition_reads import read_records
 from walrusmq.segments.log_config import Durability, LogConfig
 
 NEVER = LogConfig(durability=Durability.NEVER)
@@ -88,7 +95,7 @@ def test_a_read_returns_whole_batches_starting_with_the_one_that_holds_the_offse
                     if max_bytes == 1 << 30:
                         assert ends[-1] in [*seals, partition.high_watermark], "all of the segment"
                     if size > max_bytes:
-                        assert partition.read(offset, max_bytes, False) is None
+                        assert read_records(partition, offset, max_bytes, False) is None
         await store.stop()
 
     asyncio.run(check())
@@ -124,11 +131,11 @@ async def test_consumers_see_nothing_at_or_above_the_high_watermark(tmp_path: Pa
     assert partition.high_watermark == 2
     assert partition.log_end_offset == 3
     assert values(read_all(partition)) == [b"a", b"b"]
-    assert partition.read(2, 1000, True) is None
-    assert partition.read(3, 1000, True) is None
+    assert read_records(partition, 2, 1000, True) is None
+    assert read_records(partition, 3, 1000, True) is None
     for offset in (-1, 4):
         with pytest.raises(OffsetOutOfRange):
-            partition.read(offset, 1000, True)
+            read_records(partition, offset, 1000, True)
     await acknowledged(partition, 3)
     assert values(read_all(partition)) == [b"a", b"b", b"c"]
     await store.stop()
@@ -137,10 +144,10 @@ async def test_consumers_see_nothing_at_or_above_the_high_watermark(tmp_path: Pa
 async def test_an_empty_partition_has_nothing_at_zero(tmp_path: Path) -> None:
     store = a_store(tmp_path)
     partition = a_partition(store)
-    assert partition.read(0, 1000, True) is None
+    assert read_records(partition, 0, 1000, True) is None
     with pytest.raises(OffsetOutOfRange):
-        partition.read(1, 1000, True)
-    assert (await partition.max_timestamp(), await partition.offset_for_timestamp(0)) == (None, None)
+        read_records(partition, 1, 1000, True)
+    assert (await offset_of_max_timestamp(partition), await offset_for_timestamp(partition, 0)) == (None, None)
     await store.stop()
     assert not list((tmp_path / "topics").iterdir()), "it cost no file"
 
@@ -152,17 +159,17 @@ async def test_below_the_log_start_nothing_is_served(tmp_path: Path) -> None:
     for number in range(4):
         append(partition, *(f"{number}.{entry}" for entry in range(5)))
         await roll(partition, image)
-    assert [facts.id for facts in partition.move_log_start(12)] == [1, 2]
-    assert partition.move_log_start(7) == []
+    assert [facts.id for facts in move_log_start(partition, 12)] == [1, 2]
+    assert move_log_start(partition, 7) == []
     assert partition.log_start_offset == 12
     with pytest.raises(OffsetOutOfRange):
-        partition.read(11, 1000, True)
+        read_records(partition, 11, 1000, True)
     assert read_batches(partition, 12)[0].header.base_offset == 10, "the whole batch that holds the offset"
     await removals_done(store)
     logs = sorted(name for name in os.listdir(partition.log.folder.path) if name.endswith(".log"))
     assert logs == ["0000000003.log", "0000000004.log", "0000000005.log"]
-    assert [facts.id for facts in partition.move_log_start(20)] == [3, 4]
-    assert partition.read(20, 1000, True) is None
+    assert [facts.id for facts in move_log_start(partition, 20)] == [3, 4]
+    assert read_records(partition, 20, 1000, True) is None
     append(partition, "after")
     assert values(read_all(partition)) == [b"after"]
     await store.stop()
@@ -190,7 +197,7 @@ async def test_a_region_can_be_sent_after_its_topic_was_deleted(tmp_path: Path) 
     store = a_store(tmp_path)
     partition = a_partition(store, config=NEVER)
     append(partition, "still there")
-    region = partition.read(0, 1000, True)
+    region = read_records(partition, 0, 1000, True)
     assert region is not None
     store.remove(partition.topic_id, 0)
     await removals_done(store)
@@ -219,7 +226,7 @@ async def test_reading_at_the_tail_needs_no_header_reads(tmp_path: Path) -> None
     offset = 0
     for _ in range(50):
         append(partition, "x")
-        region = partition.read(offset, 1 << 20, True)
+        region = read_records(partition, offset, 1 << 20, True)
         assert region is not None
         region.handle.unpin()
         offset = partition.high_watermark
@@ -239,7 +246,7 @@ async def test_any_offset_in_a_long_chain_is_found_with_one_read(tmp_path: Path)
     costs = set()
     for offset in range(7, partition.high_watermark, 20):
         files.reads = 0
-        region = partition.read(offset, 1 << 20, True)
+        region = read_records(partition, offset, 1 << 20, True)
         assert region is not None
         region.handle.unpin()
         costs.add(files.reads)
@@ -261,10 +268,10 @@ async def test_a_timestamp_lookup_finds_the_first_record_at_or_after_it(tmp_path
             flat += one  # type: ignore[arg-type]
     for wanted in range(14):
         late = [(NOW_MS + t, offset) for offset, t in enumerate(flat) if t >= wanted]
-        assert await partition.offset_for_timestamp(NOW_MS + wanted) == (late[0] if late else None)
-    assert await partition.max_timestamp() == (NOW_MS + 12, flat.index(12))
-    partition.move_log_start(2)
-    assert await partition.offset_for_timestamp(NOW_MS) == (NOW_MS + 3, 2)
+        assert await offset_for_timestamp(partition, NOW_MS + wanted) == (late[0] if late else None)
+    assert await offset_of_max_timestamp(partition) == (NOW_MS + 12, flat.index(12))
+    move_log_start(partition, 2)
+    assert await offset_for_timestamp(partition, NOW_MS) == (NOW_MS + 3, 2)
     await store.stop()
 
 
@@ -275,9 +282,9 @@ async def test_a_time_above_the_high_watermark_is_not_found(tmp_path: Path) -> N
     await append_durably(partition, "a", timestamps=[5])
     with disk.held("fdatasync"):
         append(partition, "b", timestamps=[9])
-        assert await partition.offset_for_timestamp(9) is None
-        assert await partition.max_timestamp() == (5, 0)
-        assert await partition.offset_for_timestamp(5) == (5, 0)
+        assert await offset_for_timestamp(partition, 9) is None
+        assert await offset_of_max_timestamp(partition) == (5, 0)
+        assert await offset_for_timestamp(partition, 5) == (5, 0)
     await store.stop()
 
 
@@ -289,7 +296,7 @@ async def test_epochs_end_where_the_next_began(tmp_path: Path) -> None:
         append(partition, *"abc")
         await roll(partition, image, leader_epoch=epoch)
     append(partition, "z")
-    assert [partition.end_offset_for_epoch(epoch) for epoch in range(-1, 7)] == [
+    assert [end_offset_for_epoch(partition, epoch) for epoch in range(-1, 7)] == [
         None,
         (0, 6),
         (0, 6),
@@ -299,7 +306,7 @@ async def test_epochs_end_where_the_next_began(tmp_path: Path) -> None:
         (5, 13),
         None,
     ]
-    partition.move_log_start(7)
-    assert partition.end_offset_for_epoch(1) == (1, 7), "all of it is gone"
-    assert partition.end_offset_for_epoch(2) == (2, 12)
+    move_log_start(partition, 7)
+    assert end_offset_for_epoch(partition, 1) == (1, 7), "all of it is gone"
+    assert end_offset_for_epoch(partition, 2) == (2, 12)
     await store.stop()

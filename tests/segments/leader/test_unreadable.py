@@ -14,6 +14,7 @@ from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import parse_header
 from walrusmq.protocol.records.record_bytes import pack
 from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition_reads import read_records
 from walrusmq.segments.leader.unreadable import check_for_unreadable
 from walrusmq.segments.log_config import Durability, LogConfig
 
@@ -64,7 +65,7 @@ async def test_many_unreadable_batches_in_a_row_are_found_in_one_pass(tmp_path: 
         append_forged(partition, b"\x0e\0\0\0\2k\x7e\0", 1)
     await look(partition, 0)
     await until(lambda: partition.unreadable is not None and partition.unreadable.past(0) == 100)
-    assert partition.read(0, 1 << 20, minimum_one=True) is None, "a consumer waits for what comes next"
+    assert read_records(partition, 0, 1 << 20, minimum_one=True) is None, "a consumer waits for what comes next"
     append(partition, "b")
     assert first_offset(partition, 0) == 100
     await store.stop()

@@ -27,7 +27,10 @@ from support.segment_stores import (
 from walrusmq.protocol.errors import KafkaStorageError, OutOfOrderSequenceNumber
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.segments.leader import thresholds
+from walrusmq.segments.leader.chain_changes import move_log_start
 from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition_lookups import offset_of_max_timestamp
+from walrusmq.segments.leader.partition_reads import read_records
 from walrusmq.segments.log import index_files
 from walrusmq.segments.log.checkpoint import read_checkpoint
 from walrusmq.segments.log_config import Durability, LogConfig
@@ -100,7 +103,7 @@ class Crashed:
         following = await append_durably(partition, "next", producer=Producer(7, 0, last.last_sequence + 1))
         assert following.base_offset == len(found)
         assert values(read_all(partition))[-1] == b"next"
-        assert await partition.max_timestamp() is not None
+        assert await offset_of_max_timestamp(partition) is not None
         await store.stop()
         self.written = [*self.written[: len(found)], b"next"]
         self.durable_entries = len(self.written)
@@ -247,7 +250,7 @@ async def test_a_log_that_lost_synced_data_is_rescanned_and_reuses_no_offset(
     assert f"entries up to offset {point.end_offset - 1} are lost" in caplog.text
     found = len(read_all(partition))
     assert 0 < found <= 3
-    assert partition.read(found, 1000, True) is None, "there is nothing behind yet"
+    assert read_records(partition, found, 1000, True) is None, "there is nothing behind yet"
     again = await append_durably(partition, "again", producer=Producer(7, 0, found))  # the next expected sequence
     assert again.base_offset == point.end_offset
     assert partition.recovery is not None
@@ -300,7 +303,7 @@ async def test_deleted_offsets_are_not_reused(tmp_path: Path) -> None:
     image = Image()
     partition = a_partition(store, image, config)
     append(partition, *"abcde")
-    partition.move_log_start(5)
+    move_log_start(partition, 5)
     image.move_log_start(5)
     path = Path(partition.log.file.path)
     disk.power_off()

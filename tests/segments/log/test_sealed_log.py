@@ -24,6 +24,8 @@ from support.strict_files import StrictFiles
 
 from walrusmq.protocol.records.header import parse_header
 from walrusmq.runtime.files import OsFiles
+from walrusmq.segments.leader.chain_changes import move_log_start
+from walrusmq.segments.leader.partition_reads import read_records
 from walrusmq.segments.log import index_files, sealed_log
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.sealed_log import ENTRY_OVERHEAD_BYTES, IndexBeingRebuilt, IndexCache
@@ -99,7 +101,7 @@ async def test_reads_skip_from_a_missing_sealed_segment_to_the_open_one(tmp_path
     paths[2].unlink()
     store = a_store(tmp_path)
     partition = a_partition(store, image, NEVER)
-    header = parse_header(memoryview(partition.read(9, 1000, True)))
+    header = parse_header(memoryview(read_records(partition, 9, 1000, True)))
     assert (header.record_count, header.last_offset) == (0, 11), "an empty batch takes a reader to the end"
     append(partition, "open")
     assert [batch.header.base_offset for batch in read_batches(partition, 9)] == [12]
@@ -131,7 +133,7 @@ async def test_a_large_index_is_rebuilt_in_the_background(tmp_path: Path, monkey
     monkeypatch.setattr(sealed_log, "INLINE_REBUILD_BYTES", 100)
     store = a_store(tmp_path)
     partition = a_partition(store, image)
-    assert partition.read(5, 1000, True) is None
+    assert read_records(partition, 5, 1000, True) is None
     with pytest.raises(IndexBeingRebuilt):
         partition.chain.log(1).indexes()
     await store.background.run(lambda: None)
@@ -148,7 +150,7 @@ async def test_unused_indexes_are_evicted_from_memory(tmp_path: Path) -> None:
     for _ in range(2):
         assert len(read_all(partition)) == 12
         assert len(store.resources.index_cache) == 2
-    partition.move_log_start(12)
+    move_log_start(partition, 12)
     assert store.resources.index_cache.size_bytes == len(store.resources.index_cache) == 0
     await store.stop()
 

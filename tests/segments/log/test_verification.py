@@ -26,6 +26,7 @@ from support.segment_stores import (
 
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.runtime.files import OsFiles
+from walrusmq.segments.leader.partition_lookups import offset_for_timestamp
 from walrusmq.segments.log import verification
 from walrusmq.segments.log.verification import BATCH_COST_BYTES, FRESH_S
 from walrusmq.segments.log_config import Durability, LogConfig
@@ -177,8 +178,8 @@ async def test_a_search_by_time_never_answers_a_damaged_offset(tmp_path):
     await roll(partition, image)
     flip(log, SIZE + FIELDS["middle offset"])
     with pytest.raises(KafkaStorageError):
-        await partition.offset_for_timestamp(NOW_MS + 1)
-    assert await partition.offset_for_timestamp(NOW_MS + 1) == (NOW_MS + 2, 2)
+        await offset_for_timestamp(partition, NOW_MS + 1)
+    assert await offset_for_timestamp(partition, NOW_MS + 1) == (NOW_MS + 2, 2)
     await store.stop()
 
 

@@ -16,7 +16,9 @@ from support.waiting import until
 from walrusmq.protocol.errors import KafkaStorageError, NotEnoughReplicas, OffsetOutOfRange
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.segments.leader import thresholds
+from walrusmq.segments.leader.chain_changes import move_log_start
 from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.leader.partition_reads import may_have_uncommitted, read_committed
 from walrusmq.segments.log import sealed_log
 from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.reads.committed_reads import MAX_ABORTS_PER_READ, RecordsWithAborts, cut_remote, empty_batch
@@ -117,7 +119,7 @@ async def test_after_a_clean_stop_the_last_stable_offset_is_known_before_anythin
 async def test_the_last_stable_offset_is_never_below_the_log_start(log: Log) -> None:
     write(log.partition, 1, b"a", b"b", b"c")
     await log.synced()
-    log.partition.move_log_start(2)
+    move_log_start(log.partition, 2)
     assert (log.partition.last_stable_offset, committed(log.partition, 2)) == (2, [])
     abort(log.partition, 1)
     await log.synced()
@@ -155,7 +157,7 @@ async def test_readers_wait_while_the_aborts_of_a_large_log_are_rebuilt(
     partition = log.start()
     assert read_bytes(partition, 0)
     monkeypatch.setattr(sealed_log, "INLINE_REBUILD_BYTES", 0)
-    assert partition.read_committed(0, 1000, minimum_one=True).records is None
+    assert read_committed(partition, 0, 1000, minimum_one=True).records is None
     await until(lambda: committed(partition) == [b"committed"])
 
 
@@ -166,7 +168,7 @@ async def test_an_open_log_whose_aborts_cannot_be_found_gives_an_error_instead_o
     flip(log.files("*.log")[0], position + 65)
     partition = log.start()
     with pytest.raises(KafkaStorageError, match="aborted transactions aren't known"):
-        partition.read_committed(0, 1, minimum_one=True)  # only the intact batch before the damaged marker
+        read_committed(partition, 0, 1, minimum_one=True)  # only the intact batch before the damaged marker
     with pytest.raises(KafkaStorageError, match="is damaged"):
         committed(partition)
 
@@ -222,7 +224,7 @@ async def test_a_read_names_a_limited_number_of_aborts(log: Log) -> None:
         write(partition, 1, b"aborted")
         abort(partition, 1)
     append(partition, b"plain")
-    read = partition.read_committed(0, 1 << 30, minimum_one=True)
+    read = read_committed(partition, 0, 1 << 30, minimum_one=True)
     read.records.handle.unpin()
     assert (len(read.aborts), read.is_all) == (MAX_ABORTS_PER_READ, False)
     assert committed(partition) == [b"plain"]
@@ -230,19 +232,19 @@ async def test_a_read_names_a_limited_number_of_aborts(log: Log) -> None:
 
 
 async def test_a_plain_read_stands_in_only_in_an_open_segment_without_aborts_or_open_transactions(log: Log) -> None:
-    async def may_have_uncommitted(offset: int) -> bool:
+    async def needs_filtering(offset: int) -> bool:
         await log.synced()
-        return partition.may_have_uncommitted(offset, partition.last_stable_offset)
+        return may_have_uncommitted(partition, offset, partition.last_stable_offset)
 
     partition = log.partition
     append(partition, b"plain")
-    assert not await may_have_uncommitted(0)
+    assert not await needs_filtering(0)
     write(partition, 1, b"open")
-    assert await may_have_uncommitted(0)
+    assert await needs_filtering(0)
     abort(partition, 1)
-    assert await may_have_uncommitted(0)
+    assert await needs_filtering(0)
     await roll(partition, log.image)
-    assert [await may_have_uncommitted(offset) for offset in (2, 3)] == [True, False]
+    assert [await needs_filtering(offset) for offset in (2, 3)] == [True, False]
 
 
 async def test_a_reader_crosses_a_gap_and_stops_at_the_open_transaction_behind_it(log: Log) -> None:
@@ -252,7 +254,7 @@ async def test_a_reader_crosses_a_gap_and_stops_at_the_open_transaction_behind_i
     log.image.open = OpenSegment(2, 1, 0, 10, (1,))
     write(log.start(), 1, b"open")
     await log.synced()
-    assert log.partition.read_committed(1, 1000, minimum_one=True) == (empty_batch(9, 0), (), True)
+    assert read_committed(log.partition, 1, 1000, minimum_one=True) == (empty_batch(9, 0), (), True)
 
 
 def test_records_from_another_node_are_cut_at_the_last_stable_offset() -> None:

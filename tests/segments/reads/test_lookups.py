@@ -17,6 +17,8 @@ from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.crc import crc32c
 from walrusmq.protocol.records.header import ATTRIBUTES_AT, CRC_AT, CRC_COVERS_FROM, MAX_TIMESTAMP_AT
 from walrusmq.protocol.records.record_bytes import unpack
+from walrusmq.segments.leader.chain_changes import move_log_start
+from walrusmq.segments.leader.partition_lookups import offset_for_timestamp, offset_of_max_timestamp
 from walrusmq.segments.log_config import Durability, LogConfig
 from walrusmq.segments.reads import lookups
 from walrusmq.segments.store import SegmentStore
@@ -40,9 +42,9 @@ async def test_a_batch_that_cannot_be_unpacked_is_matched_by_its_header(tmp_path
     unreadable = batch("c", "d", timestamps=[5, 9])
     partition.append(changed(unreadable, ATTRIBUTES_AT, int(codec).to_bytes(2)), NOW_MS)
     append(partition, "e", timestamps=[7])
-    assert await partition.offset_for_timestamp(2) == (2, 1)
-    assert await partition.offset_for_timestamp(3) == (9, 2)
-    assert await partition.max_timestamp() == (9, 2)
+    assert await offset_for_timestamp(partition, 2) == (2, 1)
+    assert await offset_for_timestamp(partition, 3) == (9, 2)
+    assert await offset_of_max_timestamp(partition) == (9, 2)
     sealed = await roll(partition, image)
     assert (sealed.max_timestamp, sealed.max_timestamp_offset) == (9, 2)
     await store.stop()
@@ -55,12 +57,12 @@ async def test_a_lookup_skips_a_batch_whose_header_overstates_its_timestamp(tmp_
     append(partition, "a", timestamps=[1])
     partition.append(changed(batch("b", timestamps=[2]), MAX_TIMESTAMP_AT, (50).to_bytes(8)), NOW_MS)
     append(partition, "c", timestamps=[9])
-    assert await partition.offset_for_timestamp(3) == (9, 2)
-    assert await partition.offset_for_timestamp(10) is None
+    assert await offset_for_timestamp(partition, 3) == (9, 2)
+    assert await offset_for_timestamp(partition, 10) is None
     await roll(partition, image)
-    assert await partition.offset_for_timestamp(3) == (9, 2)
+    assert await offset_for_timestamp(partition, 3) == (9, 2)
     append(partition, "d", timestamps=[40])
-    assert await partition.offset_for_timestamp(10) == (40, 3)
+    assert await offset_for_timestamp(partition, 10) == (40, 3)
     await store.stop()
 
 
@@ -78,7 +80,7 @@ async def test_overstated_timestamps_cause_bounded_work_in_lookups_and_rollovers
     append(partition, "c", timestamps=[60])
     reads: list[int] = []
     monkeypatch.setattr(lookups, "unpack", lambda data, left: reads.append(left) or unpack(data, left))
-    assert await partition.offset_for_timestamp(3) == (50, 1), "all of that time stand there or behind it"
+    assert await offset_for_timestamp(partition, 3) == (50, 1), "all of that time stand there or behind it"
     assert 0 < len(reads) < lies / 2
     reads.clear()
     sealed = await roll(partition, image)
@@ -91,10 +93,10 @@ async def test_the_log_may_start_in_the_middle_of_a_batch(tmp_path: Path) -> Non
     store = a_store(tmp_path)
     partition = a_partition(store, None, NEVER)
     append(partition, *"abc", timestamps=[5, 3, 4])
-    partition.move_log_start(1)
-    assert await partition.offset_for_timestamp(0) == (3, 1)
-    assert await partition.offset_for_timestamp(4) == (4, 2)
-    assert await partition.offset_for_timestamp(5) is None
+    move_log_start(partition, 1)
+    assert await offset_for_timestamp(partition, 0) == (3, 1)
+    assert await offset_for_timestamp(partition, 4) == (4, 2)
+    assert await offset_for_timestamp(partition, 5) is None
     await store.stop()
 
 
@@ -114,7 +116,7 @@ async def test_a_slow_search_blocks_nothing_and_keeps_its_file_open(tmp_path: Pa
     partition, other = a_partition(store, image, NEVER), a_partition(store, index=1)
     append(partition, "a", "b", timestamps=[1, 2])
     async with held_searches(store):
-        searching = asyncio.ensure_future(partition.offset_for_timestamp(2))
+        searching = asyncio.ensure_future(offset_for_timestamp(partition, 2))
         await append_durably(other, "meanwhile")
         await roll(partition, image)
         assert not searching.done()
@@ -132,7 +134,7 @@ async def test_a_segment_sealed_during_a_search_is_searched_too(tmp_path: Path) 
     await roll(partition, image)
     append(partition, "b", timestamps=[40])
     async with held_searches(store):
-        searching = asyncio.ensure_future(partition.offset_for_timestamp(30))
+        searching = asyncio.ensure_future(offset_for_timestamp(partition, 30))
         await asyncio.sleep(0)
         await roll(partition, image)
         assert not searching.done()
@@ -148,7 +150,7 @@ async def test_a_huge_batch_is_searched_without_creating_record_objects(tmp_path
     count = 50_000
     append(partition, *[b""] * count, timestamps=[*range(count)])
     tracemalloc.start()
-    assert await partition.offset_for_timestamp(count - 1) == (count - 1, count - 1)
+    assert await offset_for_timestamp(partition, count - 1) == (count - 1, count - 1)
     _, max_bytes = tracemalloc.get_traced_memory()
     tracemalloc.stop()
     assert max_bytes < 4 * partition.log.position

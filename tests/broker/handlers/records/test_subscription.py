@@ -22,7 +22,7 @@ from support.waiting import until
 
 from walrusmq import Acl, Admin
 from walrusmq.broker.handlers import fetch as fetch_handler
-from walrusmq.broker.handlers.records import fetch_sessions
+from walrusmq.broker.handlers.records import fetch_reads, fetch_sessions
 from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.broker.node import Node
 from walrusmq.broker.security.acl_changes import add_acls, remove_acls
@@ -245,7 +245,7 @@ async def test_idle_partitions_are_neither_decoded_nor_read(
         await wire.ask(from_each(entries), version)
         entries[7].fetch_offset = 1
         chance.shuffle(entries)
-        reads = count_calls(monkeypatch, Partition, "read")
+        reads = count_calls(monkeypatch, fetch_reads, "read_records")
         decoded = count_calls(monkeypatch, PackedArray, "__getitem__")
         answers = answers_in(await wire.ask(from_each(entries), version))
     assert list(answers) == [("t", entry.partition) for entry in entries]
@@ -257,16 +257,16 @@ async def test_records_that_arrive_between_two_slices_of_a_read_end_the_wait(
     node: Node, batches: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The first partition gets a batch after it was read. For two batches, the last partition has the other one."""
-    batch, read = batch_of(b"x"), Partition.read
+    batch, read = batch_of(b"x"), fetch_reads.read_records
 
     def append_and_read(partition: Partition, *arguments: Any) -> Any:
         if partition.index == 200:
             for index in [0, 299][:batches]:
                 node.led.find("t", index, -1).append(memoryview(bytearray(batch)), node.clock.now_ms())
-            monkeypatch.setattr(Partition, "read", read)
+            monkeypatch.setattr(fetch_reads, "read_records", read)
         return read(partition, *arguments)
 
-    monkeypatch.setattr(Partition, "read", append_and_read)
+    monkeypatch.setattr(fetch_reads, "read_records", append_and_read)
     monkeypatch.setattr(time_slicer, "SLICE_S", 0)
     request = from_each([at(index, 0) for index in range(300)], max_wait_ms=FOREVER_MS, min_bytes=batches * len(batch))
     async with await Wire.to(node) as wire:

@@ -1,0 +1,64 @@
+"""Applies retention, compaction and repair to a partition's *chain*, which is its list of sealed segments.
+
+`LedPartitions` calls these functions after the metadata log has recorded the change. The chain changes at once.
+Obsolete files are removed after ``file.delete.delay.ms``, so that a running backup still finds them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from walrusmq.runtime.files import Files
+from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.log.open_log import OpenLog
+from walrusmq.segments.log.producer_files import save_producers
+from walrusmq.segments.segment import SealedSegment, place_of
+
+
+def move_log_start(partition: Partition, offset: int) -> list[SealedSegment]:
+    """Advance the log start to `offset`. Removes the sealed segments before it, and returns their metadata.
+
+    Nothing happens for an offset below the current start. The files are removed in the background.
+    """
+    if offset < partition.log_start_offset:
+        return []
+    partition.log_start_offset = offset
+    dropped = partition.chain.drop_below(offset)
+    if dropped:
+        work = partial(_remove_segments, partition.resources.files, partition.log, dropped)
+        partition.resources.removals.add(
+            f"removing segments of {partition}", work, partition.config.file_delete_delay_ms
+        )
+    return dropped
+
+
+def switch_generation(partition: Partition, segment_id: int, segment: SealedSegment | None) -> None:
+    """Switch reads to a sealed segment's new generation. None means that nothing is left of it."""
+    place = place_of(partition.chain.sealed, segment_id)
+    if place is None:
+        return
+    old = partition.chain.sealed[place]
+    if segment is None:
+        partition.chain.remove(place)
+        work = partial(_remove_segments, partition.resources.files, partition.log, [old])
+    else:
+        partition.chain.replace(place, segment)
+        work = partial(partition.log.folder.remove_log, old.id, old.generation)
+    what = f"removing generation {old.generation} of {partition}:{old.id}"
+    partition.resources.removals.add(what, work, partition.config.file_delete_delay_ms)
+
+
+def switch_holders(partition: Partition, segment: SealedSegment) -> None:
+    """Switch reads to a sealed segment's new holders. The inventory removes a copy that isn't needed."""
+    place = place_of(partition.chain.sealed, segment.id)
+    if place is not None:
+        partition.chain.replace(place, segment)
+        partition.notify()  # readers may be waiting for an intact copy
+
+
+def _remove_segments(files: Files, log: OpenLog, segments: Sequence[SealedSegment]) -> None:
+    """On the file thread, remove sealed segments that lie before the open one. Raises OSError."""
+    if log.unwritten_producers is not None:  # save the producer state: only these logs can rebuild it
+        save_producers(files, log, log.unwritten_producers)
+    log.folder.remove_segments((segment.id, segment.generation) for segment in segments)

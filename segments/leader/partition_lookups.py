@@ -1,0 +1,110 @@
+"""Answers questions about a partition that this node leads, without changing its log.
+
+ListOffsets asks for offsets by timestamp, OffsetForLeaderEpoch for the end of an epoch, and retention for the age of
+segments.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from walrusmq.protocol.errors import (
+    KafkaStorageError,
+)
+from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.log.partition_folder import LOG
+from walrusmq.segments.reads.lookups import first_in_chain, first_in_log
+from walrusmq.segments.segment import NO_TIMESTAMP, SealedSegment
+
+
+async def offset_for_timestamp(partition: Partition, timestamp: int) -> tuple[int, int] | None:
+    """(timestamp, offset) of the first record that consumers see with that time (ms) or a later one.
+
+    Raises KafkaStorageError if a log can't be read now.
+    """
+    partition.load()
+    files, searches, start_offset = partition.resources.files, partition.resources.searches, partition.log_start_offset
+    try:
+        found = await first_in_chain(
+            files, searches, partition.chain, partial(_search_remote, partition), timestamp, start_offset
+        )
+        log = partition.log
+        if found is None and log.end_offset > start_offset:
+            place = log.place()
+            try:
+                found = await first_in_log(files, searches, log.file, log.indexes, place, timestamp, start_offset)
+            except (KafkaStorageError, DamagedLog):
+                partition.mark_suspect(log.segment.first_offset)
+                raise
+    except (OSError, DamagedLog) as error:
+        raise KafkaStorageError(f"{partition} can't be searched: {error}") from error
+    return found if found is not None and found[1] < partition.high_watermark else None
+
+
+async def offset_of_max_timestamp(partition: Partition) -> tuple[int, int] | None:
+    """(timestamp, offset) of the first record with the largest timestamp (KIP-734), or None.
+
+    Raises KafkaStorageError if a log can't be read now.
+    """
+    partition.load()
+    sealed = [
+        segment.max_timestamp for segment in partition.chain.sealed if segment.end_offset > partition.log_start_offset
+    ]
+    log = partition.log
+    is_all_seen = partition.high_watermark >= log.end_offset
+    latest = max(*sealed, log.indexes.max_timestamp if is_all_seen else partition.high_timestamp, NO_TIMESTAMP)
+    return None if latest == NO_TIMESTAMP else await offset_for_timestamp(partition, latest)
+
+
+def end_offset_for_epoch(partition: Partition, epoch: int) -> tuple[int, int] | None:
+    """(the largest known epoch up to `epoch`, its end offset), for OffsetForLeaderEpoch.
+
+    An epoch below all known ones ends where they begin. Returns None for a future or negative epoch.
+    """
+    if not 0 <= epoch <= partition.leader_epoch:
+        return None
+    if epoch == partition.leader_epoch:
+        return epoch, partition.log.end_offset
+    place = partition.chain.at_epoch(epoch)
+    following = partition.chain.sealed[place] if place < len(partition.chain) else partition.log.segment
+    existed = partition.chain.sealed[place - 1].leader_epoch if place else epoch
+    return existed, max(following.first_offset, partition.log_start_offset)
+
+
+async def written_ms(partition: Partition, segment: SealedSegment) -> int:
+    """When a sealed segment's file was written. Raises KafkaStorageError."""
+    if not partition.chain.holds(segment):
+        return await partition.resources.elsewhere.written_ms(partition, segment)
+    path = partition.log.folder.file(segment.id, LOG, segment.generation)
+    try:
+        return await partition.resources.searches.run(partial(partition.resources.files.modified_ms, path))
+    except OSError as error:
+        raise KafkaStorageError(str(error)) from error
+
+
+def open_written_ms(partition: Partition) -> int | None:
+    """When the open segment's file was last written. None if it has no records, or its file is missing."""
+    log = partition.log
+    try:
+        return partition.resources.files.modified_ms(log.file.path) if log.position else None
+    except FileNotFoundError:
+        return None
+
+
+def is_open_past(partition: Partition, timestamp: int) -> bool:
+    """Whether the open segment has records, and all of them are older than `timestamp` (ms).
+
+    Without timestamps, they are as old as their file. Raises OSError.
+    """
+    log = partition.log
+    if log.end_offset == log.segment.first_offset:
+        return False
+    newest_ms = log.indexes.max_timestamp if log.indexes.max_timestamp >= 0 else open_written_ms(partition)
+    return newest_ms is not None and newest_ms < timestamp
+
+
+async def _search_remote(
+    partition: Partition, segment: SealedSegment, timestamp: int, start_offset: int
+) -> tuple[int, int] | None:
+    return await partition.resources.elsewhere.first_since(partition, segment, timestamp, start_offset)

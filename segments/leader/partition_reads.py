@@ -1,0 +1,199 @@
+"""Reads records from a partition that this node leads, for Fetch, share groups and the coordinators.
+
+A read never waits. It usually returns a *region*: a range of a log file, which the caller can send without copying it.
+The region's file is *pinned*, so it stays open until the caller unpins it. Records that come from another node are
+returned as bytes. If the records aren't available yet, the caller can wait for them with `Partition.watch`.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+
+from walrusmq.protocol.errors import (
+    KafkaStorageError,
+    NotLeaderOrFollower,
+    OffsetOutOfRange,
+)
+from walrusmq.protocol.frames import FileRegion
+from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.log.sealed_log import IndexBeingRebuilt
+from walrusmq.segments.log.transactions import Aborts
+from walrusmq.segments.reads.committed_reads import (
+    CommittedRead,
+    Cut,
+    cut_committed,
+    cut_remote,
+    cut_sealed_committed,
+    empty_batch,
+)
+from walrusmq.segments.reads.reading import OffsetInGap, cut_region, read_sealed
+from walrusmq.segments.segment import Abort, SealedSegment
+
+logger = logging.getLogger("walrusmq.segments")
+
+_NOTHING = CommittedRead(None)
+
+
+def read_records(partition: Partition, offset: int, max_bytes: int, minimum_one: bool) -> FileRegion | bytes | None:
+    """Read whole batches below the high watermark, from the one that holds `offset`, up to `max_bytes`.
+
+    Returns None if there is nothing yet. Without `minimum_one`, it also does so if the first batch exceeds
+    `max_bytes`, or while many files are pinned. The region's handle is pinned, and the caller must unpin it. Raises
+    OffsetOutOfRange, KafkaStorageError, and NotLeaderOrFollower for an offset past the end while another node may
+    have appended it.
+
+    The batches are intact. A read may be shorter than it could be, to limit the work of `verification`.
+    """
+    if partition.unreadable is not None:
+        offset = partition.unreadable.past(offset)
+    if not partition.log_start_offset <= offset < partition.high_watermark:
+        if partition.log_start_offset <= offset <= partition.log.end_offset:
+            return None
+        if offset > partition.log.end_offset and not partition.resources.lease.is_valid:
+            # OffsetOutOfRange would make a consumer reset its position
+            raise NotLeaderOrFollower(f"{partition} ends before offset {offset} here: another node may lead it by now")
+        held = f"{partition.log_start_offset} to {partition.log.end_offset}"
+        raise OffsetOutOfRange(f"{partition} has no offset {offset}: it has {held}")
+    try:
+        if offset < partition.log.segment.first_offset:
+            try:
+                return _read_sealed(partition, offset, max_bytes, minimum_one)[1]
+            except OffsetInGap:
+                offset = partition.log.segment.first_offset
+                if offset == partition.high_watermark:  # readers must get across the gap, to the end
+                    return empty_batch(offset - 1, partition.leader_epoch)
+        return _read_open(partition, offset, max_bytes, minimum_one) if offset < partition.high_watermark else None
+    except OSError as error:
+        raise KafkaStorageError(f"{partition} can't be read at offset {offset}: {error}") from error
+
+
+def may_have_uncommitted(partition: Partition, offset: int, stable_offset: int) -> bool:
+    """Whether `read_committed` is needed at this offset. If not, `read_records` gives the same, and is quicker."""
+    log = partition.log
+    return (
+        stable_offset < partition.high_watermark
+        or log.transactions.abort_count > 0
+        or offset < log.segment.first_offset
+    )
+
+
+def read_committed(partition: Partition, offset: int, max_bytes: int, minimum_one: bool) -> CommittedRead:
+    """Like `read_records`, but below the last stable offset, and with the aborted transactions among the records."""
+    stable = partition.last_stable_offset
+    if partition.unreadable is not None:
+        offset = partition.unreadable.past(offset)
+    if not partition.log_start_offset <= offset < partition.high_watermark:
+        return CommittedRead(read_records(partition, offset, max_bytes, minimum_one))
+    if offset >= stable:
+        return _NOTHING
+    first_offset = partition.log.segment.first_offset
+    try:
+        if offset < first_offset:
+            try:
+                return _read_sealed_committed(partition, offset, stable, max_bytes, minimum_one)
+            except OffsetInGap:
+                if stable <= first_offset:
+                    return CommittedRead(empty_batch(stable - 1, partition.leader_epoch), is_all=True)
+        return _read_open_committed(partition, max(offset, first_offset), stable, max_bytes, minimum_one)
+    except OSError as error:
+        raise KafkaStorageError(f"{partition} can't be read at offset {offset}: {error}") from error
+
+
+def crossing_aborts(partition: Partition) -> Aborts:
+    """A copy of all aborted transactions that span segments."""
+    return Aborts([*partition.chain.crossing_aborts(), *partition.log.transactions.crossing])
+
+
+def _aborts_after(partition: Partition, segment: SealedSegment, end_offset: int) -> list[Abort]:
+    """The aborted transactions that began before `end_offset`, and whose marker is in a later segment."""
+    sealed, opened = partition.chain.crossing_aborts(), partition.log.transactions.crossing
+    return sealed.overlapping(segment.end_offset, end_offset) + opened.overlapping(0, end_offset)
+
+
+def _read_sealed_committed(
+    partition: Partition, offset: int, stable: int, max_bytes: int, minimum_one: bool
+) -> CommittedRead:
+    place, records = _read_sealed(partition, offset, max_bytes, minimum_one)
+    segment = partition.chain.sealed[place]
+    if records is None:
+        return _NOTHING
+    if isinstance(records, bytes):
+        cut = cut_remote(records, stable, segment.end_offset, segment.leader_epoch)
+    elif not partition.chain.holds(segment):
+        cut = Cut(records, [], segment.end_offset)
+    else:
+        try:
+            cut = cut_sealed_committed(partition.resources.files, records, partition.chain.log(place), offset, stable)
+        except IndexBeingRebuilt:
+            return _NOTHING
+    return CommittedRead(cut.records, cut.aborts + _aborts_after(partition, segment, cut.end_offset))
+
+
+def _read_open_committed(
+    partition: Partition, offset: int, stable: int, max_bytes: int, minimum_one: bool
+) -> CommittedRead:
+    region = _read_open(partition, offset, max_bytes, minimum_one)
+    if region is None:
+        return _NOTHING
+    log, size = partition.log, region.size
+    is_at_end = region.position + size == partition.high_position
+    try:
+        if not log.transactions.has_all_aborts:
+            raise KafkaStorageError(f"{log.file.path} is damaged, and its aborted transactions aren't known")
+        cut = cut_committed(
+            partition.resources.files, region, log.indexes.offsets, log.transactions.aborts, range(offset, stable),
+            partition.high_watermark, partition.leader_epoch,
+        )  # fmt: skip
+    except (KafkaStorageError, OSError) as error:
+        region.handle.unpin()
+        if isinstance(error, KafkaStorageError):
+            partition.mark_open_log_suspect()
+        raise
+    return CommittedRead(cut.records, cut.aborts, cut.end_offset == stable and (is_at_end or region.size < size))
+
+
+def _read_sealed(
+    partition: Partition, offset: int, max_bytes: int, minimum_one: bool
+) -> tuple[int, FileRegion | bytes | None]:
+    verifier = partition.resources.verifier
+    return read_sealed(
+        verifier, partition.chain, partial(_read_remote, partition), offset, max_bytes, minimum_one, partition.notify
+    )
+
+
+def _read_open(partition: Partition, offset: int, max_bytes: int, minimum_one: bool) -> FileRegion | None:
+    if partition.unloaded is not None:
+        partition.load()
+    log, ends, limit = partition.log, partition.read_ends, partition.high_position
+    resources, index = partition.resources, log.indexes.offsets
+    is_fresh = partition.fresh_offsets.is_fresh(offset, partition.high_watermark, resources.clock.monotonic())
+    if not is_fresh:
+        max_bytes = resources.verifier.allowance(max_bytes, minimum_one)
+    elif minimum_one:
+        resources.verifier.begin_response()
+    try:
+        start = ends.get(offset)
+        region = cut_region(resources.files, log.file, index, log.place, offset, start, limit, max_bytes, minimum_one)
+        if not is_fresh:
+            region = resources.verifier.verified(region, index, log.place(), partition.notify)
+    except OffsetInGap:
+        return None
+    except DamagedLog as damage:
+        if partition.is_open:
+            logger.warning("%s (%s) is damaged, and is sealed for repair: %s", log.file.path, partition.topic, damage)
+        partition.mark_open_log_suspect()
+        raise KafkaStorageError(f"{log.file.path} is damaged: {damage}") from damage
+    except KafkaStorageError:
+        partition.mark_open_log_suspect()
+        raise
+    if region is not None and region.position + region.size == limit:
+        ends.remember(partition.high_watermark, limit)
+    return region
+
+
+def _read_remote(
+    partition: Partition, segment: SealedSegment, offset: int, max_bytes: int, minimum_one: bool
+) -> FileRegion | bytes | None:
+    return partition.resources.elsewhere.read(partition, segment, offset, max_bytes, minimum_one)
