@@ -46,7 +46,7 @@ from walrusmq.broker.settings.listeners import GATEWAY
 from walrusmq.consensus.errors import Outvoted
 from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.consensus.raft.config import IDLE_HEARTBEAT_S, RaftConfig
-from walrusmq.consensus.raft.configuration import Configuration, Member
+from walrusmq.consensus.raft.configuration import Configuration, QuorumMember
 from walrusmq.consensus.reserve import Reserve
 from walrusmq.consensus.sync_mark import MARK_FILE
 from walrusmq.protocol.messages.describe_cluster import Entrance
@@ -474,13 +474,13 @@ class Node:
 
     async def _open_logs(self) -> Restored:
         restored = self._folder.find_restored()
-        self._run.look_back(restored)
+        self._run.detect_loss(restored)
         self.image.has_zero_epochs = self.me.has_zero_epochs
         self.partitions.start_store(restored, self._opened)
         if self.store.has_lost_journal:
             self._run.loss, restored = Loss.ANY, restored._replace(topics=True)
         assert self.internal_address is not None, "the internal listener starts first"
-        me = Member(self.me.node_id, *self.internal_address, is_voter=True)
+        me = QuorumMember(self.me.node_id, *self.internal_address, is_voter=True)
         founders = Configuration() if self.me.has_joined else Configuration((me,))
         self.log = self.proposer.log = MetadataLog(
             os.path.join(self._folder.path, "metadata"),
@@ -506,7 +506,7 @@ class Node:
         self.disk.is_log_failing = lambda: self.log.is_disk_failing
         await self.log.start()
         if self.log.is_new:
-            self._run.note_empty_metadata()
+            self._run.record_empty_metadata()
         if len(self.log.core.configuration.members) > 1 and self._folder.stamps.give_up_missing_topics():
             self.store.treat_as_restored()  # the other nodes can refill it
             restored = restored._replace(topics=True)

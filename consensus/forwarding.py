@@ -15,7 +15,7 @@ from walrusmq.protocol.errors import KafkaError
 
 logger = logging.getLogger("walrusmq.metadata")
 
-LOOK_FOR_LEADER_S = 0.05
+RETRY_S = 0.05
 MAX_FORWARDED_PROPOSALS = 10_000
 """The limit on commands waiting for a leader to take them."""
 
@@ -32,7 +32,7 @@ class Peers(Protocol):
         ...
 
 
-class Taker(Protocol):
+class LocalLog(Protocol):
     """The local member, which receives the proposals."""
 
     @property
@@ -44,7 +44,7 @@ class Taker(Protocol):
         """Why the member would refuse the command from any sender, or None."""
         ...
 
-    def takes(self, command: bytes, answer: asyncio.Future[Any]) -> bool:
+    def propose_if_leader(self, command: bytes, answer: asyncio.Future[Any]) -> bool:
         """Take the command if this member leads."""
         ...
 
@@ -53,11 +53,11 @@ class Forwarding:
     """Runs one task for each command. The task looks for the leader until the command times out."""
 
     def __init__(
-        self, node_id: int, taker: Taker, peers: Peers | None, proposals: Proposals, monotonic: Callable[[], float]
+        self, node_id: int, local: LocalLog, peers: Peers | None, proposals: Proposals, monotonic: Callable[[], float]
     ) -> None:
         """``proposals`` reports the outcome of a command when it shows up in the log of this node."""
         self._node_id = node_id
-        self._taker = taker
+        self._local = local
         self._peers = peers
         self._proposals = proposals
         self._monotonic = monotonic
@@ -69,7 +69,7 @@ class Forwarding:
             waiting = f"{len(self.tasks)} metadata commands are already waiting for the controller"
             fail(answer, TooManyProposals(f"{waiting}: try again later"))
             return
-        task = asyncio.get_running_loop().create_task(self._find_taker(command, answer, until_s))
+        task = asyncio.get_running_loop().create_task(self._deliver(command, answer, until_s))
         self.tasks.add(task)
 
         def ended(task: asyncio.Task[None]) -> None:
@@ -84,21 +84,21 @@ class Forwarding:
         for task in list(self.tasks):
             task.cancel()
 
-    async def _find_taker(self, command: bytes, answer: asyncio.Future[Any], until_s: float) -> None:
+    async def _deliver(self, command: bytes, answer: asyncio.Future[Any], until_s: float) -> None:
         while not answer.done():
-            refusal = self._taker.refusal(command)
+            refusal = self._local.refusal(command)
             if refusal is None and self._monotonic() >= until_s:
                 refusal = NoController("the cluster has no reachable controller: nothing was written")
             if refusal is not None:
                 fail(answer, refusal)
-            elif self._taker.takes(command, answer) or await self._forward(command, answer, until_s):
+            elif self._local.propose_if_leader(command, answer) or await self._forward(command, answer, until_s):
                 return
             else:
-                await asyncio.sleep(LOOK_FOR_LEADER_S)
+                await asyncio.sleep(RETRY_S)
 
     async def _forward(self, command: bytes, answer: asyncio.Future[Any], until_s: float) -> bool:
         """Forward the command to the leader. Returns False if it definitely wasn't accepted."""
-        leader = self._taker.leader
+        leader = self._local.leader
         if leader in (NOBODY, self._node_id) or self._peers is None:
             return False
         try:

@@ -324,10 +324,10 @@ class DurableLog:
         try:
             write_exactly(self._files, self._fd, data, self._end)
         except OSError as error:
-            self._take_back(error)
+            self._undo_write(error)
             raise EntriesRefused("the metadata log couldn't be written") from error
 
-    def _take_back(self, cause: OSError) -> None:
+    def _undo_write(self, cause: OSError) -> None:
         """Remove what a failed write may have left, and sync. Raises EntriesUncertain."""
         try:
             self._files.ftruncate(self._fd, self._end)

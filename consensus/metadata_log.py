@@ -37,7 +37,7 @@ from walrusmq.consensus.log import LOG_FILE_BYTES
 from walrusmq.consensus.persistence import NOTHING, PersistBatch, PersistQueue
 from walrusmq.consensus.proposals import Place, Proposal, Proposals, fail
 from walrusmq.consensus.raft.config import RaftConfig
-from walrusmq.consensus.raft.configuration import Change, Configuration, Member
+from walrusmq.consensus.raft.configuration import Change, Configuration, QuorumMember
 from walrusmq.consensus.raft.errors import ChangeRefused, NotLeader, TooMuchUncommitted, UnsoundMessage
 from walrusmq.consensus.raft.log_view import LogView
 from walrusmq.consensus.raft.node import RaftNode
@@ -71,7 +71,7 @@ MAX_INBOX_MESSAGES = 10_000
 
 def alone(node_id: int = 1) -> RaftConfig:
     """A group with a single node, which leads it."""
-    return RaftConfig(node_id=node_id, founders=Configuration((Member(node_id, "", 0, is_voter=True),)))
+    return RaftConfig(node_id=node_id, founders=Configuration((QuorumMember(node_id, "", 0, is_voter=True),)))
 
 
 class MetadataLog:
@@ -253,11 +253,11 @@ class MetadataLog:
         refusal = self.refusal(command)
         if refusal is not None:
             response.set_exception(refusal)
-        elif not self.takes(command, response):
+        elif not self.propose_if_leader(command, response):
             self._forwarding.send(command, response, self._monotonic() + PROPOSAL_TIMEOUT_S)
         return response
 
-    def take(self, command: bytes) -> asyncio.Future[Place]:
+    def propose_forwarded(self, command: bytes) -> asyncio.Future[Place]:
         """Take a forwarded command if this node leads. Returns its place in the log.
 
         Raises NotLeader, and as `propose`.
@@ -266,7 +266,7 @@ class MetadataLog:
         refusal = self.refusal(command)
         if refusal is not None:
             response.set_exception(refusal)
-        elif not self.core.takes_proposals:
+        elif not self.core.accepts_proposals:
             response.set_exception(NotLeader(self.core.leader))
         else:
             self._add(Proposal(command, response, wants_place=True))
@@ -312,8 +312,10 @@ class MetadataLog:
     def give_way(self, among: Collection[int]) -> None:
         """Like `hand_over`, for a leader whose disk is sick. It doesn't wait."""
         core, now_s = self.core, self._monotonic()
-        is_gagged = core.configuration_index > core.log.persisted_index  # it sends no entries until that one is synced
-        if core.leadership is not None and is_gagged and len(core.configuration.voters) > 1:
+        is_change_unsynced = (
+            core.configuration_index > core.log.persisted_index
+        )  # it sends no entries until that one is synced
+        if core.leadership is not None and is_change_unsynced and len(core.configuration.voters) > 1:
             core.follow(core.term, NOBODY, now_s)
         else:
             self._transfer(among, now_s)
@@ -350,9 +352,9 @@ class MetadataLog:
             del self._conditions[met]
         return met.done() or condition()
 
-    def takes(self, command: bytes, answer: asyncio.Future[Any]) -> bool:
+    def propose_if_leader(self, command: bytes, answer: asyncio.Future[Any]) -> bool:
         """Take a command from this node, if it leads."""
-        if self.core.takes_proposals:
+        if self.core.accepts_proposals:
             self._add(Proposal(command, answer))
             return True
         return False
@@ -418,13 +420,13 @@ class MetadataLog:
         now_s = self._monotonic()
         try:
             self._take_back_persisted(now_s)
-            for message in filter(self._guard.admits, self._take_inbox()):
+            for message in filter(self._guard.admits, self._drain_inbox()):
                 self.core.step(message, now_s)
             if self._crashed_leader != NOBODY:  # after its last messages
                 self.core.leader_has_crashed(self._crashed_leader, now_s)
                 self._crashed_leader = NOBODY
             self.core.tick(now_s)
-            self._take_proposals()
+            self._append_proposals()
             self._pump(now_s)
             if now_s >= self._next_expiry_s:
                 self._next_expiry_s = now_s + EXPIRY_EVERY_S
@@ -440,16 +442,16 @@ class MetadataLog:
         except Exception as error:
             self._fail(error)
 
-    def _take_inbox(self) -> list[Message]:
+    def _drain_inbox(self) -> list[Message]:
         inbox, self._inbox = self._inbox, []
         return inbox
 
-    def _take_proposals(self) -> None:
+    def _append_proposals(self) -> None:
         """Proposals that arrive during a sync share the next one. A former leader's don't wait for its disk."""
-        if not self._proposals.has_waiting or (self._persisting is not None and self.core.takes_proposals):
+        if not self._proposals.has_waiting or (self._persisting is not None and self.core.accepts_proposals):
             return
         until_s = self._monotonic() + PROPOSAL_TIMEOUT_S
-        for proposal in self._proposals.take_round():
+        for proposal in self._proposals.pop_batch():
             try:
                 place = self.core.propose(proposal.payload)
             except NotLeader as error:
@@ -490,7 +492,7 @@ class MetadataLog:
             return
         if self._queue.has_snapshot and self._snapshot_writer is not None:
             return  # installing a snapshot would conflict with the one being written, whose end wakes the driver
-        self._persisted = gathered = self._queue.take()
+        self._persisted = gathered = self._queue.drain()
         purge_index, self._purge_index = self._purge_index, 0
         if not (gathered.must_persist or purge_index):
             for message in gathered.messages:

@@ -76,7 +76,7 @@ class PersistQueue:
         if ready.must_persist or (ready.messages_after and len(self._readies) < MAX_WAITING_MESSAGES):
             self._readies.append(ready)
 
-    def take(self) -> PersistBatch:
+    def drain(self) -> PersistBatch:
         """Take all of them, combined."""
         gathered = gather(self._readies, self._refused or NOTHING)
         self._refused = None

@@ -78,7 +78,7 @@ class Proposals:
         self._waiting.append(proposal)
         self._waiting_bytes = waiting_bytes
 
-    def take_round(self) -> Iterator[Proposal]:
+    def pop_batch(self) -> Iterator[Proposal]:
         """Take the waiting proposals for the next round."""
         size_bytes = 0
         is_first = True

@@ -103,7 +103,7 @@ class Cluster:
             joined = await peers.join(settings.node_id, settings.join)
         except NoClusterYet:
             identity = founder(settings.node_id, settings.cluster_id)
-            peers.take_ids(identity.node_id, identity.cluster_id)
+            peers.set_ids(identity.node_id, identity.cluster_id)
             return identity
         return NodeIdentity(
             joined.node_id, joined.cluster_id, has_joined=True, has_zero_epochs=joined.has_zero_epochs,
@@ -148,7 +148,7 @@ class Cluster:
             await parts.lifecycle.unless_failed(asyncio.sleep(COPY_WAIT_S))
         self.registration.listen_addresses = listen_addresses
         await self.registration.register()
-        self.secrecy.look(self._drop_unproven)
+        self.secrecy.require_if_proven(self._drop_unproven)
         if self._multi_node is not None:
             await self._multi_node.wait_for_promotion()
 
@@ -311,7 +311,7 @@ class Cluster:
         """Called when the metadata log advances."""
         if self._multi_node is not None:
             self._multi_node.on_change(now_s)
-            self.secrecy.look(self._drop_unproven)
+            self.secrecy.require_if_proven(self._drop_unproven)
 
     def _drop_unproven(self) -> None:
         if self._multi_node is not None:

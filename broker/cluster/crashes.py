@@ -56,7 +56,7 @@ class Crashes:
         self._deposed.discard(node_id)
         self._declared.discard(node_id)
 
-    def look(self) -> None:
+    def probe_disconnected(self) -> None:
         """Called when a connection closes, and when the metadata log advances."""
         if self._is_stopped:
             return

@@ -66,7 +66,7 @@ class Heartbeats:
         """The controller and the incarnation of the last heartbeat, if it has renewed the lease."""
         self._outstanding = Tasks(logger)
         registration.when_session_changes = self._update_lease  # until then, it is endless
-        parts.disk.on_fault = self.look
+        parts.disk.on_fault = self.wake_if_needed
 
     def start(self) -> None:
         """Start sending, unless already started."""
@@ -77,7 +77,7 @@ class Heartbeats:
                 session.answered(session.beat(self._clock.monotonic()))
             self._beat_in(HEARTBEAT_S)
 
-    def look(self) -> None:
+    def wake_if_needed(self) -> None:
         """End a long pause at once, unless all is still well."""
         if self._is_resting and not self._is_calm():
             self._beat_in(0.0)
@@ -111,7 +111,7 @@ class Heartbeats:
         self._send()
 
     def _send(self) -> None:
-        self._aside.look()
+        self._aside.check_disk()
         self._update_lease()
         session, controller = self._registration.session, self._proposer.log.leader
         self._beats_without_controller = self._beats_without_controller + 1 if controller == NOBODY else 0
@@ -133,9 +133,9 @@ class Heartbeats:
             response: NodeHeartbeatResponse = await self._send_request(controller, request, CALL_TIMEOUT_MS)
         except TransportError as error:
             logger.debug("a heartbeat to node %d wasn't answered: %s", controller, error)
-            self._note(None)
+            self._record_outcome(None)
             return
-        self._note((controller, heartbeat.incarnation) if response.error_code == ErrorCode.NONE else None)
+        self._record_outcome((controller, heartbeat.incarnation) if response.error_code == ErrorCode.NONE else None)
         self._aside.answered(response)
         session = self._registration.session
         if response.error_code == ErrorCode.NONE:
@@ -144,6 +144,6 @@ class Heartbeats:
         elif response.error_code in SESSION_ENDED and heartbeat.incarnation == session.incarnation >= 0:
             self._registration.renew()
 
-    def _note(self, renewed: tuple[int, int] | None) -> None:
+    def _record_outcome(self, renewed: tuple[int, int] | None) -> None:
         self._renewed = renewed
-        self.look()
+        self.wake_if_needed()

@@ -46,7 +46,7 @@ class Joins:
         self._handed_out: dict[bytes, int] = {}
         self._tasks = Tasks(logger)
         self._is_changing = False
-        self._next_look_s = 0.0
+        self._next_check_s = 0.0
 
     async def stop(self) -> None:
         """Cancel all tasks."""
@@ -210,9 +210,9 @@ class Joins:
     def on_change(self, now_s: float) -> None:
         """Start the next voter change, if one is needed."""
         core = self._proposer.log.core
-        if self._is_changing or now_s < self._next_look_s or core.configuration_index > core.commit:
+        if self._is_changing or now_s < self._next_check_s or core.configuration_index > core.commit:
             return
-        self._next_look_s = now_s + VOTER_CHECK_S
+        self._next_check_s = now_s + VOTER_CHECK_S
         members, leadership = core.configuration, core.leadership
         assert leadership is not None, "only the leader changes the members"
         quiet_s = {each.node_id: now_s - leadership.heard_s(each.node_id) for each in members.members}

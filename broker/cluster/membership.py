@@ -191,7 +191,7 @@ class Membership:
         here = self._transport.identity.reached_at
         return me is not None and here is not None and here != Address(me.host, me.port)
 
-    def look(self) -> None:
+    def withdraw_if_removed(self) -> None:
         """Called when the nodes in the image change."""
         if self.is_removed:
             self._withdraw()
@@ -199,15 +199,15 @@ class Membership:
     async def watch(self) -> None:
         """Run until a controller says that this node isn't a member, or its id is live elsewhere."""
         leaderless, wait = 0, 1
-        for look in count(1):
+        for check in count(1):
             await asyncio.sleep(in_step(CHECK_EVERY_S))
             leaderless = leaderless + 1 if self._proposer.log.leader == NOBODY else 0
             if not leaderless:
                 wait = 1
-                if look % CHECKS_PER_GREETING == 0:
+                if check % CHECKS_PER_GREETING == 0:
                     await self._greet_seeds()
             is_due = leaderless >= LEADERLESS_CHECKS and (leaderless - LEADERLESS_CHECKS) % wait == 0
-            has_moved = (look == 1 or not leaderless) and not self._proposer.log.is_alone and self.is_elsewhere
+            has_moved = (check == 1 or not leaderless) and not self._proposer.log.is_alone and self.is_elsewhere
             if not (self.is_removed or is_due or has_moved):
                 continue
             wait = min(wait + 1, MAX_CHECKS_BETWEEN)

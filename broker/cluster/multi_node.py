@@ -96,7 +96,7 @@ class MultiNode:
                 AwaitAppliedRequest: lambda request, _: self.applied_here.answer(request),
                 DescribeMembersRequest: self.status.answer_members,
                 DescribeNodeRequest: self.status.answer_node,
-                ForwardProposeRequest: self._take,
+                ForwardProposeRequest: self._propose_forwarded,
                 JoinClusterRequest: self._admit,
                 NodeHeartbeatRequest: self.controller.heartbeat,
                 ProbeNodeRequest: self._crashes.answer,
@@ -147,13 +147,13 @@ class MultiNode:
         self.peers.follow_members()
         if not log.is_alone:
             self._heartbeats.start()
-        self._heartbeats.look()
+        self._heartbeats.wake_if_needed()
         if self._image.feature_level < IDLE_LEVEL and log.core.leadership is not None:
             log.core.leadership.hurry()
         if self.controller.on_change(now_s):
             self.admission.on_change(now_s)
             self.removal.on_change()
-        self._crashes.look()
+        self._crashes.probe_disconnected()
         self.applied_here.on_change(log.applied_index)
 
     def _connected(self, node_id: int) -> None:
@@ -162,11 +162,11 @@ class MultiNode:
     def _lost(self, node_id: int) -> None:
         self._applied_elsewhere.forget(node_id)
         if self._is_started:
-            self._crashes.look()
+            self._crashes.probe_disconnected()
 
     def _follow(self, index: int, command: Any, result: Any) -> None:
         if isinstance(command, UnregisterNode | RemoveNode | ImageReplaced):
-            self.membership.look()
+            self.membership.withdraw_if_removed()
 
     async def wait_for_promotion(self) -> None:
         """Wait briefly for the voter change that this node's arrival triggers, so the cluster is fault-tolerant."""
@@ -247,11 +247,11 @@ class MultiNode:
                 raise NotLeader(log.leader) from None
             raise
 
-    async def _take(self, request: ForwardProposeRequest, peer: Peer) -> ForwardProposeResponse:
+    async def _propose_forwarded(self, request: ForwardProposeRequest, peer: Peer) -> ForwardProposeResponse:
         """Handle a command that another node has forwarded."""
         try:
             self._check(request.command)
-            index, term = await self._proposer.log.take(request.command)
+            index, term = await self._proposer.log.propose_forwarded(request.command)
         except NotLeader as error:
             return ForwardProposeResponse(
                 error_code=ErrorCode.NOT_CONTROLLER, error_message=str(error), controller_id=error.leader

@@ -11,7 +11,7 @@ import walrusmq
 from walrusmq.broker.cluster.peer_handlers import SendRequest
 from walrusmq.broker.metadata.members import is_draining
 from walrusmq.broker.node_parts import NodeParts
-from walrusmq.consensus.raft.configuration import Member
+from walrusmq.consensus.raft.configuration import QuorumMember
 from walrusmq.consensus.raft.types import NOBODY
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.consensus.transport.hello import Peer
@@ -114,7 +114,7 @@ class NodeStatus:
             is_copy=self._is_copy(),
         )
 
-    def _member_state(self, member: Member) -> MemberState:
+    def _member_state(self, member: QuorumMember) -> MemberState:
         core = self._proposer.log.core
         state = MemberState(node_id=member.node_id, is_voter=member.is_voter, log_end=UNKNOWN)
         if member.node_id == self._me.node_id:

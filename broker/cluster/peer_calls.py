@@ -103,12 +103,12 @@ class Peers:
     async def join(self, node_id: int | None, seeds: Sequence[HostPort]) -> Joined:
         """Join with an empty data folder. Waits until the cluster is available. Raises JoinRefused, NoClusterYet."""
         joined = await self._ask_to_join(-1 if node_id is None else node_id, None, seeds)
-        self.take_ids(joined.node_id, joined.cluster_id)
+        self.set_ids(joined.node_id, joined.cluster_id)
         self._introduced = joined.members
         self._names.adopt(joined.names)
         return joined
 
-    def take_ids(self, node_id: int, cluster_id: str) -> None:
+    def set_ids(self, node_id: int, cluster_id: str) -> None:
         """Give these ids in further hellos."""
         self.transport.identity = replace(self.transport.identity, cluster_id=cluster_id, node_id=node_id)
 

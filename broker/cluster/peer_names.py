@@ -61,7 +61,7 @@ class PeerNames:
         self._doubted: set[int] = set()
         """The peers whose stored addresses wait for `FIRST_START_S`."""
         self._started_s = 0.0
-        self._look_at_s: dict[int, float] = {}
+        self._relearn_at_s: dict[int, float] = {}
         self._missed_since_s: dict[int, float] = {}
         self._lookups = SharedWork()
         self._saving = asyncio.Lock()
@@ -117,7 +117,7 @@ class PeerNames:
             self._tasks.run(self._learn(node_id), f"finding the name of node {node_id}")
 
     async def _learn(self, node_id: int) -> None:
-        self._look_at_s[node_id] = self._parts.clock.monotonic() + RELEARN_EVERY_S
+        self._relearn_at_s[node_id] = self._parts.clock.monotonic() + RELEARN_EVERY_S
         address = self._transport.connected_at(node_id)
         if address is None:
             return
@@ -152,7 +152,7 @@ class PeerNames:
         if log.leader != NOBODY and not any(map(self._parts.image.is_live, self._doubted)):
             self._started_s = now_s  # nothing waits for them, and they call when they are back
         for node_id in self._transport.peers_up:
-            if node_id not in self.names and now_s >= self._look_at_s.get(node_id, now_s):
+            if node_id not in self.names and now_s >= self._relearn_at_s.get(node_id, now_s):
                 self.connected(node_id)
         missed = [each for each in self.names if not self._transport.is_up(each) and self._parts.image.is_live(each)]
         since_s = self._missed_since_s

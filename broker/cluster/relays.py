@@ -105,7 +105,7 @@ class Relays:
     async def answer(self, request: RelayRequest, peer: Peer) -> RelayResponse:
         """Handle a relay request, as the relay or as its destination. Raises KafkaErrors."""
         if request.to == self._transport.identity.node_id:
-            return await self._take(request, peer)
+            return await self._deliver(request, peer)
         if request.sender != peer.node_id:
             raise InvalidRequest(f"node {peer.node_id} can't relay a request on behalf of node {request.sender}")
         timeout_ms = min(request.timeout_ms, CALL_TIMEOUT_MS)
@@ -117,7 +117,7 @@ class Relays:
             return RelayResponse(error_code=ErrorCode.REQUEST_TIMED_OUT, error_message=str(error))
         return response
 
-    async def _take(self, request: RelayRequest, peer: Peer) -> RelayResponse:
+    async def _deliver(self, request: RelayRequest, peer: Peer) -> RelayResponse:
         api = INTERNAL_API_BY_KEY.get(request.api_key)
         is_served = api is not None and Purpose.CONTROL in api.purposes and api.key != RELAY_KEY
         if api is None or not is_served or request.version != LAST_VERSION:

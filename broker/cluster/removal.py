@@ -287,11 +287,11 @@ class Removal:
         self._is_changing = True
         others = [node_id for node_id in gone if node_id != self._me.node_id]
         if others:
-            self._tasks.run(self._take_out(others[0]), f"removing node {others[0]} from the membership")
+            self._tasks.run(self._remove_member(others[0]), f"removing node {others[0]} from the membership")
         else:
             self._tasks.run(self._hand_over(), "handing over")
 
-    async def _take_out(self, node_id: int) -> None:
+    async def _remove_member(self, node_id: int) -> None:
         try:
             await self._notify_removed(node_id)
             await self._proposer.log.change_members(RemoveMember(node_id))

@@ -54,7 +54,7 @@ class NodeRun:
         self._background = store.background.of(0)
         self._path = os.path.join(store.folder, TOPICS_FOLDER, RUN_FILE)
 
-    def look_back(self, restored: Restored) -> None:
+    def detect_loss(self, restored: Restored) -> None:
         """Find what was lost, before the store removes the marker of a clean stop. Raises OSError."""
         self.has_copied_metadata = restored.metadata
         files, content = self._files, read_whole(self._files, self._path) or b""
@@ -76,7 +76,7 @@ class NodeRun:
             if lacks_mark:
                 self._remove()
 
-    def note_empty_metadata(self) -> None:
+    def record_empty_metadata(self) -> None:
         """The metadata log is empty. If the node has registered before, it has lost that log."""
         self.has_copied_metadata |= self._files.exists(os.path.join(self._folder, USE_FILE))
 

@@ -46,7 +46,7 @@ class Secrecy:
         if isinstance(self.secret, MadeSecret):
             self.secret.is_wary = self.secret.is_protected
 
-    def look(self, drop_unproven: Callable[[], None]) -> None:
+    def require_if_proven(self, drop_unproven: Callable[[], None]) -> None:
         """Require the secret if all members have proven it. Only a node that has registered knows all members."""
         parts, secret = self._parts, self.secret
         if (

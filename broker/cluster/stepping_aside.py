@@ -63,7 +63,7 @@ class SteppingAside:
             return f"the disk of {self._disk.folder} was sick, and must work for {max(self._rest_s, 1):g} s first"
         return self._disk.problem
 
-    def look(self) -> None:
+    def check_disk(self) -> None:
         """Called before each heartbeat."""
         now_s = self._parts.clock.monotonic()
         if self._disk.fault is not None:

@@ -6,7 +6,7 @@ from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, on_cluster
 from walrusmq.broker.metadata.topics import METADATA_LOG_NAME
 from walrusmq.broker.server.handling import handles
-from walrusmq.consensus.raft.configuration import Member
+from walrusmq.consensus.raft.configuration import QuorumMember
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.describe_quorum import (
     DescribeQuorumRequest,
@@ -47,7 +47,7 @@ async def describe_quorum(request: DescribeQuorumRequest, context: Context) -> D
     return response
 
 
-def _node(member: Member, context: Context) -> Voter:
+def _node(member: QuorumMember, context: Context) -> Voter:
     """A member and its address. A single node needs no address."""
     if context.node.proposer.log.is_alone:
         return Voter(node_id=member.node_id)

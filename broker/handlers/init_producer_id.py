@@ -29,7 +29,7 @@ def init_producer_id(
         return _failed(ErrorCode.INVALID_REQUEST)
     if request.transactional_id is not None:
         return _transactional(request.transactional_id, request, context)
-    producer_id = context.node.producer_ids.take()
+    producer_id = context.node.producer_ids.next_from_block()
     if producer_id is None:
         return _from_next_block(context.node)
     return InitProducerIdResponse(producer_id=producer_id, producer_epoch=0)

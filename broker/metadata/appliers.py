@@ -320,18 +320,18 @@ def _claim_store(image: ImageState, index: int, command: ClaimStore) -> None:
 
 def _change_claim(image: ImageState, claim: StoreClaim) -> None:
     if claim.folder != image.store.folder and image.feature_level >= TURNS_LEVEL:
-        image.store_line = image.store_line.after_leaving(image.store.folder)
+        image.store_lineage = image.store_lineage.after_leaving(image.store.folder)
     image.store = claim
 
 
 def _begin_turn(image: ImageState, index: int, command: BeginTurn) -> None:
-    if (command.folder, command.turn) == (image.store.folder, image.store_line.turn + 1):
-        image.store_line = image.store_line._replace(turn=command.turn, writer=command.writer, missed_by=())
+    if (command.folder, command.turn) == (image.store.folder, image.store_lineage.turn + 1):
+        image.store_lineage = image.store_lineage._replace(turn=command.turn, writer=command.writer, missed_by=())
 
 
 def _miss_folder(image: ImageState, index: int, command: MissFolder) -> None:
-    missed_by = {*image.store_line.missed_by, command.node_id} & image.nodes.keys()
-    image.store_line = image.store_line._replace(missed_by=tuple(sorted(missed_by)))
+    missed_by = {*image.store_lineage.missed_by, command.node_id} & image.nodes.keys()
+    image.store_lineage = image.store_lineage._replace(missed_by=tuple(sorted(missed_by)))
 
 
 def _changed(configs: dict[str, str], changes: list[NamedValue]) -> dict[str, str]:

@@ -49,18 +49,18 @@ class Balance:
         self._nodes: dict[int, int] = {}
         """The nodes that accept segments, with their incarnations, as of the last check."""
         self._refused: set[int] = set()
-        self._looks_left: int | None = 0
+        self._checks_left: int | None = 0
         """None until the number of checks has been calculated."""
 
-    def look(self, image: ClusterImage, settings: Settings) -> Steps[list[Move]]:
+    def plan_moves(self, image: ClusterImage, settings: Settings) -> Steps[list[Move]]:
         """The next moves, at most `MOVES_AT_ONCE` of each kind."""
         willing = [node for node in image.live_nodes if not (node.is_leaving or is_draining(image, node.id))]
         nodes = {node.id: node.incarnation for node in willing}
         if nodes != self._nodes:
-            self._nodes, self._refused, self._looks_left = nodes, set(), None
+            self._nodes, self._refused, self._checks_left = nodes, set(), None
             return []
         returns = yield from self._returns(image, settings)
-        if self._looks_left == 0:
+        if self._checks_left == 0:
             return returns
         topics: list[tuple[bytes, Leaders]] = []
         for topic in list(image.topics.values()):
@@ -72,9 +72,9 @@ class Balance:
             if is_internal(topic.name):
                 homes = [NO_NODE if each.former_assigned else each.assigned[0] for each in topic.partitions]
                 moves += yield from evened([(topic.id, homes)], nodes.keys() - self._refused)
-        if self._looks_left is None:
-            self._looks_left = len(moves) // MOVES_AT_ONCE + SPARE_LOOKS
-        self._looks_left = self._looks_left - 1 if moves else 0
+        if self._checks_left is None:
+            self._checks_left = len(moves) // MOVES_AT_ONCE + SPARE_LOOKS
+        self._checks_left = self._checks_left - 1 if moves else 0
         return returns + moves[:MOVES_AT_ONCE]
 
     def _returns(self, image: ClusterImage, settings: Settings) -> Steps[list[Move]]:
@@ -105,7 +105,7 @@ def evened(topics: Sequence[tuple[bytes, Leaders]], nodes: set[int]) -> Steps[li
     for _, leaders in topics:
         yield
         led.update(leader for leader in leaders if leader in nodes)
-    shares = _shares(led)
+    shares = _target_counts(led)
     excess = {node: count - shares[node] for node, count in led.items() if count > shares[node]}
     room = {node: shares[node] - count for node, count in led.items() if count < shares[node]}
     moves: list[Move] = []
@@ -135,24 +135,24 @@ def _moves_of(
         leaders[partition] = taker
         counts[leader] -= 1
         counts[taker] += 1
-        _take_one(excess, leader)
-        _take_one(room, taker)
+        _decrement(excess, leader)
+        _decrement(room, taker)
     return moves
 
 
-def _take_one(counts: dict[int, int], node: int) -> None:
+def _decrement(counts: dict[int, int], node: int) -> None:
     counts[node] -= 1
     if not counts[node]:
         del counts[node]
 
 
-def _shares(led: Mapping[int, int]) -> dict[int, int]:
+def _target_counts(led: Mapping[int, int]) -> dict[int, int]:
     """How many each node should lead. The remainder stays with those that lead the most."""
     if not led:
         return {}
-    share, left = divmod(sum(led.values()), len(led))
+    each, left = divmod(sum(led.values()), len(led))
     ranked = sorted(led, key=lambda node: (-led[node], node))
-    return {node: share + (place < left) for place, node in enumerate(ranked)}
+    return {node: each + (place < left) for place, node in enumerate(ranked)}
 
 
 def _counted_leader(partition: PartitionImage) -> int:

@@ -29,11 +29,11 @@ def node_set(image: ImageState, node_ids: Sequence[int], what: str) -> tuple[int
     unknown = [node_id for node_id in node_ids if node_id not in image.nodes]
     if unknown:
         raise InvalidReplicaAssignment(f"{what} contain nodes that aren't registered: {unknown}")
-    return image.share(node_ids)
+    return image.intern(node_ids)
 
 
 def incarnations_of(image: ImageState, node_ids: tuple[int, ...]) -> tuple[int, ...]:
-    return image.share(image.nodes[node_id].incarnation for node_id in node_ids)
+    return image.intern(image.nodes[node_id].incarnation for node_id in node_ids)
 
 
 def check_incarnation(image: ImageState, node_id: int, incarnation: int) -> None:

@@ -183,7 +183,7 @@ class ClusterImage(ImageState):
             led_counts.update(partition.open.leader for partition in topic.partitions)
             sealed_segment_count += sum(len(partition.sealed) for partition in topic.partitions)
             yield
-        self._shared = decoded.shared
+        self._interned = decoded.interned
         self.applied_index = decoded.applied_index
         self.feature_level = decoded.feature_level
         self.next_producer_id = decoded.next_producer_id
@@ -199,7 +199,7 @@ class ClusterImage(ImageState):
         self.group_configs = decoded.group_configs
         self.metrics_configs = decoded.metrics_configs
         self.users = decoded.users
-        self.store, self.store_line = decoded.store, decoded.store_line
+        self.store, self.store_lineage = decoded.store, decoded.store_lineage
         self.partition_count = led_counts.total()
         self.sealed_segment_count = sealed_segment_count
         self.led_counts = led_counts

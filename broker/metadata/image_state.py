@@ -13,7 +13,7 @@ from walrusmq.broker.metadata.commands import (
 from walrusmq.broker.metadata.first_epochs import FirstEpochs
 from walrusmq.broker.metadata.image_parts import NodeImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.quotas import Quotas
-from walrusmq.broker.metadata.store_claim import StoreClaim, StoreLine
+from walrusmq.broker.metadata.store_claim import StoreClaim, StoreLineage
 from walrusmq.broker.metadata.users import Users
 from walrusmq.protocol.errors import (
     UnknownTopicId,
@@ -58,12 +58,12 @@ class ImageState:
         """The configs of subscriptions to client metrics, by name. They have no effect."""
         self.users = Users()
         self.store = StoreClaim()
-        self.store_line = StoreLine()
+        self.store_lineage = StoreLineage()
         self.partition_count = 0
         self.sealed_segment_count = 0
         self.led_counts: Counter[int] = Counter()
         """How many partitions each node leads."""
-        self._shared: dict[tuple[int, ...], tuple[int, ...]] = {}
+        self._interned: dict[tuple[int, ...], tuple[int, ...]] = {}
 
     def topic(self, key: TopicKey) -> TopicImage | None:
         """The topic of this name or this id."""
@@ -141,7 +141,7 @@ class ImageState:
             raise UnknownTopicId(f"there is no topic with id {topic_id.hex()}")
         return topic
 
-    def share(self, numbers: Iterable[int]) -> tuple[int, ...]:
+    def intern(self, numbers: Iterable[int]) -> tuple[int, ...]:
         """Intern a tuple of node ids: even 20,000 partitions have only a few distinct ones."""
         requested = tuple(numbers)
-        return self._shared.setdefault(requested, requested)
+        return self._interned.setdefault(requested, requested)

@@ -107,7 +107,7 @@ def _without(
             continue
         is_named = True
         if (holders := [each for each in segment.holders if each != node_id]) or segment.stored_key:
-            sealed.append(replace(segment, holders=image.share(holders), version=segment.version + 1))
+            sealed.append(replace(segment, holders=image.intern(holders), version=segment.version + 1))
         else:
             pass_on_aborts(sealed, len(sealed), segment, is_lost=True)
         yield
@@ -123,7 +123,7 @@ def _without(
         changed.open = _after_gap(image, topic, partition, members[0])
         changed.member_incarnations = incarnations_of(image, changed.open.members)
         assigned = list(dict.fromkeys([*members, *assigned]))
-    changed.assigned = image.share(assigned or members[:1])
+    changed.assigned = image.intern(assigned or members[:1])
     return changed
 
 
@@ -135,6 +135,6 @@ def _after_gap(image: ImageState, topic: TopicImage, partition: PartitionImage, 
         leader=leader,
         leader_epoch=max(lost.leader_epoch + 1, lost.id + 1, topic.epoch_floor),
         first_offset=max(lost.first_offset, partition.log_start_offset) + GAP_OFFSETS,
-        members=image.share([leader]),
+        members=image.intern([leader]),
         transactions=lost.transactions,
     )

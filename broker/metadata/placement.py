@@ -101,12 +101,12 @@ def can_lead_again(image: ClusterImage, partition: PartitionImage) -> bool:
     """Whether the first assigned node follows the open segment, and could take over from its leader."""
     first = partition.assigned[0]
     is_follower = first != partition.open.leader and first in image.current_members(partition)
-    return is_follower and image.has_leader(partition) and first in _takers(image)
+    return is_follower and image.has_leader(partition) and first in _eligible_nodes(image)
 
 
 def next_in_ring(image: ClusterImage, node_id: int) -> list[int]:
     """The next leaders of a partition, in rotation order. The node itself comes last, if it is eligible."""
-    return sorted(_takers(image), key=lambda other: (other <= node_id, other))
+    return sorted(_eligible_nodes(image), key=lambda other: (other <= node_id, other))
 
 
 def spread_over_others(image: ClusterImage, node_id: int, topic_id: bytes, index: int) -> list[int]:
@@ -114,7 +114,7 @@ def spread_over_others(image: ClusterImage, node_id: int, topic_id: bytes, index
 
     Each partition gets a different order. Otherwise all of them would go to the next node.
     """
-    others = [other for other in _takers(image) if other != node_id]
+    others = [other for other in _eligible_nodes(image) if other != node_id]
     start = (int.from_bytes(topic_id[:4]) + index) % len(others) if others else 0
     return others[start:] + others[:start]
 
@@ -124,13 +124,13 @@ def is_compacted(topic: TopicImage, settings: Settings) -> bool:
     return COMPACT in topic.configs.get("cleanup.policy", settings.log_cleanup_policy)
 
 
-def _takers(image: ClusterImage) -> list[int]:
+def _eligible_nodes(image: ClusterImage) -> list[int]:
     return [node.id for node in image.live_nodes if not (node.is_leaving or is_draining(image, node.id))]
 
 
 def _live_ring(image: ClusterImage) -> list[int]:
     """The nodes for new partitions. If all nodes are draining, any of them is used."""
-    ring = _takers(image) or [node.id for node in image.live_nodes]
+    ring = _eligible_nodes(image) or [node.id for node in image.live_nodes]
     if not ring:
         raise InvalidReplicationFactor("no node of the cluster is live")
     return ring

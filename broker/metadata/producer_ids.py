@@ -23,7 +23,7 @@ class ProducerIds:
         self._end = 0
         self._lock = asyncio.Lock()
 
-    def take(self) -> int | None:
+    def next_from_block(self) -> int | None:
         """An id of the current block; None if it is used up."""
         if self._next == self._end:
             return None
@@ -33,7 +33,7 @@ class ProducerIds:
     async def next(self, allocate: Allocate) -> int:
         """The next id, from a new block if needed. Raises a KafkaError if the allocation is refused."""
         while True:
-            producer_id = self.take()
+            producer_id = self.next_from_block()
             if producer_id is not None:
                 return producer_id
             async with self._lock:

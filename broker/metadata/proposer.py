@@ -89,7 +89,7 @@ async def propose_each(
         tasks += [loop.create_task(propose(command)) for command in batch]
     async for batch_of_tasks in slicer.each(batches(tasks, COMMANDS_PER_TURN)):
         for task in batch_of_tasks:
-            task.add_done_callback(_note_error)
+            task.add_done_callback(_retrieve_error)
         await asyncio.wait(batch_of_tasks, timeout=max(0.0, until_s - loop.time()))
     return [_outcome(task) async for task in slicer.each(tasks)]
 
@@ -105,7 +105,7 @@ def _outcome(task: asyncio.Task[Any]) -> Any:
     raise error
 
 
-def _note_error(task: asyncio.Task[Any]) -> None:
+def _retrieve_error(task: asyncio.Task[Any]) -> None:
     """Keep asyncio from complaining about an error that comes after the client has its answer."""
     if not task.cancelled():
         task.exception()

@@ -79,9 +79,9 @@ def _roll_over(image: ImageState, index: int, command: RolloverSegment) -> Rolle
             partition.unwitnessed_id = old.id
     before, epoch_floor = len(partition.sealed), image.topics[command.topic_id].epoch_floor
     rolled = partition.roll_over(
-        command, image.share(command.members), next_members, incarnations_of(image, next_members), epoch_floor
+        command, image.intern(command.members), next_members, incarnations_of(image, next_members), epoch_floor
     )
-    partition.assigned = image.share(partition.assigned)
+    partition.assigned = image.intern(partition.assigned)
     image.sealed_segment_count += len(partition.sealed) - before
     if rolled.open.leader != old.leader:
         _count_lost(image, old.leader)
@@ -139,7 +139,7 @@ def _compact_segment(image: ImageState, index: int, command: CompactSegment) -> 
         return None
     if image.feature_level >= COPIES_LEVEL:  # no other holder has confirmed the new log
         writer = command.written_by if command.written_by >= 0 else partition.open.leader
-        compacted = replace(compacted, holders=image.share([writer]))
+        compacted = replace(compacted, holders=image.intern([writer]))
     return _changed_segment(image, partition, place, compacted)
 
 
@@ -209,7 +209,7 @@ def _move_segment(image: ImageState, index: int, command: MoveSegment) -> Sealed
             f" node {command.target}"
         )
     check_incarnation(image, command.target, command.target_incarnation)
-    moved = image.share(command.target if member == command.source else member for member in members)
+    moved = image.intern(command.target if member == command.source else member for member in members)
     return _changed_segment(image, partition, place, replace(partition.sealed[place], holders=moved))
 
 

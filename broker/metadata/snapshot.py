@@ -21,7 +21,7 @@ from walrusmq.broker.metadata.first_epochs import FirstEpochs
 from walrusmq.broker.metadata.image_parts import NO_LOSSES, NodeImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.quotas import Quotas, SavedQuotas, loaded_quotas, saved_quotas
-from walrusmq.broker.metadata.store_claim import StoreClaim, StoreLine
+from walrusmq.broker.metadata.store_claim import StoreClaim, StoreLineage
 from walrusmq.broker.metadata.transaction_facts import image_aborts, image_transactions
 from walrusmq.broker.metadata.users import SavedUser, Users, loaded_users, saved_users
 from walrusmq.protocol.codec import codec
@@ -188,9 +188,9 @@ class DecodedImage(NamedTuple):
     first_epochs: FirstEpochs
     users: Users
     store: StoreClaim
-    store_line: StoreLine
+    store_lineage: StoreLineage
     may_have_zero_epochs: bool
-    shared: dict[tuple[int, ...], tuple[int, ...]]
+    interned: dict[tuple[int, ...], tuple[int, ...]]
 
 
 def encode_image(image: ImageState) -> Steps[bytes]:
@@ -225,11 +225,11 @@ def encode_image(image: ImageState) -> Steps[bytes]:
         store_owner=image.store.owner,
         store_folder=image.store.folder,
         store_floor=image.store.floor,
-        store_turn=image.store_line.turn,
-        store_writer=image.store_line.writer,
-        store_missed_by=list(image.store_line.missed_by),
-        store_former_folder=image.store_line.former_folder,
-        store_origins=image.store_line.origins,
+        store_turn=image.store_lineage.turn,
+        store_writer=image.store_lineage.writer,
+        store_missed_by=list(image.store_lineage.missed_by),
+        store_former_folder=image.store_lineage.former_folder,
+        store_origins=image.store_lineage.origins,
         first_epoch_floor=image.first_epochs.floor,
         first_epochs=[SavedFirstEpoch(name=name, leader_epoch=at) for name, at in image.first_epochs.by_name.items()],
     )
@@ -262,10 +262,10 @@ def decode_image(snapshot: bytes) -> Steps[DecodedImage]:
         raise UnreadableSnapshot(f"the snapshot of the cluster image is malformed: {error}") from error
     if end != len(snapshot):
         raise UnreadableSnapshot(f"the snapshot of the cluster image has {len(snapshot) - end} bytes too many")
-    shared: dict[tuple[int, ...], tuple[int, ...]] = {}
+    interned: dict[tuple[int, ...], tuple[int, ...]] = {}
     topics = []
     for topic in saved.topics:
-        topics.append((yield from _topic(topic, shared)))
+        topics.append((yield from _topic(topic, interned)))
     group_configs = {}
     for group in saved.group_configs:
         group_configs[group.name] = _configs(group.configs)
@@ -289,7 +289,7 @@ def decode_image(snapshot: bytes) -> Steps[DecodedImage]:
         first_epochs=first_epochs,
         users=(yield from loaded_users(saved.users, saved.decoy_key)),
         store=StoreClaim(saved.store_owner, saved.store_folder, saved.store_floor),
-        store_line=StoreLine(
+        store_lineage=StoreLineage(
             saved.store_turn,
             saved.store_writer,
             tuple(saved.store_missed_by),
@@ -297,7 +297,7 @@ def decode_image(snapshot: bytes) -> Steps[DecodedImage]:
             saved.store_origins,
         ),
         may_have_zero_epochs=version != LEVEL_1_VERSION,
-        shared=shared,
+        interned=interned,
     )
 
 
@@ -343,10 +343,10 @@ def _saved_topic(topic: TopicImage) -> SavedTopic:
     )
 
 
-def _topic(saved: SavedTopic, shared: dict[tuple[int, ...], tuple[int, ...]]) -> Steps[TopicImage]:
-    def share(numbers: list[int]) -> tuple[int, ...]:
+def _topic(saved: SavedTopic, interned: dict[tuple[int, ...], tuple[int, ...]]) -> Steps[TopicImage]:
+    def intern(numbers: list[int]) -> tuple[int, ...]:
         requested = tuple(numbers)
-        return shared.setdefault(requested, requested)
+        return interned.setdefault(requested, requested)
 
     partitions = []
     saved.partitions.reverse()
@@ -355,7 +355,7 @@ def _topic(saved: SavedTopic, shared: dict[tuple[int, ...], tuple[int, ...]]) ->
         sealed = [
             SealedSegment(
                 segment.id, segment.leader, segment.leader_epoch, segment.first_offset, segment.end_offset,
-                segment.size_bytes, segment.max_timestamp, segment.max_timestamp_offset, share(segment.holders),
+                segment.size_bytes, segment.max_timestamp, segment.max_timestamp_offset, intern(segment.holders),
                 segment.generation, segment.version, segment.abort_count,
                 image_aborts(segment.crossing_aborts) if segment.crossing_aborts else (), segment.stored_key,
                 segment.was_replicated,
@@ -364,14 +364,14 @@ def _topic(saved: SavedTopic, shared: dict[tuple[int, ...], tuple[int, ...]]) ->
         ]  # fmt: skip
         last = each.open
         opened = OpenSegment(
-            last.id, last.leader, last.leader_epoch, last.first_offset, share(last.members), last.is_synced,
+            last.id, last.leader, last.leader_epoch, last.first_offset, intern(last.members), last.is_synced,
             image_transactions(last.transactions) if last.transactions else (),
         )  # fmt: skip
-        incarnations = share(each.member_incarnations)
+        incarnations = intern(each.member_incarnations)
         partition = PartitionImage(
-            share(each.assigned), each.log_start_offset, sealed, opened, incarnations, each.copies
+            intern(each.assigned), each.log_start_offset, sealed, opened, incarnations, each.copies
         )
-        partition.former_assigned, partition.former_copies = share(each.former_assigned), each.former_copies
+        partition.former_assigned, partition.former_copies = intern(each.former_assigned), each.former_copies
         partition.unwitnessed_id = each.unwitnessed_id
         partitions.append(partition)
         yield

@@ -40,7 +40,7 @@ def claimed(claim: StoreClaim, command: ClaimStore) -> StoreClaim:
     return StoreClaim(claim.owner or command.owner, folder, max(claim.floor, command.floor))
 
 
-class StoreLine(NamedTuple):
+class StoreLineage(NamedTuple):
     """What tells this cluster apart from its copies, and where it comes from. It counts from `TURNS_LEVEL` on."""
 
     turn: int = 0
@@ -54,8 +54,8 @@ class StoreLine(NamedTuple):
     origins: str = ""
     """The restores that have led to this cluster, as ``object_store.lineage`` writes them."""
 
-    def after_leaving(self, folder: str) -> StoreLine:
-        return StoreLine(former_folder=folder or self.former_folder, origins=self.origins)
+    def after_leaving(self, folder: str) -> StoreLineage:
+        return StoreLineage(former_folder=folder or self.former_folder, origins=self.origins)
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")

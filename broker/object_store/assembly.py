@@ -93,15 +93,15 @@ class ObjectStore:
         self._parts.image.subscribe(self._follow)
         self._tasks.run(self._keep_checking(), "checking the object store")
         self._tasks.every(self._uploads.stand_ins.check_s, self._uploads.stand_in, "standing in for other holders")
-        self._tasks.every(self._retention_check_s, self._retention.look_at_all, "applying local retention")
+        self._tasks.every(self._retention_check_s, self._retention.schedule_all, "applying local retention")
         self._tasks.every(self.sweeper.interval_s, self.sweeper.sweep, "sweeping the object store")
-        self._tasks.every(self.snapshots.check_s, self.snapshots.take_if_due, "storing a snapshot of the metadata")
+        self._tasks.every(self.snapshots.check_s, self.snapshots.store_if_due, "storing a snapshot of the metadata")
         self._tasks.every(lambda: RETRY_S, self._repairs.retry, "repairing objects")
         self._tasks.every(self._repairs.scrub_pause_s, self._repairs.scrub, "scrubbing the object store")
         self._tasks.every(lambda: self._parts.settings.monitor_check_ms / 1000, self.backlog.measure, "the backlog")
-        self._look_at_all()
+        self._catch_up()
 
-    def _look_at_all(self) -> None:
+    def _catch_up(self) -> None:
         self._uploads.catch_up()
         self.backlog.catch_up()
 
@@ -119,7 +119,7 @@ class ObjectStore:
                         await self.backlog.store_all()
                 except TimeoutError:
                     logger.warning("this node stops before all its records are in the object store")
-                await self.snapshots.take_last()
+                await self.snapshots.store_last()
         except (TimeoutError, KafkaError) as error:
             logger.warning("this node stops without storing its latest records: %s", str(error) or "it takes too long")
 
@@ -140,21 +140,21 @@ class ObjectStore:
         self._uploads.follow(command)
         self.backlog.follow(command)
         if isinstance(command, SetHolders) and command.stored_key:
-            self.claim.note_made(command.stored_key)
+            self.claim.record_created(command.stored_key)
         elif isinstance(command, ImageReplaced | RemoveNode):
-            self._look_at_all()
+            self._catch_up()
         elif isinstance(command, SetConfigs):
             self.backlog.catch_up()
         elif isinstance(command, SetCredentials | DeleteCredential | ChangeAcls) or (
             isinstance(command, ClaimStore) and command.folder
         ):
-            self.snapshots.take_soon()
+            self.snapshots.store_soon()
         if isinstance(command, RolloverSegment) or (isinstance(command, SetHolders) and command.stored_key):
-            self._retention.look_at((command.topic_id, command.partition))
+            self._retention.schedule_check((command.topic_id, command.partition))
 
     def _fill_again(self) -> None:
         self._tasks.run(self.sweeper.sweep_here(), "looking for missing objects")
-        self.snapshots.take_soon()
+        self.snapshots.store_soon()
 
     async def _keep_checking(self) -> None:
         while True:

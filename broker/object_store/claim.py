@@ -100,7 +100,7 @@ class Claim:
         if self._turns.is_exclusive is None and self._image.feature_level >= TURNS_LEVEL:  # it has risen since
             folder = await self.confirm(self._image.applied_index)
         try:
-            await self._turns.look(folder)
+            await self._turns.verify(folder)
         except OtherWriter:
             await self.confirm(self._image.applied_index)
         except KafkaError as error:
@@ -112,10 +112,10 @@ class Claim:
         No clone that lacks the entry can use the folder then. Raises StoreError.
         """
         while self._confirmed[0] != self._image.store.folder or self._confirmed[1] < index:
-            await self._work.outcome("taking a turn in the object store", self._take_turn)
+            await self._work.outcome("taking a turn in the object store", self._begin_turn)
         return self._confirmed[0]
 
-    def note_made(self, key: str) -> None:
+    def record_created(self, key: str) -> None:
         """This cluster is storing an object, or has just done so."""
         if not self._turns.is_exclusive:
             self._made[key] = None
@@ -145,11 +145,11 @@ class Claim:
         if failure is not None:
             raise failure
 
-    async def _take_turn(self) -> None:
+    async def _begin_turn(self) -> None:
         folder, index = await self.check(), self._image.applied_index
         try:
             try:
-                await self._turns.take(folder)
+                await self._turns.begin(folder)
             except OtherWriter:
                 self._confirmed = "", -1
                 await self._leave(folder)
@@ -214,9 +214,9 @@ class Claim:
         """Whether all live nodes find the folder empty. If only some do, their URL is wrong."""
         image, me = self._image, self._parts.me.node_id
         others = {node.id for node in image.live_nodes} - {me}
-        if others and image.feature_level >= TURNS_LEVEL and me not in image.store_line.missed_by:
+        if others and image.feature_level >= TURNS_LEVEL and me not in image.store_lineage.missed_by:
             await self._parts.proposer.propose(MissFolder(node_id=me))
-        return others <= set(image.store_line.missed_by)
+        return others <= set(image.store_lineage.missed_by)
 
     async def _owner(self) -> str | None:
         try:
@@ -250,7 +250,7 @@ class Claim:
         await parts.proposer.propose(ClaimStore(folder=name, replaced_folder=replaced))
         if image.store.folder != name:  # another node was first
             await bucket.delete([f"{name}/{MARKER}"])
-        elif former := image.store_line.former_folder:
+        elif former := image.store_lineage.former_folder:
             logger.warning(
                 "this cluster stores its segments in %s/%s from now on, and uploads them all again. It is a copy, or "
                 "has one, and leaves %s to the other",

@@ -56,24 +56,24 @@ class LocalRetention:
         self._health = health
         self._known_at: dict[Due, int] = {}
         """The index of the metadata log at which each drop was queued. Many share one turn."""
-        self._looks = WorkQueue(self._look, 1, logger, "applying local retention")
+        self._checks = WorkQueue(self._check, 1, logger, "applying local retention")
         self._drops = WorkQueue(self._drop, AT_ONCE, logger, "dropping the local copies of a segment")
 
     async def stop(self) -> None:
-        await self._looks.stop()
+        await self._checks.stop()
         await self._drops.stop()
 
-    def look_at(self, key: PartitionKey) -> None:
+    def schedule_check(self, key: PartitionKey) -> None:
         """Check a partition soon, if this node leads it."""
         partition = self._led.by_id.get(key[0], {}).get(key[1])
         if partition is not None and partition.chain.sealed and partition.config.has_local_retention:
-            self._looks.add(key)
+            self._checks.add(key)
 
-    async def look_at_all(self) -> None:
+    async def schedule_all(self) -> None:
         async for partition in self._parts.slicer.each(self._led):
-            self.look_at((partition.topic_id, partition.index))
+            self.schedule_check((partition.topic_id, partition.index))
 
-    async def _look(self, key: PartitionKey) -> None:
+    async def _check(self, key: PartitionKey) -> None:
         partition = self._led.by_id.get(key[0], {}).get(key[1])
         if partition is None:
             return

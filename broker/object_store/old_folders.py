@@ -62,17 +62,17 @@ class OldFolders:
 
     async def follow(self, folder: str, keys: Collection[str], *, is_first: bool) -> None:
         """A snapshot with these keys has been stored."""
-        line = self._parts.image.store_line
+        lineage = self._parts.image.store_lineage
         if not all([is_in_folder(key, folder) async for key in self._parts.slicer.each(keys)]):
             self._is_due = True
-        elif self._is_due or (is_first and line.origins):
+        elif self._is_due or (is_first and lineage.origins):
             self._is_due = False
             self._verdicts.add(folder)
 
     async def _judge(self, folder: str) -> None:
         image, slicer = self._parts.image, self._parts.slicer
-        origins = decode_origins(image.store_line.origins)
-        if image.store_line.former_folder or not origins:
+        origins = decode_origins(image.store_lineage.origins)
+        if image.store_lineage.former_folder or not origins:
             logger.info("all stored segments are in %s now. Keep the old folder: it may have later records", folder)
             return
         old = origins[-1].folder
@@ -106,7 +106,7 @@ async def original_of(image: ClusterImage, segment: SealedSegment, downloads: Do
 
     The old cluster may have gone on, and used the id for other records. Those have another leader epoch.
     """
-    if not (origins := decode_origins(image.store_line.origins)):
+    if not (origins := decode_origins(image.store_lineage.origins)):
         return None
     url, (*_, partition, name) = origins[-1].other_url, segment.stored_key.split("/")
     bucket, start = downloads.bucket_at(url), f"{origins[-1].folder}/{SEGMENTS}/{partition}"

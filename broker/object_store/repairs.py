@@ -133,9 +133,9 @@ class Repairs:
         if current.segment.holders:
             await self._store_again(current, fault)
         elif (original := await original_of(self._image, current.segment, self._downloads)) is not None:
-            await self._take_back(current, fault, replace(current, segment=original))
+            await self._become_holder(current, fault, replace(current, segment=original))
         elif isinstance(fault, DamagedObject) or await self._local_bytes(current):
-            await self._take_back(current, fault, current)
+            await self._become_holder(current, fault, current)
 
     async def _store_again(self, current: LocalSegment, fault: StoreError) -> None:
         """Have the metadata forget the object, so that a holder uploads the segment again.
@@ -150,7 +150,7 @@ class Repairs:
         await self._changes.record(current, current.segment.holders, stored_key="")
         _report(current, fault)
 
-    async def _take_back(self, current: LocalSegment, fault: StoreError, source: LocalSegment) -> None:
+    async def _become_holder(self, current: LocalSegment, fault: StoreError, source: LocalSegment) -> None:
         """Make this node the holder of a segment that has none. What no node has comes from the source's object."""
         image, me, confirmed = self._image, self._parts.me.node_id, self._changes.own_confirmation()
         asked = [node.id for node in image.live_nodes if node.id != me]

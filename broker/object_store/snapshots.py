@@ -96,7 +96,7 @@ class Snapshots:
         """The newest snapshot should have this entry of the metadata log, without waiting for the interval."""
         self._taking = asyncio.Lock()
 
-    def take_soon(self) -> None:
+    def store_soon(self) -> None:
         """Don't wait for the interval: users or ACLs have changed, or the cluster's folder has no snapshot."""
         self._wanted_index = self._image.applied_index
         self._due_ms = min(self._due_ms, self._parts.clock.now_ms() + EARLY_MS)
@@ -121,7 +121,7 @@ class Snapshots:
     def _is_controller(self) -> bool:
         return self._parts.proposer.log.leader == self._parts.me.node_id
 
-    async def take_if_due(self) -> None:
+    async def store_if_due(self) -> None:
         now_ms = self._parts.clock.now_ms()
         if not (self._is_controller and self._interval_ms):
             self._newest_ms, self._sealed_ms, self._due_ms = None, None, 0
@@ -145,15 +145,15 @@ class Snapshots:
         else:
             self._due_ms = newest.taken_ms + self._interval_ms
             if newest.log_index < self._wanted_index:
-                self.take_soon()
+                self.store_soon()
             self._health.worked(WHAT)
 
-    async def take_last(self) -> None:
+    async def store_last(self) -> None:
         """Take a snapshot before a stop. Any node does, since the controller may be gone. Raises KafkaError."""
         if self._interval_ms:
             async with self._taking:
                 kept = await snapshots_in(self._bucket, await self._claim.folder())
-                await self._take(kept, self._parts.clock.now_ms(), wait_s=0)
+                await self._store_snapshot(kept, self._parts.clock.now_ms(), wait_s=0)
 
     async def _keep_recent(self, now_ms: int) -> SnapshotName:
         """Returns the newest snapshot. Raises KafkaError."""
@@ -166,7 +166,9 @@ class Snapshots:
         if self._sealed_ms is None or not 0 <= now_ms - self._sealed_ms < self._interval_ms:
             await self._seal_offsets()  # not for each retry, or small segments would pile up
             self._sealed_ms = now_ms
-        name = await self._take(kept, self._sealed_ms, min(UPLOADS_WAIT_S, max(self._interval_ms, EARLY_MS) / 1000))
+        name = await self._store_snapshot(
+            kept, self._sealed_ms, min(UPLOADS_WAIT_S, max(self._interval_ms, EARLY_MS) / 1000)
+        )
         self._sealed_ms, self._newest_ms = None, name.taken_ms
         expired = expired_among([*kept, name], self._parts.settings.remote_snapshot_count, self._interval_ms)
         try:
@@ -177,22 +179,22 @@ class Snapshots:
             self._health.worked(EXPIRY)
         return name
 
-    async def _take(self, kept: list[SnapshotName], taken_ms: int, wait_s: float) -> SnapshotName:
+    async def _store_snapshot(self, kept: list[SnapshotName], taken_ms: int, wait_s: float) -> SnapshotName:
         """Store a snapshot, and read it back, because older ones will be deleted in its favour. Raises KafkaError."""
         slicer = self._parts.slicer
         try:
             await self._copy_compacted(kept, wait_s)
             image = await slicer.run(self._copy_image())
             keys = [key async for key in slicer.each(_keys_of(each for _, _, each in image.partitions())) if key]
-            folder, line = await self._claim.confirm(image.applied_index), self._image.store_line
+            folder, lineage = await self._claim.confirm(image.applied_index), self._image.store_lineage
             if folder != image.store.folder or (kept and kept[-1].folder != folder):
                 raise StoreError("the cluster's folder has changed meanwhile")
             description = Description(
-                line.writer, kept[-1].key if kept else "", line.former_folder, decode_origins(line.origins),
+                lineage.writer, kept[-1].key if kept else "", lineage.former_folder, decode_origins(lineage.origins),
                 topic_defaults(self._parts.settings),
             )  # fmt: skip
             name = SnapshotName(folder, image.applied_index, taken_ms)
-            self._claim.note_made(name.key)
+            self._claim.record_created(name.key)
             await self._bucket.put(
                 name.key,
                 await slicer.run(encode_snapshot(keys, await slicer.run(image.snapshot_in_steps()), description)),

@@ -60,7 +60,7 @@ class StandIns:
             yield
         return found
 
-    def take(self, name: SegmentName) -> None:
+    def take_over(self, name: SegmentName) -> None:
         del self._since_s[name]
         self.taken.add(name)
 

@@ -25,7 +25,7 @@ logger = logging.getLogger("walrusmq.store")
 TURNS = "turns"
 KEPT_TURNS = 3
 """More than one, so that a listing finds one while turns come and go."""
-MAX_LOOKS = 10
+MAX_ATTEMPTS = 10
 """How often a look begins again, because other nodes of this cluster have taken turns meanwhile."""
 
 
@@ -51,38 +51,40 @@ class Turns:
         self.is_exclusive: bool | None = None
         """Whether the store refuses to create an object twice. None until this node has taken a turn."""
 
-    async def look(self, folder: str) -> list[int]:
+    async def verify(self, folder: str) -> list[int]:
         """Make sure that the newest turn is this cluster's. Returns the older ones. Raises OtherWriter."""
         image = self._image
-        for _ in range(MAX_LOOKS):
-            line, stored = image.store_line, await self._stored(folder)
+        for _ in range(MAX_ATTEMPTS):
+            lineage, stored = image.store_lineage, await self._stored(folder)
             newest = max(stored, default=0)
-            if newest > line.turn:
+            if newest > lineage.turn:
                 await self._parts.proposer.propose(ClaimStore())  # this node's image may be behind
                 is_own = False
-            elif newest < line.turn:  # the turn is recorded, and its object isn't written yet or was deleted
-                if await self._bucket.create(_key(folder, line.turn), line.writer.encode()):
+            elif newest < lineage.turn:  # the turn is recorded, and its object isn't written yet or was deleted
+                if await self._bucket.create(_key(folder, lineage.turn), lineage.writer.encode()):
                     # a clone may have taken later turns, and deleted this one as old
                     stored = await self._stored(folder)
-                is_own = max(stored, default=0) <= line.turn and await self._is_by(folder, line.turn, line.writer)
+                is_own = max(stored, default=0) <= lineage.turn and await self._is_by(
+                    folder, lineage.turn, lineage.writer
+                )
             else:
-                is_own = not newest or await self._is_by(folder, line.turn, line.writer)
+                is_own = not newest or await self._is_by(folder, lineage.turn, lineage.writer)
             if image.store.folder != folder:
                 break
             if is_own:
                 return sorted(stored)[:-KEPT_TURNS]
-            if newest >= line.turn == image.store_line.turn:
+            if newest >= lineage.turn == image.store_lineage.turn:
                 raise OtherWriter(f"another cluster writes in {folder}")
         raise StoreError("the cluster's folder or its turn keeps changing")
 
-    async def take(self, folder: str) -> None:
+    async def begin(self, folder: str) -> None:
         """Show that no clone from before this call has the folder, and shut all of them out. Raises OtherWriter."""
-        image, turn = self._image, self._image.store_line.turn + 1
-        await self.look(folder)
+        image, turn = self._image, self._image.store_lineage.turn + 1
+        await self.verify(folder)
         if image.feature_level < TURNS_LEVEL:
             return
         await self._parts.proposer.propose(BeginTurn(folder=folder, turn=turn, writer=random_name()))
-        old = await self.look(folder)
+        old = await self.verify(folder)
         if self.is_exclusive is None:
             await self._try_condition(folder)
         try:
@@ -105,7 +107,7 @@ class Turns:
         except ObjectArchived:  # nobody can tell any more
             return False
         except ObjectMissing:
-            if self._image.store_line.turn == turn:
+            if self._image.store_lineage.turn == turn:
                 raise
             return False
 

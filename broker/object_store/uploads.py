@@ -124,7 +124,7 @@ class Uploads:
                 stand_ins.wait_again(name, clock.monotonic())
         else:
             async for name in slicer.each(overdue):
-                stand_ins.take(name)
+                stand_ins.take_over(name)
                 self._consider(name, NEW)
 
     async def _scan(self, _: None) -> None:
@@ -195,7 +195,7 @@ class Uploads:
         """Returns the key of a verified object. Raises StoreError, OSError, DamagedLog."""
         segment, folder = current.segment, await self._claim.folder()
         key = segment_key(folder, *current.key, self._image.applied_index, random_name())
-        self._claim.note_made(key)
+        self._claim.record_created(key)
         is_here = self._parts.me.node_id in segment.holders
         async with aclosing(self._parts_of(current) if is_here else self._downloads.parts(segment)) as parts:
             if segment.size_bytes > PART_BYTES:

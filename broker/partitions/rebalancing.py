@@ -61,7 +61,7 @@ class Rebalancing:
             from walrusmq.broker.metadata.balance import Balance
 
             self._balance = Balance()
-        moves = await self._slicer.run(self._balance.look(self._image, self._settings))
+        moves = await self._slicer.run(self._balance.plan_moves(self._image, self._settings))
         if moves:
             logger.info("nodes have joined or left: balancing the leaders (partitions to move: %d)", len(moves))
             await self._move(self._balance, moves)

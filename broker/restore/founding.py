@@ -192,7 +192,7 @@ def _report(plan: _Plan, survey: Survey, identity: NodeIdentity, now_ms: int) ->
         plan.lowered_offsets,
         len({each.producer_id for _, _, partition in plan.image.partitions() for each in partition.open.transactions}),
     )
-    for line in (*survey.notes(now_ms), *plan.warnings, *(f"left out {each}" for each in missing[:MAX_LISTED])):
+    for line in (*survey.recency_lines(now_ms), *plan.warnings, *(f"left out {each}" for each in missing[:MAX_LISTED])):
         logger.warning("%s", line)
     if missing:
         logger.warning(

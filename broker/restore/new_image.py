@@ -8,7 +8,7 @@ from dataclasses import replace
 from walrusmq.broker.metadata.commands import ALL_NODES
 from walrusmq.broker.metadata.floors import floors_beyond
 from walrusmq.broker.metadata.image import ClusterImage, NodeImage, PartitionImage
-from walrusmq.broker.metadata.store_claim import StoreClaim, StoreLine
+from walrusmq.broker.metadata.store_claim import StoreClaim, StoreLineage
 from walrusmq.broker.metadata.topics import INTERNAL_TOPICS, OFFSETS_TOPIC
 from walrusmq.broker.metadata.transaction_facts import pass_on_aborts
 from walrusmq.broker.object_store.lineage import Origin, encode_origins
@@ -73,7 +73,7 @@ def give_to(image: ClusterImage, node_id: int, now_ms: int, origins: Sequence[Or
     image.node_configs = {name: configs for name, configs in image.node_configs.items() if name == ALL_NODES}
     image.next_producer_id = floors.producer_id
     image.first_epochs.floor = max(image.first_epochs.floor, floors.leader_epoch)
-    image.store, image.store_line = StoreClaim(image.store.owner), StoreLine(origins=encode_origins(origins))
+    image.store, image.store_lineage = StoreClaim(image.store.owner), StoreLineage(origins=encode_origins(origins))
     other_url = origins[-1].other_url
     for topic in image.topics.values():
         highest = max(partition.open.leader_epoch for partition in topic.partitions)

@@ -78,7 +78,7 @@ class Survey:
         faults = await self._faults_among(named)
         await self._add_later({each.stored_key for _, each in named}, faults, sources)
         async for topic, index, partition in self._slicer.each(image.partitions()):
-            self._note_missing(topic, index, partition, faults)
+            self._record_missing(topic, index, partition, faults)
             new_image.keep_stored(partition, faults)
         offsets = image.topics_by_name.get(OFFSETS_TOPIC)
         for partition in offsets.partitions if offsets else ():
@@ -166,7 +166,7 @@ class Survey:
             else:
                 self.missing.append(Missing(f"segment {segment_id} of {topic.name}-{index}", str(fault)))
 
-    def _note_missing(
+    def _record_missing(
         self, topic: TopicImage, index: int, partition: PartitionImage, faults: dict[str, StoreError]
     ) -> None:
         described = self.source.description
@@ -197,7 +197,7 @@ class Survey:
         taken_ms, counts = self.source.name.taken_ms, (f"{what} {count:,}" for what, count in self.counts().items())
         return f"its snapshot of {utc(taken_ms)} ({in_words(now_ms - taken_ms)} old): {', '.join(counts)}"
 
-    def notes(self, now_ms: int) -> list[str]:
+    def recency_lines(self, now_ms: int) -> list[str]:
         """How recent the records are."""
         topics = self._topics()
         times = (each.max_timestamp for topic in topics for chain in topic.partitions for each in chain.sealed)

@@ -16,7 +16,7 @@ MAX_MEMBERS = 64
 
 
 @dataclass(frozen=True, slots=True)
-class Member:
+class QuorumMember:
     """A node of the group and the address of its ``internal.listen``."""
 
     node_id: int
@@ -27,7 +27,7 @@ class Member:
 
 @declared_struct
 class SavedMember:
-    """A Member."""
+    """A QuorumMember."""
 
     node_id: int = field(Int32, "0+")
     host: str = field(String, "0+")
@@ -92,7 +92,7 @@ class Configuration:
     it is the only majority before the change, and syncs the change before anybody else sees it.
     """
 
-    members: tuple[Member, ...] = ()
+    members: tuple[QuorumMember, ...] = ()
 
     @property
     def voters(self) -> frozenset[int]:
@@ -104,7 +104,7 @@ class Configuration:
         """The nodes that get the log and don't vote."""
         return frozenset(member.node_id for member in self.members if not member.is_voter)
 
-    def member(self, node_id: int) -> Member | None:
+    def member(self, node_id: int) -> QuorumMember | None:
         """The member of this id."""
         for member in self.members:
             if member.node_id == node_id:
@@ -122,7 +122,7 @@ class Configuration:
                     raise ChangeRefused(f"node {node_id} is already a member")
                 if len(self.members) >= MAX_MEMBERS:
                     raise ChangeRefused(f"a group has at most {MAX_MEMBERS} members")
-                return _of([*self.members, Member(node_id, host, port, is_voter=False)])
+                return _of([*self.members, QuorumMember(node_id, host, port, is_voter=False)])
             case _ if known is None:
                 raise ChangeRefused(f"node {change.node_id} isn't a member")
             case DemoteVoter(node_id):
@@ -154,11 +154,11 @@ class Configuration:
             raise ChangeRefused("only one learner at a time can become a voter if there are several voters")
         return _of(replace(each, is_voter=each.is_voter or each.node_id in node_ids) for each in self.members)
 
-    def _with(self, changed: Member) -> Configuration:
+    def _with(self, changed: QuorumMember) -> Configuration:
         return _of(changed if member.node_id == changed.node_id else member for member in self.members)
 
 
-def _of(members: Iterable[Member]) -> Configuration:
+def _of(members: Iterable[QuorumMember]) -> Configuration:
     return Configuration(tuple(sorted(members, key=lambda member: member.node_id)))
 
 
@@ -174,4 +174,4 @@ def encode_configuration(configuration: Configuration) -> bytes:
 def decode_configuration(payload: bytes) -> Configuration:
     """Read what `encode_configuration` wrote. Raises MalformedMessage."""
     saved, _ = codec(SavedConfiguration, 0).decode(payload)
-    return _of(Member(each.node_id, each.host, each.port, each.is_voter) for each in saved.members)
+    return _of(QuorumMember(each.node_id, each.host, each.port, each.is_voter) for each in saved.members)

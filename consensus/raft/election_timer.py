@@ -31,20 +31,20 @@ class ElectionTimer:
         self.due_s = now_s + minimum + (maximum - minimum) * self._random.random()
         self._turns_end_s = float("-inf")
 
-    def take_turns(self, place: int, count: int, now_s: float) -> None:
+    def stagger(self, place: int, count: int, now_s: float) -> None:
         """Be the one at ``place``, from 0 on, of ``count`` voters."""
         turn_s = self._config.heartbeat_s / 2
         self.due_s = now_s + (place * turn_s if count > 2 else 0.0)  # each of two needs the other's pre-vote anyway
         self._round_s = count * turn_s
         self._turns_end_s = now_s + self._config.election_min_s
 
-    def has_turns(self, now_s: float) -> bool:
+    def is_staggered(self, now_s: float) -> bool:
         """Whether the voters are taking turns."""
         return now_s < self._turns_end_s
 
     def postpone(self, now_s: float) -> None:
         """Wait for the next turn, or else for a whole election time."""
-        if self.has_turns(now_s):
+        if self.is_staggered(now_s):
             self.due_s = now_s + self._round_s
         else:
             self.restart(now_s)

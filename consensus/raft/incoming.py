@@ -33,7 +33,7 @@ class IncomingSnapshot:
         known = (self._source, self._last_index, self._total)
         return known == ((piece.sender, piece.term), piece.last_index, piece.size)
 
-    def take(self, piece: SnapshotPiece) -> bool:
+    def add(self, piece: SnapshotPiece) -> bool:
         """Take the piece if it is the next one. Returns whether the snapshot is complete."""
         if piece.offset == len(self._data) and len(self._data) + len(piece.data) <= self._total:
             self._data += piece.data

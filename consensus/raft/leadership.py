@@ -171,11 +171,11 @@ class Leadership:
         if progress is None:
             return
         if not response.is_success:
-            look_at = self._node.log.common_index(response.hint_index, response.hint_term)
+            hint_index = self._node.log.common_index(response.hint_index, response.hint_term)
             if progress.has_forgotten(response.index, response.round):
-                progress.start_over(look_at)
+                progress.start_over(hint_index)
             else:
-                progress.refused(response.index, look_at)
+                progress.refused(response.index, hint_index)
         elif progress.matched(response.index):
             progress.matched_round = self.rounds.latest
             self.advance_commit(now_s)
@@ -184,10 +184,10 @@ class Leadership:
             if progress.stage is Stage.PROBE:
                 progress.is_waiting = False
             elif progress.stage is Stage.REPLICATE and progress.match_index < progress.next_index - 1:
-                self._look_for_lost(response, progress)
+                self._check_unacknowledged(response, progress)
         self._confirm_rounds()
 
-    def _look_for_lost(self, response: AppendResponse, progress: PeerProgress) -> None:
+    def _check_unacknowledged(self, response: AppendResponse, progress: PeerProgress) -> None:
         """A later message was answered, so earlier entries are lost, still syncing, or their response was lost.
 
         If the member's log is long enough, ask whether it matches. It responds once the entries are synced.

@@ -63,7 +63,7 @@ class RaftNode:
         self.leader = NOBODY
         self.commit = snapshot.last_index
         self._configurations = [(snapshot.last_index, _configuration_in(snapshot, config))]
-        self._note_configurations(log.entries(snapshot.last_index + 1, log.last_index))
+        self._record_configurations(log.entries(snapshot.last_index + 1, log.last_index))
         self._leadership: Leadership | None = None
         self._votes: set[int] = set()
         self._refusals: set[int] = set()
@@ -127,7 +127,7 @@ class RaftNode:
         return self._leadership
 
     @property
-    def takes_proposals(self) -> bool:
+    def accepts_proposals(self) -> bool:
         """Whether this node leads, and isn't handing over."""
         return self._leadership is not None and not self._leadership.is_handed_over
 
@@ -210,7 +210,7 @@ class RaftNode:
         self.leader, self._leader_heard_s = NOBODY, float("-inf")
         voters = sorted(self.configuration.voters - {leader})
         if self.node_id in voters:
-            self._timer.take_turns(voters.index(self.node_id), len(voters), now_s)
+            self._timer.stagger(voters.index(self.node_id), len(voters), now_s)
 
     def step(self, message: Message, now_s: float) -> None:
         """Handle a message. Messages may come in any order, repeatedly, and from anybody."""
@@ -236,7 +236,7 @@ class RaftNode:
                 self._append(message)
             case SnapshotPiece():
                 self._heard_leader(message.sender, now_s)
-                self._take_piece(message)
+                self._receive_piece(message)
             case TimeoutNow():
                 if self.node_id in self.configuration.voters and self._leadership is None:
                     self._campaign(now_s, is_transfer=True)
@@ -307,7 +307,7 @@ class RaftNode:
         """Append a new entry as the leader."""
         self.log.append((entry,))
         if entry.kind == KIND_CONFIGURATION:
-            self._note_configurations((entry,))
+            self._record_configurations((entry,))
 
     def read_done(self, read_id: int, index: int | None) -> None:
         """Answer a read."""
@@ -405,7 +405,7 @@ class RaftNode:
         is_new_enough = (request.last_term, request.last_index) >= (self.log.last_term, self.log.last_index)
         if request.is_pre:
             is_granted = request.term > self.term and is_new_enough and not is_protected
-            if self._timer.has_turns(now_s):
+            if self._timer.is_staggered(now_s):
                 is_granted = is_granted and self._gives_way(request, now_s)
                 if not is_granted:  # the other one knows of the crash too, so this one can win now
                     self._timer.due_s = now_s
@@ -485,7 +485,7 @@ class RaftNode:
             refusal = self._append_response(request.sender, False, request.prev_index, request.round)
             self.send(replace(refusal, hint_index=hint, hint_term=self.log.term_at(hint) or 0))
             return
-        self._take_entries(prev, entries)
+        self._merge_entries(prev, entries)
         last = prev + len(entries)
         self.commit = max(self.commit, min(request.commit, last))
         response = self._append_response(request.sender, True, min(last, self.log.last_index), request.round)
@@ -496,7 +496,7 @@ class RaftNode:
         else:
             self._messages_after.append(response)
 
-    def _take_entries(self, prev: int, entries: tuple[Entry, ...]) -> None:
+    def _merge_entries(self, prev: int, entries: tuple[Entry, ...]) -> None:
         """Append the missing entries. Entries that differ, and all after them, are replaced."""
         new = 0
         while new < len(entries) and self.log.term_at(prev + 1 + new) == entries[new].term:
@@ -513,7 +513,7 @@ class RaftNode:
             while self._configurations[-1][0] >= first:
                 del self._configurations[-1]
         self.log.append(entries[new:])
-        self._note_configurations(entries[new:])
+        self._record_configurations(entries[new:])
 
     def _append_response(self, to: int, is_success: bool, index: int, round_: int) -> AppendResponse:
         return AppendResponse(
@@ -521,12 +521,12 @@ class RaftNode:
             last_index=self.log.last_index, round=round_,
         )  # fmt: skip
 
-    def _note_configurations(self, entries: Any) -> None:
+    def _record_configurations(self, entries: Any) -> None:
         for entry in entries:
             if entry.kind == KIND_CONFIGURATION:
                 self._configurations.append((entry.index, decode_configuration(entry.payload)))
 
-    def _take_piece(self, piece: SnapshotPiece) -> None:
+    def _receive_piece(self, piece: SnapshotPiece) -> None:
         if piece.last_index <= self.commit:  # perhaps it has just been installed, and isn't synced yet
             self._incoming = None
             self._messages_after.append(self._piece_response(piece, 0, is_done=True))
@@ -539,7 +539,7 @@ class RaftNode:
         if self._incoming is None or not self._incoming.is_of(piece):
             self._incoming = IncomingSnapshot.of(piece)
         incoming = self._incoming
-        if incoming is None or not incoming.take(piece):
+        if incoming is None or not incoming.add(piece):
             self.send(self._piece_response(piece, 0 if incoming is None else incoming.size, is_done=False))
             return
         self._incoming = None

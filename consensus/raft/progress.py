@@ -98,25 +98,25 @@ class PeerProgress:
         self.next_index = max(self.next_index, self.match_index + 1)
         return is_news
 
-    def refused(self, prev_index: int, look_at: int) -> bool:
-        """The member doesn't have ``prev_index``: try after ``look_at``. Returns False if the response came late."""
+    def refused(self, prev_index: int, hint_index: int) -> bool:
+        """The member doesn't have ``prev_index``: try after ``hint_index``. Returns False if the response came late."""
         if self.stage is Stage.SNAPSHOT or prev_index <= self.match_index:
             return False
         if self.stage is Stage.PROBE and prev_index != self.next_index - 1:
             return False
         self._enter(Stage.PROBE)
-        self.next_index = max(self.match_index + 1, min(look_at + 1, prev_index))
+        self.next_index = max(self.match_index + 1, min(hint_index + 1, prev_index))
         return True
 
     def has_forgotten(self, prev_index: int, round_: int) -> bool:
         """Whether this refusal is of an entry that the member had confirmed before the request was sent."""
         return 0 < prev_index <= self.match_index and round_ > self.matched_round
 
-    def start_over(self, look_at: int) -> None:
+    def start_over(self, hint_index: int) -> None:
         """Count nothing that the member has confirmed, because it runs on an older copy of its log."""
         self._enter(Stage.PROBE)
         self.match_index = self.sent_commit = 0
-        self.next_index = look_at + 1
+        self.next_index = hint_index + 1
 
     def lost(self) -> None:
         """Resend, because sent entries were lost."""

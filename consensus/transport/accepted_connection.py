@@ -156,7 +156,7 @@ class AcceptedConnection(FramedConnection):
         if api.key == PING_KEY:
             self._answer(api, start.correlation_id, api.response())
         elif api.key == RAFT_MESSAGES_KEY:
-            self._take_raft_messages(request, api, start, peer)
+            self._deliver_raft_messages(request, api, start, peer)
         elif self._is_full(is_urgent=api.is_urgent):
             code = ErrorCode.THROTTLING_QUOTA_EXCEEDED
             response = api.response(
@@ -166,7 +166,7 @@ class AcceptedConnection(FramedConnection):
         else:
             self._begin(request, api, start, peer)
 
-    def _take_raft_messages(self, request: Any, api: InternalApi, start: RequestStart, peer: Peer) -> None:
+    def _deliver_raft_messages(self, request: Any, api: InternalApi, start: RequestStart, peer: Peer) -> None:
         """Acknowledge Raft messages before handling them. This only says that they arrived."""
         messages = from_wire(request, peer.node_id, self._acceptor.identity.node_id)
         self._answer(api, start.correlation_id, api.response())

@@ -277,7 +277,7 @@ class DialedConnection(FramedConnection):
     def _flush(self) -> None:
         """Send waiting messages, as fast as the peer can take them."""
         while len(self._outbox) and not self._is_write_paused and not self.is_closing and not self._is_full(Kind.BATCH):
-            self._send_batch(self._outbox.take(self._batch_bytes))
+            self._send_batch(self._outbox.pop_batch(self._batch_bytes))
 
     def _send_batch(self, messages: list[Message]) -> None:
         assert self._peer is not None

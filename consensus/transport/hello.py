@@ -199,7 +199,7 @@ class DialerHello:
         response = self._answer
         assert response is not None
         if self._secret is not None:
-            self._secret.note(response.node_id, Role.ACCEPTOR, is_proven=is_proven)
+            self._secret.record_hello(response.node_id, Role.ACCEPTOR, is_proven=is_proven)
         self.peer = Peer(
             response.node_id, response.incarnation, response.start_id, self._purpose, response.version, is_proven
         )
@@ -285,7 +285,7 @@ class AcceptorHello:
         self._admit(peer)
         self.peer = peer
         if self._secret is not None and self._is_member:
-            self._secret.note(peer.node_id, Role.DIALER, is_proven=peer.is_proven)
+            self._secret.record_hello(peer.node_id, Role.DIALER, is_proven=peer.is_proven)
 
     def _lacks_made_secret(self) -> str:
         return (

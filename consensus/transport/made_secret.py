@@ -76,7 +76,7 @@ class MadeSecret(Secret):
             self._key = other._key
             self._store(SECRET_NAME, self._key + b"\n")
 
-    def note(self, node_id: int, role: Role, *, is_proven: bool) -> None:
+    def record_hello(self, node_id: int, role: Role, *, is_proven: bool) -> None:
         if is_proven and not self.is_required:
             self._proven.add((node_id, role))
         else:

@@ -30,7 +30,7 @@ class Outbox(Generic[T]):
         self.size_bytes += size_bytes
         return True
 
-    def take(self, max_bytes: int) -> list[T]:
+    def pop_batch(self, max_bytes: int) -> list[T]:
         """Take the oldest messages up to ``max_bytes``, but at least one."""
         taken: list[T] = []
         room_bytes = max_bytes

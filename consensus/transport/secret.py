@@ -69,7 +69,7 @@ class Secret:
     def adopt(self, other: Secret) -> None:
         """Use another node's secret from now on. One that was configured stays."""
 
-    def note(self, node_id: int, role: Role, *, is_proven: bool) -> None:
+    def record_hello(self, node_id: int, role: Role, *, is_proven: bool) -> None:
         """Note how a hello has ended, in which that node had this role."""
 
     def __repr__(self) -> str:

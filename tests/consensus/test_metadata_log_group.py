@@ -272,12 +272,12 @@ async def test_leadership_is_only_transferred_to_an_eligible_member() -> None:
         await group.grow(2, 3)
         leader = await group.leader()
         await leader.hand_over({leader.core.node_id, 7}, PATIENCE_S)
-        assert leader.core.takes_proposals
+        assert leader.core.accepts_proposals
         (successor, other) = sorted(log.core.node_id for log in group.followers())
         await leader.hand_over({successor}, PATIENCE_S)
         assert leader.core.leader == successor
         await group.logs[other].hand_over({1, 2, 3}, PATIENCE_S)  # not the leader, so nothing happens
-        assert group.logs[successor].core.takes_proposals
+        assert group.logs[successor].core.accepts_proposals
 
 
 async def test_a_transfer_to_a_dead_member_times_out_and_the_leader_continues() -> None:

@@ -81,11 +81,11 @@ async def test_waiting_and_undecided_proposals_are_limited(monkeypatch: pytest.M
         proposals.add(Proposal(b"x", answer()))
     with pytest.raises(TooManyProposals):
         proposals.add(Proposal(b"x", answer()))
-    for index, proposal in enumerate(proposals.take_round(), 1):
+    for index, proposal in enumerate(proposals.pop_batch(), 1):
         proposals.await_outcome((index, 1), proposal.answer, 10.0)
     assert (index, proposals.has_waiting) == (3, True)
     proposals.decided(1, 1, None, None)
-    assert len(list(proposals.take_round())) == 2
+    assert len(list(proposals.pop_batch())) == 2
 
 
 async def test_proposals_of_an_earlier_term_are_refused_once_a_later_term_is_applied() -> None:

@@ -83,8 +83,8 @@ class SnapshotsOfLaterEntries(RaftMember):
 class CutsWhatIsTheSame(RaftNode):
     """Truncates its log where a message ends, even without a conflict, so a late message deletes newer entries."""
 
-    def _take_entries(self, prev: int, entries: tuple[Entry, ...]) -> None:
-        super()._take_entries(prev, entries)
+    def _merge_entries(self, prev: int, entries: tuple[Entry, ...]) -> None:
+        super()._merge_entries(prev, entries)
         last = prev + len(entries)
         if entries and last < self.log.last_index:
             self.log.cut_from(last + 1)

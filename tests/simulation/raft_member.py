@@ -178,7 +178,7 @@ class RaftMember:
 
     def settle(self) -> None:
         """Carry out what the core hands out, until there is nothing left."""
-        self._take_proposals()
+        self._append_proposals()
         while (ready := self.core.ready(self._now_s())) is not None:
             self._observer.handed_out(self, ready)
             self._send(ready.messages)
@@ -197,7 +197,7 @@ class RaftMember:
             self._observer.sending(self, message)
             self.node.send(message.to, CHANNEL, message)
 
-    def _take_proposals(self) -> None:
+    def _append_proposals(self) -> None:
         """Proposals that arrived during one sync share the next."""
         if self._writing is not None:
             return
@@ -209,7 +209,7 @@ class RaftMember:
         """Write one round at a time. Work that arrives meanwhile shares the next round."""
         if self._writing is not None or not self._queue or self._is_waiting_for_disk:
             return
-        gathered = self._queue.take()
+        gathered = self._queue.drain()
         if not gathered.must_persist:
             self._send(gathered.messages)
             return

@@ -28,7 +28,7 @@ from simulation.violations import Violation
 
 from walrusmq.consensus.group_storage import FIRST_TERM
 from walrusmq.consensus.raft.config import IDLE_HEARTBEAT_S, RaftConfig
-from walrusmq.consensus.raft.configuration import Configuration, Member
+from walrusmq.consensus.raft.configuration import Configuration, QuorumMember
 from walrusmq.consensus.raft.node import RaftNode
 from walrusmq.consensus.raft.types import HardState, Role
 
@@ -101,7 +101,7 @@ class World:
         self._build = build or Build()
         self._faults: Faults | None = None
         self._founders = Configuration(
-            tuple(Member(node_id, "host", 1, is_voter=True) for node_id in range(1, self.plan.founders + 1))
+            tuple(QuorumMember(node_id, "host", 1, is_voter=True) for node_id in range(1, self.plan.founders + 1))
         )
         for member in self._founders.members:
             self._make_node(member.node_id)
@@ -161,7 +161,7 @@ class World:
         def is_settled() -> bool:
             leader = self._leader()
             has_taken = self.statistics.acknowledged >= acknowledged + SETTLED_COMMANDS
-            return leader is not None and leader.core.takes_proposals and has_taken
+            return leader is not None and leader.core.accepts_proposals and has_taken
 
         self._wait_for(is_settled, LIVENESS_US, LIVENESS)
 

@@ -14,12 +14,12 @@ from support.waiting import until
 from walrusmq.consensus.metadata_log import MetadataLog
 from walrusmq.consensus.proposals import Place
 from walrusmq.consensus.raft.config import RaftConfig
-from walrusmq.consensus.raft.configuration import AddLearner, Configuration, Member, PromoteLearners
+from walrusmq.consensus.raft.configuration import AddLearner, Configuration, PromoteLearners, QuorumMember
 from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.raft.types import Message
 
 FOLDER = "/data/metadata"
-FOUNDER = Configuration((Member(1, "node1", 1, is_voter=True),))
+FOUNDER = Configuration((QuorumMember(1, "node1", 1, is_voter=True),))
 NOBODY_YET = Configuration()
 
 
@@ -53,7 +53,7 @@ class Way:
         self._group.forwards += 1
         if not self._group.is_open(self._node_id, node_id):
             raise NotLeader
-        place = await self._group.logs[node_id].take(command)
+        place = await self._group.logs[node_id].propose_forwarded(command)
         await self._group.before_forward_is_answered()
         return place
 

@@ -12,7 +12,7 @@ from random import Random
 from walrusmq.consensus.entry import KIND_COMMAND, KIND_CONFIGURATION, KIND_NOOP, Entry
 from walrusmq.consensus.persistence import PersistQueue
 from walrusmq.consensus.raft.config import RaftConfig
-from walrusmq.consensus.raft.configuration import Configuration, Member, encode_configuration
+from walrusmq.consensus.raft.configuration import Configuration, QuorumMember, encode_configuration
 from walrusmq.consensus.raft.log_view import LogView
 from walrusmq.consensus.raft.node import RaftNode
 from walrusmq.consensus.raft.types import (
@@ -103,7 +103,7 @@ class World:
         self._leaders: dict[int, int] = {}
         self._applied: dict[int, Entry] = {}
         ids = sorted(voters + learners)
-        founders = Configuration(tuple(Member(each, f"host{each}", 9093, each in voters) for each in ids))
+        founders = Configuration(tuple(QuorumMember(each, f"host{each}", 9093, each in voters) for each in ids))
         founding = Entry(1, 1, encode_configuration(founders), KIND_CONFIGURATION)
         for node_id in ids:
             self._add(node_id, Disk(HardState(1), [founding]), Configuration())
@@ -113,7 +113,7 @@ class World:
         """A node that has never heard of others, with a log of term 1 without a configuration."""
         world = cls([], [], limits)
         log = [Entry(index, 1, f"old{index}".encode()) for index in range(1, entries + 1)]
-        founder = Configuration((Member(1, "host1", 9093, is_voter=True),))
+        founder = Configuration((QuorumMember(1, "host1", 9093, is_voter=True),))
         world._add(1, Disk(HardState(1), log), founder)
         return world
 
@@ -220,7 +220,7 @@ class World:
     def sync(self, node_id: int) -> None:
         """Persist the node's pending writes, then send the messages that were waiting for them."""
         machine, core = self.machines[node_id], self.core(node_id)
-        gathered = machine.queue.take()
+        gathered = machine.queue.drain()
         if gathered.hard_state is not None:
             machine.disk.hard_state = gathered.hard_state
         if gathered.snapshot is not None:

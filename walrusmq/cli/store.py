@@ -69,7 +69,7 @@ def _print(checked: Checked, snapshot_url: str) -> None:
     survey, now_ms = checked.survey, int(time.time() * 1000)
     tell(f"snapshot: {snapshot_url}")
     tell(f"a restore gives cluster {survey.source.name.cluster_id}, from {survey.summary(now_ms)}")
-    for line in (*survey.notes(now_ms), *(f"missing: {each}" for each in survey.missing)):
+    for line in (*survey.recency_lines(now_ms), *(f"missing: {each}" for each in survey.missing)):
         tell(line)
     if checked.old_folder and checked.why_needed is None:
         tell(f"this cluster no longer needs the folder that it was restored from: {checked.old_folder}")

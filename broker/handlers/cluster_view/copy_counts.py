@@ -149,7 +149,9 @@ def count_copies(image: ClusterImage, config_of: ConfigOf) -> Steps[CopyCounts]:
     """One pass over all partitions and segments."""
     counts, copies = CopyCounts(), Copies(image)
     placed: Counter[tuple[int, ...]] = Counter()
-    is_moving = bool(image.store_line.origins or image.store_line.former_folder)  # other folders may have its segments
+    is_moving = bool(
+        image.store_lineage.origins or image.store_lineage.former_folder
+    )  # other folders may have its segments
     for topic in list(image.topics.values()):
         config = config_of(topic)
         by_copies: dict[int, Sums] = {}

@@ -160,10 +160,10 @@ async def test_a_node_with_a_controller_only_asks_if_the_log_shows_its_removal()
 async def test_a_node_withdraws_when_the_image_shows_its_removal() -> None:
     node = FakeNode()
     watch, _ = watching(node, FakeTransport({}))
-    watch.look()
+    watch.withdraw_if_removed()
     assert node.withdrawn == 0
     node.removed_nodes.add(3)
-    watch.look()
+    watch.withdraw_if_removed()
     assert node.withdrawn == 1
 
 

@@ -10,14 +10,14 @@ from walrusmq.broker.cluster.leaving import MAX_LISTED_PARTITIONS, lost_with
 from walrusmq.broker.cluster.removal import check_removable
 from walrusmq.broker.metadata.commands import EndSession, UnregisterNode
 from walrusmq.broker.metadata.image import ClusterImage, NodeNotRegistered
-from walrusmq.consensus.raft.configuration import Configuration, Member
+from walrusmq.consensus.raft.configuration import Configuration, QuorumMember
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.time_slicer import run_to_end
 
 
 def members(*voters: int, learners: tuple[int, ...] = ()) -> Configuration:
     everybody = [(node_id, True) for node_id in voters] + [(node_id, False) for node_id in learners]
-    return Configuration(tuple(Member(node_id, "h", 1, is_voter=is_voter) for node_id, is_voter in everybody))
+    return Configuration(tuple(QuorumMember(node_id, "h", 1, is_voter=is_voter) for node_id, is_voter in everybody))
 
 
 def image(*nodes: int) -> ClusterImage:

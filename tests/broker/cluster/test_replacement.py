@@ -18,7 +18,7 @@ from walrusmq.broker.cluster.joins import Joins
 from walrusmq.broker.cluster.replacement import predecessor
 from walrusmq.broker.metadata.commands import CommandListener
 from walrusmq.broker.node import Node
-from walrusmq.consensus.raft.configuration import Configuration, Member
+from walrusmq.consensus.raft.configuration import Configuration, QuorumMember
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest, JoinClusterResponse
 
@@ -163,7 +163,9 @@ def pod(node_id: int, name: str) -> object:
 )
 def test_a_pod_is_known_by_its_name_before_its_address(names: str, host: str, name: str, replaced: int | None) -> None:
     image = Applied(*(pod(node_id, each) for node_id, each in enumerate(names, 1))).image
-    configuration = Configuration(tuple(Member(each, f"10.0.0.{each}", 9093, is_voter=True) for each in (1, 2, 3)))
+    configuration = Configuration(
+        tuple(QuorumMember(each, f"10.0.0.{each}", 9093, is_voter=True) for each in (1, 2, 3))
+    )
     request = JoinClusterRequest(host=host, port=9093, advertised_host=name, advertised_port=9092)
     found = predecessor(request, image, configuration, {1, 2})
     assert (found and found.id) == replaced

@@ -9,13 +9,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from walrusmq.broker.cluster.voters import MAX_VOTERS, next_change
-from walrusmq.consensus.raft.configuration import Change, Configuration, DemoteVoter, Member, PromoteLearners
+from walrusmq.consensus.raft.configuration import Change, Configuration, DemoteVoter, PromoteLearners, QuorumMember
 
 NOBODY: frozenset[int] = frozenset()
 
 
 def members(voters: set[int], learners: set[int]) -> Configuration:
-    return Configuration(tuple(Member(each, "h", 1, is_voter=each in voters) for each in sorted(voters | learners)))
+    return Configuration(
+        tuple(QuorumMember(each, "h", 1, is_voter=each in voters) for each in sorted(voters | learners))
+    )
 
 
 def decided(

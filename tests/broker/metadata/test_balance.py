@@ -34,8 +34,8 @@ class Cluster(Applied):
         super().__init__(*commands)
         self.balance = Balance()
 
-    def look(self) -> list[Move]:
-        moves = run_to_end(self.balance.look(self.image, SETTINGS))
+    def plan_moves(self) -> list[Move]:
+        moves = run_to_end(self.balance.plan_moves(self.image, SETTINGS))
         for topic, partition, taker in moves:
             number = int.from_bytes(topic, "big")
             self.apply(roll(self.image, number, partition, 0, next_leader=taker, next_members=[taker]))
@@ -45,7 +45,7 @@ class Cluster(Applied):
         """Check until nothing moves several times in a row. Return the number of moves."""
         moved, quiet = 0, 0
         for _ in range(100):
-            count = len(self.look())
+            count = len(self.plan_moves())
             moved, quiet = moved + count, 0 if count else quiet + 1
             if quiet == 5:
                 return moved
@@ -61,7 +61,7 @@ def test_nodes_that_join_get_their_share_of_idle_partitions_and_then_nothing_mov
     assert cluster.settle() == 0
     cluster.apply(register(2))
     cluster.apply(register(3))
-    assert cluster.look() == [], "new nodes may leave again at once"
+    assert cluster.plan_moves() == [], "new nodes may leave again at once"
     assert cluster.settle() == 8
     assert cluster.led == [4, 4, 4]
     for topic in cluster.image.topics.values():
@@ -82,9 +82,9 @@ def test_a_rolling_restart_moves_nothing() -> None:
     cluster.settle()
     for node in (1, 2, 3):
         cluster.apply(EndSession(node_id=node, incarnation=cluster.image.nodes[node].incarnation))
-        assert cluster.look() == []
+        assert cluster.plan_moves() == []
         cluster.apply(register(node))
-        assert cluster.look() == []
+        assert cluster.plan_moves() == []
     assert cluster.settle() == 0
 
 
@@ -106,8 +106,8 @@ def test_pinned_partitions_are_neither_moved_nor_counted() -> None:
     internal = create(3, 5)
     internal.name = OFFSETS_TOPIC
     cluster = Cluster(register(1), register(2), pinned, compacted, internal, create(4, 2))
-    assert cluster.look() == []
-    assert cluster.look() == [Move(topic_id(4), 0, 2)]
+    assert cluster.plan_moves() == []
+    assert cluster.plan_moves() == [Move(topic_id(4), 0, 2)]
     assert cluster.settle() == 0
 
 
@@ -116,13 +116,13 @@ def test_rotation_does_not_trigger_rebalancing() -> None:
     cluster.settle()
     for _ in range(20):
         cluster.apply(roll(cluster.image, next_leader=1, next_members=[1]))
-        assert cluster.look() == []
+        assert cluster.plan_moves() == []
 
 
 def test_a_node_that_refuses_a_partition_is_skipped_until_the_nodes_change() -> None:
     cluster = Cluster(register(1), register(2), register(3), create(1, 6))
-    cluster.look()
-    moves = run_to_end(cluster.balance.look(cluster.image, SETTINGS))
+    cluster.plan_moves()
+    moves = run_to_end(cluster.balance.plan_moves(cluster.image, SETTINGS))
     assert {move.next_leader for move in moves} == {2, 3}
     cluster.balance.refused(3)
     cluster.settle()
@@ -135,8 +135,8 @@ def test_a_node_that_refuses_a_partition_is_skipped_until_the_nodes_change() -> 
 def test_many_partitions_move_in_several_rounds(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(balance, "MOVES_AT_ONCE", 7)
     cluster = Cluster(register(1), register(2), create(1, 100))
-    cluster.look()
-    assert [len(cluster.look()) for _ in range(9)] == [7, 7, 7, 7, 7, 7, 7, 1, 0]
+    cluster.plan_moves()
+    assert [len(cluster.plan_moves()) for _ in range(9)] == [7, 7, 7, 7, 7, 7, 7, 1, 0]
 
 
 @given(st.lists(st.lists(st.integers(1, 5), min_size=1, max_size=12), max_size=12), st.sets(st.integers(1, 5)))

@@ -27,7 +27,7 @@ class Blocks:
 
 
 def test_there_is_nothing_to_take_before_the_first_block() -> None:
-    assert ProducerIds().take() is None
+    assert ProducerIds().next_from_block() is None
 
 
 async def test_a_block_is_used_up_before_the_next_is_requested() -> None:

@@ -51,7 +51,7 @@ def facts_of(image: ClusterImage) -> dict[str, Any]:
                 for each in credentials.values()
             )
     if image.feature_level >= TURNS_LEVEL:
-        facts["store_line"] = image.store_line
+        facts["store_line"] = image.store_lineage
     for topic in image.topics.values():
         facts[topic.name] = [topic.id.hex(), topic.configs]
         facts |= {

@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 
 from walrusmq.consensus.raft.config import RaftConfig
-from walrusmq.consensus.raft.configuration import AddLearner, Configuration, Member
+from walrusmq.consensus.raft.configuration import AddLearner, Configuration, QuorumMember
 from walrusmq.consensus.raft.log_view import LogView
 from walrusmq.consensus.raft.node import RaftNode
 from walrusmq.consensus.raft.types import NO_SNAPSHOT, AppendResponse, HardState, Message, Snapshot
@@ -15,7 +15,7 @@ MAX_READIES = 20
 
 def leader_with_learner() -> RaftNode:
     """Node 1, which was alone, with node 2 as a learner."""
-    config = RaftConfig(node_id=1, founders=Configuration((Member(1, "a", 1, is_voter=True),)))
+    config = RaftConfig(node_id=1, founders=Configuration((QuorumMember(1, "a", 1, is_voter=True),)))
     node = RaftNode(config, HardState(1, 1), NO_SNAPSHOT, LogView(0, 0), 0.0, Random(1))
     node.change_members(AddLearner(2, "b", 2))
     carry_out(node)

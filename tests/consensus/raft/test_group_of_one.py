@@ -6,12 +6,12 @@ from random import Random
 
 from walrusmq.consensus.entry import KIND_CONFIGURATION, Entry
 from walrusmq.consensus.raft.config import RaftConfig
-from walrusmq.consensus.raft.configuration import AddLearner, Configuration, Member, encode_configuration
+from walrusmq.consensus.raft.configuration import AddLearner, Configuration, QuorumMember, encode_configuration
 from walrusmq.consensus.raft.log_view import LogView
 from walrusmq.consensus.raft.node import RaftNode
 from walrusmq.consensus.raft.types import NO_SNAPSHOT, AppendRequest, HardState, Ready, Role
 
-ALONE = Configuration((Member(1, "a", 1, is_voter=True),))
+ALONE = Configuration((QuorumMember(1, "a", 1, is_voter=True),))
 
 
 def node_one(term: int, vote: int, entries: tuple[Entry, ...] = ()) -> RaftNode:
@@ -21,7 +21,7 @@ def node_one(term: int, vote: int, entries: tuple[Entry, ...] = ()) -> RaftNode:
 
 
 def test_a_node_whose_group_shrank_to_one_starts_a_new_term() -> None:
-    two = Configuration((*ALONE.members, Member(2, "b", 2, is_voter=True)))
+    two = Configuration((*ALONE.members, QuorumMember(2, "b", 2, is_voter=True)))
     entries = (
         Entry(1, 3, encode_configuration(two), KIND_CONFIGURATION),
         Entry(2, 3, encode_configuration(ALONE), KIND_CONFIGURATION),

@@ -8,12 +8,12 @@ import pytest
 
 from walrusmq.consensus.entry import KIND_CONFIGURATION, Entry
 from walrusmq.consensus.raft.config import RaftConfig
-from walrusmq.consensus.raft.configuration import Configuration, Member, encode_configuration
+from walrusmq.consensus.raft.configuration import Configuration, QuorumMember, encode_configuration
 from walrusmq.consensus.raft.log_view import LogView
 from walrusmq.consensus.raft.node import RaftNode
 from walrusmq.consensus.raft.types import NO_SNAPSHOT, AppendResponse, HardState, Message, Role
 
-PAIR = Configuration(tuple(Member(node_id, "host", node_id, is_voter=True) for node_id in (1, 2)))
+PAIR = Configuration(tuple(QuorumMember(node_id, "host", node_id, is_voter=True) for node_id in (1, 2)))
 
 
 class Pair:

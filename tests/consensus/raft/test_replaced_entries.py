@@ -6,14 +6,14 @@ from random import Random
 
 from walrusmq.consensus.entry import Entry
 from walrusmq.consensus.raft.config import RaftConfig
-from walrusmq.consensus.raft.configuration import Configuration, Member
+from walrusmq.consensus.raft.configuration import Configuration, QuorumMember
 from walrusmq.consensus.raft.log_view import LogView
 from walrusmq.consensus.raft.node import RaftNode
 from walrusmq.consensus.raft.types import NO_SNAPSHOT, AppendRequest, AppendResponse, HardState
 
 
 def test_entries_replaced_by_a_newer_leader_are_not_acknowledged() -> None:
-    members = Configuration(tuple(Member(number, "host", number, is_voter=True) for number in (1, 2, 3)))
+    members = Configuration(tuple(QuorumMember(number, "host", number, is_voter=True) for number in (1, 2, 3)))
     config = RaftConfig(node_id=2, founders=members)
     node = RaftNode(config, HardState(1), NO_SNAPSHOT, LogView(0, 0), 0.0, Random(1))
     for leader, term in ((1, 1), (3, 2)):

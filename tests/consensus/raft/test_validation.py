@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from walrusmq.consensus.entry import KIND_CONFIGURATION, MAX_COMMAND_BYTES, Entry
-from walrusmq.consensus.raft.configuration import Configuration, Member, encode_configuration
+from walrusmq.consensus.raft.configuration import Configuration, QuorumMember, encode_configuration
 from walrusmq.consensus.raft.types import AppendRequest, SnapshotPiece, TimeoutNow
 from walrusmq.consensus.raft.validation import fault_in
 
-MEMBERS = encode_configuration(Configuration((Member(1, "one", 1, is_voter=True),)))
+MEMBERS = encode_configuration(Configuration((QuorumMember(1, "one", 1, is_voter=True),)))
 
 
 def append(*entries: Entry, prev_index: int = 4, prev_term: int = 2) -> AppendRequest:

@@ -12,10 +12,10 @@ def test_messages_are_taken_in_order_up_to_the_size_limit() -> None:
     outbox: Outbox[str] = Outbox(10, 1000)
     for name in "abcd":
         assert outbox.put(name, 100)
-    assert outbox.take(250) == ["a", "b"]
-    assert outbox.take(50) == ["c"]
-    assert outbox.take(1000) == ["d"]
-    assert outbox.take(1000) == []
+    assert outbox.pop_batch(250) == ["a", "b"]
+    assert outbox.pop_batch(50) == ["c"]
+    assert outbox.pop_batch(1000) == ["d"]
+    assert outbox.pop_batch(1000) == []
 
 
 def test_queued_messages_and_bytes_are_limited() -> None:
@@ -31,7 +31,7 @@ def test_the_size_always_matches_the_content(steps: list[int | None]) -> None:
     inside: list[int] = []
     for size in steps:
         if size is None:
-            taken = outbox.take(60)
+            taken = outbox.pop_batch(60)
             assert taken == inside[: len(taken)]
             del inside[: len(taken)]
         elif outbox.put(size, size):

@@ -487,7 +487,7 @@ STORE_MISTAKES = (
         "a clone takes another's turn for its own",
         Plot(("clone", "write", "outage", "write", "outage")),
         KEPT,
-        (Edit("broker.object_store.turns:Turns.look", "            if is_own:", "            if True:"),),
+        (Edit("broker.object_store.turns:Turns.verify", "            if is_own:", "            if True:"),),
     ),
 )
 
