@@ -12,7 +12,8 @@ from warnings import simplefilter
 
 import pytest
 from simulation.brokers.mistakes import MISTAKES, Mistake, play
-from simulation.brokers.scenarios import PLANS, Script
+from simulation.brokers.scenarios import PLANS
+from simulation.brokers.scene import Script
 from simulation.brokers.world import BrokerWorld, digest
 from simulation.seeds import HASH_SEED, run_seeds
 

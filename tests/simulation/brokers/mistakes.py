@@ -18,12 +18,11 @@ from simulation.brokers import (
     pauses,
     registry,
     rollbacks,
-    rot_scenarios,
-    scenarios,
     sick_disks,
     transactions,
 )
-from simulation.brokers.scenarios import Scene, Script
+from simulation.brokers.scenarios import disks, failovers, flipped_bits, freezes, one_copy, repairs, rotations, schemas
+from simulation.brokers.scene import Scene, Script
 from simulation.brokers.world import WRITABLE
 from simulation.violations import Violation
 
@@ -100,7 +99,7 @@ ONE_DISKS_WORD = Edit(
 OPEN_SEGMENTS = (
     Mistake(
         "a member answers before it applies the fence",
-        scenarios.a_witness_lags_behind_the_fence,
+        failovers.a_witness_lags_behind_the_fence,
         checks.KEEPS_OFFSET,
         (
             Edit(f"{CLOSE_HANDLER}.answer_in_time", "image.applied_index >= request.applied_index", "True"),
@@ -115,7 +114,7 @@ OPEN_SEGMENTS = (
     ),
     Mistake(
         "a restart forgets the fence",
-        scenarios.the_followers_restart_before_the_seal_arrives,
+        failovers.the_followers_restart_before_the_seal_arrives,
         checks.KEEPS_OFFSET,
         (
             Edit(
@@ -131,7 +130,7 @@ OPEN_SEGMENTS = (
     ),
     Mistake(
         "a fenced member acknowledges filled bytes",
-        scenarios.two_closers_choose_different_ends,
+        failovers.two_closers_choose_different_ends,
         checks.KEEPS_OFFSET,
         (
             Edit(
@@ -146,19 +145,19 @@ OPEN_SEGMENTS = (
     ),
     Mistake(
         "a wiped member is a witness",
-        scenarios.only_a_wiped_member_is_up,
+        failovers.only_a_wiped_member_is_up,
         checks.KEEPS_OFFSET,
         (Edit("broker.metadata.appliers:_losses", "kind <= loss", "kind <= loss < Loss.ANY"), ONE_DISKS_WORD),
     ),
     Mistake(
         "a member that lost unsynced bytes is a witness",
-        scenarios.only_a_member_that_lost_power_is_up,
+        failovers.only_a_member_that_lost_power_is_up,
         checks.KEEPS_OFFSET,
         (Edit(f"{IMAGE}.trusted_members", "Loss.UNSYNCED", "Loss.ANY"), ONE_DISKS_WORD),
     ),
     Mistake(
         "a restarted leader goes on",
-        scenarios.the_leader_reboots_before_it_is_missed,
+        failovers.the_leader_reboots_before_it_is_missed,
         checks.KEEPS_OFFSET,
         (
             Edit(
@@ -170,7 +169,7 @@ OPEN_SEGMENTS = (
     ),
     Mistake(
         "the high watermark ignores a lost follower",
-        scenarios.only_a_follower_that_was_lost_is_up,
+        failovers.only_a_follower_that_was_lost_is_up,
         checks.KEEPS_OFFSET,
         (
             Edit(
@@ -184,25 +183,25 @@ OPEN_SEGMENTS = (
     ),
     Mistake(
         "a seal has too few holders",
-        scenarios.the_leader_and_a_follower_die,
+        failovers.the_leader_and_a_follower_die,
         checks.ENOUGH_COPIES,
         (Edit("broker.replication.seals:Seals.record", "min(needed, len(old.members))", "1"),),
     ),
     Mistake(
         "holders don't sync",
-        scenarios.the_leader_and_a_follower_die,
+        failovers.the_leader_and_a_follower_die,
         checks.HOLDERS,
         (Edit(f"{CLOSE_HANDLER}.answer", "await follower.finish(question.size_bytes)", "pass"),),
     ),
     Mistake(
         "a seal ignores a holder's restart",
-        scenarios.a_holder_is_wiped_before_the_seal_arrives,
+        failovers.a_holder_is_wiped_before_the_seal_arrives,
         checks.HOLDERS,
         (IGNORES_RESTARTS,),
     ),
     Mistake(
         "nothing is closed without a witness",
-        scenarios.all_members_lose_power,
+        failovers.all_members_lose_power,
         WRITABLE,
         (
             Edit(
@@ -214,7 +213,7 @@ OPEN_SEGMENTS = (
     ),
     Mistake(
         "answers outlive another member's restart",
-        scenarios.the_last_copy_moves_between_two_answers,
+        failovers.the_last_copy_moves_between_two_answers,
         checks.KEEPS_OFFSET,
         (
             Edit(f"{FAILOVER}._describe", "sizes: dict[int, int] = {}", "sizes = vars(self).setdefault('sizes', {})"),
@@ -227,7 +226,7 @@ OPEN_SEGMENTS = (
     ),
     Mistake(
         "a failover begins anew whenever a disk is late",
-        scenarios.a_node_fails_in_a_crowd,
+        failovers.a_node_fails_in_a_crowd,
         crowd.STEADY,
         (
             Edit("broker.replication.close_requests:CloseRequests._send", "if response.has_advanced:", "if False:"),
@@ -241,7 +240,7 @@ OPEN_SEGMENTS = (
 SEALED_SEGMENTS = (
     Mistake(
         "compaction keeps the old holders",
-        scenarios.a_segment_is_compacted,
+        repairs.a_segment_is_compacted,
         checks.HOLDERS,
         (
             Edit(
@@ -253,7 +252,7 @@ SEALED_SEGMENTS = (
     ),
     Mistake(
         "a proposal isn't tied to the version",
-        scenarios.a_repair_arrives_after_another_change,
+        repairs.a_repair_arrives_after_another_change,
         checks.HOLDERS,
         (
             Edit(
@@ -264,17 +263,17 @@ SEALED_SEGMENTS = (
         ),
     ),
     Mistake(
-        "a proposal outlives a restart", scenarios.a_repair_arrives_after_a_restart, checks.HOLDERS, (IGNORES_RESTARTS,)
+        "a proposal outlives a restart", repairs.a_repair_arrives_after_a_restart, checks.HOLDERS, (IGNORES_RESTARTS,)
     ),
     Mistake(
         "a new copy isn't kept for its proposal",
-        scenarios.a_repair_arrives_after_an_inventory,
+        repairs.a_repair_arrives_after_an_inventory,
         checks.HOLDERS,
         (Edit("broker.repair.transfers:Transfers.kept_generations", "each.current == current.segment", "False"),),
     ),
     Mistake(
         "a node removes files before it has caught up",
-        scenarios.a_new_holder_restarts_with_an_old_image,
+        repairs.a_new_holder_restarts_with_an_old_image,
         checks.HOLDERS,
         (
             Edit(
@@ -289,7 +288,7 @@ SEALED_SEGMENTS = (
 ONE_COPY = (
     Mistake(
         "records counted before writes stop",
-        scenarios.segments_travel,
+        one_copy.segments_travel,
         checks.KEEPS_OFFSET,
         (
             Edit(
@@ -302,13 +301,13 @@ ONE_COPY = (
     ),
     Mistake(
         "lease that never expires",
-        scenarios.the_leader_is_cut_off,
+        one_copy.the_leader_is_cut_off,
         checks.LEASE,
         (Edit("segments.lease:Lease.is_valid", "self.now_s() < self.valid_until_s", "True"),),
     ),
     Mistake(
         "old leader not fenced",
-        scenarios.segments_travel,
+        one_copy.segments_travel,
         checks.ONE_LEADER,
         (
             Edit(
@@ -320,13 +319,13 @@ ONE_COPY = (
     ),
     Mistake(
         "hand-over out of order",
-        scenarios.segments_travel,
+        one_copy.segments_travel,
         checks.READ_ONCE,
         (Edit("broker.partitions.hand_overs:HandOvers.begin", "in waiting:", "in reversed(waiting):"),),
     ),
     Mistake(
         "epoch not incremented",
-        scenarios.segments_travel,
+        one_copy.segments_travel,
         checks.EPOCHS,
         (
             Edit(
@@ -338,7 +337,7 @@ ONE_COPY = (
     ),
     Mistake(
         "producer state left behind",
-        scenarios.a_producer_retries_after_a_rollover,
+        one_copy.a_producer_retries_after_a_rollover,
         checks.READ_ONCE,
         (
             Edit(
@@ -351,7 +350,7 @@ ONE_COPY = (
 )
 
 TRANSACTIONS = tuple(
-    Mistake(name, scenarios.nodes_die_as_a_commit_begins, check, (edit,))
+    Mistake(name, one_copy.nodes_die_as_a_commit_begins, check, (edit,))
     for name, check, edit in (
         (
             "a marker is given up after an error",
@@ -382,13 +381,13 @@ TRANSACTIONS = tuple(
 SICK_DISKS = (
     Mistake(
         "a node with a sick disk carries on",
-        scenarios.the_controllers_disk_hangs,
+        disks.the_controllers_disk_hangs,
         sick_disks.GOES_ON,
         (Edit("runtime.disk_health:DiskHealth._set", "if fault != self.fault:", "if False:"),),
     ),
     Mistake(
         "a node steps aside without a healthy majority",
-        scenarios.all_disks_hang_together,
+        disks.all_disks_hang_together,
         sick_disks.STAYS,
         (Edit("broker.cluster.controller:Controller.heartbeat", "bool(self.sick_nodes.healthy_majority())", "True"),),
     ),
@@ -397,26 +396,26 @@ SICK_DISKS = (
 ALL_AT_ONCE = (
     Mistake(
         "a pause counts as the others' silence",
-        scenarios.all_machines_pause_together,
+        freezes.all_machines_pause_together,
         pauses.NO_SILENCE,
         (Edit("runtime.awake_clock:AwakeClock.start", "= MAX_STEP_S", "= inf"),),
     ),
     Mistake(
         "a vote doesn't draw on the reserve",
-        scenarios.all_disks_fill_up_together,
+        disks.all_disks_fill_up_together,
         full_disks.FREED,
         (Edit("consensus.group_storage:GroupStorage.persist", "self._files, hard", "self.reserve._files, hard"),),
     ),
     Mistake(
         "a returning node doesn't compare its history",
-        scenarios.a_rolled_back_disk_wins_the_same_term_again,
+        disks.a_rolled_back_disk_wins_the_same_term_again,
         rollbacks.NOTICED,
         (Edit("consensus.history_guard:HistoryGuard.admits", "not message.history", "True"),),
     ),
 )
 
 ROTATIONS = tuple(
-    Mistake(name, scenarios.careless_clients_meet_rotations, careless.NO_ERROR, (edit,))
+    Mistake(name, rotations.careless_clients_meet_rotations, careless.NO_ERROR, (edit,))
     for name, edit in (
         (
             "a former leader refuses",
@@ -432,37 +431,37 @@ ROTATIONS = tuple(
 DAMAGE = (
     Mistake(
         "reads aren't verified",
-        rot_scenarios.a_sector_of_the_leaders_log_is_zeroed,
+        flipped_bits.a_sector_of_the_leaders_log_is_zeroed,
         bit_rot.INTACT,
         (Edit("segments.log.verification:ReadVerifier.verified", "size = 0", "return region"),),
     ),
     Mistake(
         "a batch's epoch isn't verified",
-        rot_scenarios.an_epoch_flips_in_the_leaders_log,
+        flipped_bits.an_epoch_flips_in_the_leaders_log,
         bit_rot.INTACT,
         (Edit("segments.log.scanner:scan_log", "header.partition_leader_epoch != epoch", "False"),),
     ),
     Mistake(
         "a batch's offset isn't verified",
-        rot_scenarios.an_offset_flips_into_a_gap_of_a_compacted_log,
+        flipped_bits.an_offset_flips_into_a_gap_of_a_compacted_log,
         checks.KEEPS_OFFSET,
         (Edit("segments.log.scanner:_check_offset", "not is_right", "False"),),
     ),
     Mistake(
         "a compacted log has no list of its gaps",
-        rot_scenarios.an_offset_flips_into_a_gap_of_a_compacted_log,
+        flipped_bits.an_offset_flips_into_a_gap_of_a_compacted_log,
         checks.KEEPS_OFFSET,
         (Edit("segments.log.gaps:decode_gaps", "payload is None", "True"),),
     ),
     Mistake(
         "one restarted member's answer is enough",
-        scenarios.a_member_comes_back_with_an_older_log,
+        failovers.a_member_comes_back_with_an_older_log,
         checks.KEEPS_OFFSET,
         (ONE_DISKS_WORD,),
     ),
     Mistake(
         "a bad frame is the end of the journal",
-        scenarios.the_journal_rots_in_a_power_loss,
+        one_copy.the_journal_rots_in_a_power_loss,
         checks.NOT_REUSED,
         (
             Edit(
@@ -477,13 +476,13 @@ DAMAGE = (
 REGISTRY = (
     Mistake(
         "the highest id isn't stored by itself",
-        scenarios.the_highest_id_is_deleted_and_compacted_away,
+        schemas.the_highest_id_is_deleted_and_compacted_away,
         registry.ONE_SCHEMA,
         (Edit("broker.registry.shard:RegistryShard.removal_of", "counters + ", ""),),
     ),
     Mistake(
         "an id is answered before it is stored",
-        scenarios.the_registrys_leader_is_cut_off_and_loses_power,
+        schemas.the_registrys_leader_is_cut_off_and_loses_power,
         registry.KEPT,
         (Edit("broker.registry.coordinator:Registry._store", "await self._has_settled.wait()", "return"),),
     ),

@@ -1,4 +1,4 @@
-"""Scripts in which one disk's bits flip just before something reads them. The cluster is that of `scenarios`."""
+"""Scenarios in which a log is damaged on one disk, just before a consumer or a restarting node reads it."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from simulation.brokers.checks import log_path
 from simulation.brokers.clients import Consumer
 from simulation.brokers.machine import Machine
 from simulation.brokers.plan import COMPACTED
-from simulation.brokers.scenarios import Scene, scenario
+from simulation.brokers.scene import Scene, scenario
 
 from walrusmq.segments.segment import OpenSegment, SealedSegment
 

@@ -1,0 +1,48 @@
+"""Scenarios in which whole disks hang, fill up, or go back to a snapshot."""
+
+from __future__ import annotations
+
+from simulation.brokers.full_disks import fill_all_disks
+from simulation.brokers.rollbacks import roll_back_a_disk
+from simulation.brokers.scene import Scene, scenario
+from simulation.brokers.sick_files import HANGS, SYNCS, Sickness
+from simulation.events import US_PER_S
+
+
+@scenario(think_s=0.3)
+def the_controllers_disk_hangs(scene: Scene) -> None:
+    scene.start_clients()
+    scene.wait(500)
+    controller = scene.machine_of(scene.leader.node.proposer.controller_id)
+    for machine in dict.fromkeys([controller, scene.leader]):
+        scene.sick_disks.infect(machine, Sickness("syncs hang", SYNCS, HANGS))
+    scene.sick_disks.check_progress()
+    for machine in scene.machines:
+        scene.sick_disks.cure_after(machine, 0)
+
+
+@scenario(think_s=0.3)
+def all_disks_hang_together(scene: Scene) -> None:
+    scene.start_clients()
+    scene.wait(500)
+    scene.sick_disks.majority_hangs()
+
+
+@scenario(nodes=3, assigned=(), segment_entries=6, think_s=0.3, patience_us=20 * US_PER_S)
+def all_disks_fill_up_together(scene: Scene) -> None:
+    scene.start_clients()
+    scene.wait(500)
+    fill_all_disks(scene)
+
+
+ROLLBACK = {"nodes": 3, "assigned": (), "segment_entries": 3, "patience_us": 20 * US_PER_S}
+
+
+@scenario(**ROLLBACK)
+def a_rolled_back_disk_wins_the_same_term_again(scene: Scene) -> None:
+    roll_back_a_disk(scene, elections=1)
+
+
+@scenario(**ROLLBACK, snapshot_entries=3)
+def a_rolled_back_disk_outvotes_a_higher_term_and_all_logs_are_compacted(scene: Scene) -> None:
+    roll_back_a_disk(scene, elections=3)

@@ -1,0 +1,188 @@
+"""Scenarios in which an open segment loses its leader or its followers.
+
+The *members* are the nodes that replicate the segment. A *closer* is a member that asks the others how much they have,
+and proposes the seal. A *witness* is a member that must have every acknowledged record (see `failover_end`).
+"""
+
+from __future__ import annotations
+
+from simulation.brokers.crowd import crowded_turmoil
+from simulation.brokers.disk import TOPICS
+from simulation.brokers.scene import LONG_US, SCRIPT, Scene, scenario
+from simulation.events import US_PER_S
+from simulation.violations import Violation
+
+from walrusmq.broker.metadata.commands import RolloverSegment
+
+
+@scenario()
+def a_witness_lags_behind_the_fence(scene: Scene) -> None:
+    """A wiped member asks it for its end. The last record reaches it afterwards, from the deposed leader."""
+    wiped, witness = scene.closers()
+    scene.cut(scene.leader, witness)
+    scene.produce()
+    scene.leader.deaf_until_us = witness.deaf_until_us = LONG_US
+    scene.hold_proposals()
+    scene.wipe(wiped)
+    scene.depose_leader()
+    scene.wait(400)
+    scene.network.cut.clear()
+    scene.wait(700)
+    scene.deliver(scene.held(RolloverSegment))
+
+
+@scenario()
+def the_followers_restart_before_the_seal_arrives(scene: Scene) -> None:
+    """And the deposed leader sends them another record."""
+    scene.hold_proposals()
+    scene.depose_leader()
+    scene.until(lambda: scene.held(RolloverSegment))
+    for follower in scene.followers:
+        follower.kill()
+    for follower in scene.followers:
+        scene.restart(follower)
+    scene.wait(300)
+    scene.produce()
+    scene.deliver(scene.held(RolloverSegment))
+
+
+@scenario()
+def two_closers_choose_different_ends(scene: Scene) -> None:
+    """A short copy is filled after its seal was proposed. Then the deposed leader's record reaches it, and the seal."""
+    first, second = scene.closers()
+    scene.cut(scene.leader, first)
+    scene.cut(second, first)
+    scene.produce()
+    scene.hold_proposals()
+    scene.depose_leader()
+    scene.wait(200)
+    scene.network.cut.remove((second.host, first.host))
+    scene.until(lambda: scene.held(RolloverSegment, end_offset=0))
+    scene.until(lambda: scene.held(RolloverSegment, end_offset=1))
+    scene.network.cut.clear()
+    scene.wait(1_400)
+    scene.deliver(scene.held(RolloverSegment, end_offset=0))
+
+
+@scenario()
+def only_a_wiped_member_is_up(scene: Scene) -> None:
+    scene.produce()
+    for machine in (scene.leader, *scene.followers):
+        machine.kill()
+    scene.wipe(scene.followers[0])
+    scene.until(lambda: len(scene.checks.image.live_nodes) == 3)
+    scene.wait(500)
+
+
+@scenario(fsync="interval")
+def only_a_member_that_lost_power_is_up(scene: Scene) -> None:
+    scene.produce()
+    scene.leader.kill()
+    scene.followers[1].kill()
+    scene.cut_power(scene.followers[0])
+    scene.restart(scene.followers[0])
+    scene.until(lambda: len(scene.checks.image.live_nodes) == 3)
+    scene.wait(500)
+
+
+@scenario(fsync="interval")
+def the_leader_reboots_before_it_is_missed(scene: Scene) -> None:
+    scene.produce()
+    scene.cut_power(scene.leader)
+    scene.restart(scene.leader)
+    scene.produce()
+
+
+@scenario()
+def only_a_follower_that_was_lost_is_up(scene: Scene) -> None:
+    """It has run all the time, so it is a witness. But it lacks the last record."""
+    scene.produce()
+    scene.hold_proposals()
+    scene.network.rejected.append((scene.leader.host, scene.followers[0].host))
+    scene.network.reset((scene.leader.host, scene.followers[0].host))
+    scene.produce()
+    scene.wait(300)
+    scene.leader.kill()
+    scene.followers[1].kill()
+    scene.faults.holding.clear()
+    scene.until(lambda: scene.checks.partition(scene.where).sealed)
+
+
+@scenario(fsync="interval")
+def the_leader_and_a_follower_die(scene: Scene) -> None:
+    scene.produce()
+    scene.leader.kill()
+    scene.followers[0].kill()
+    scene.until(lambda: scene.checks.partition(scene.where).sealed)
+
+
+@scenario()
+def a_holder_is_wiped_before_the_seal_arrives(scene: Scene) -> None:
+    scene.produce()
+    scene.hold_proposals()
+    scene.leader.kill()
+    scene.until(lambda: scene.held(RolloverSegment))
+    scene.followers[0].process.freeze(US_PER_S)
+    scene.wipe(scene.followers[1])
+    scene.deliver(scene.held(RolloverSegment))
+
+
+@scenario(fsync="interval")
+def all_members_lose_power(scene: Scene) -> None:
+    scene.produce()
+    for machine in (scene.leader, *scene.followers):
+        scene.cut_power(machine, keeps=machine is scene.leader)
+
+
+@scenario(fsync="interval")
+def the_last_copy_moves_between_two_answers(scene: Scene) -> None:
+    """No member is a witness. The only one with the record copies it to one that has answered, and is then wiped."""
+    closer, filled, last = scene.leader, *scene.followers
+    scene.produce()
+    scene.hold_proposals()
+    for machine in (closer, filled, last):
+        scene.cut_power(machine, keeps=machine is last)
+    scene.network.rejected += [(closer.host, last.host), (filled.host, closer.host)]
+    for machine in (closer, filled, last):
+        scene.restart(machine)
+    scene.until(lambda: scene.held(RolloverSegment, end_offset=1))
+    scene.wait(2_200)
+    last.kill()
+    scene.network.rejected.remove((closer.host, last.host))
+    scene.wipe(last)
+    scene.wait(2_500)
+    scene.deliver(scene.held(RolloverSegment, end_offset=0))
+
+
+@scenario()
+def a_member_comes_back_with_an_older_log(scene: Scene) -> None:
+    """It notices nothing, and is the only member that is up."""
+    scene.produce()
+    older = {path: bytes(file.cached) for path, file in scene.leader.disk.files(TOPICS)}
+    scene.produce()
+    for machine in (scene.leader, *scene.followers):
+        machine.kill()
+    scene.damage.put_back(scene.leader, TOPICS, older)
+    scene.restart(scene.leader)
+    scene.until(lambda: len(scene.checks.image.live_nodes) == 3)
+    scene.wait(500)
+
+
+@scenario()
+def a_node_restarts_with_its_copy_for_a_seal_that_is_late(scene: Scene) -> None:
+    """It is no member of the segment, and has nothing that the cluster doesn't know."""
+    scene.produce()
+    scene.hold_proposals()
+    for follower in scene.followers:
+        follower.kill()
+    scene.produce()
+    scene.until(lambda: scene.held(RolloverSegment))
+    copier = scene.machine_of(min(scene.held(RolloverSegment).members))
+    scene.restart(copier)
+    if kept := copier.node.store.names_set_aside():
+        raise Violation(SCRIPT, f"{copier} has set aside {kept}")
+
+
+@scenario(nodes=3, assigned=(), crowd=150, sync_us=60_000, sync_lanes=64, patience_us=60 * US_PER_S)
+def a_node_fails_in_a_crowd(scene: Scene) -> None:
+    crowded_turmoil(scene)

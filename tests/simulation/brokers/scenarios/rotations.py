@@ -1,0 +1,12 @@
+"""A scenario without faults, in which leadership moves from node to node."""
+
+from __future__ import annotations
+
+from simulation.brokers.careless import healthy_turmoil
+from simulation.brokers.scene import Scene, scenario
+from simulation.events import US_PER_S
+
+
+@scenario(assigned=(), segment_entries=3, think_s=1.0, turmoil_us=2 * US_PER_S)
+def careless_clients_meet_rotations(scene: Scene) -> None:
+    healthy_turmoil(scene)
