@@ -1,7 +1,9 @@
-"""The shell that all coordinators share. A *shard* is the state that one partition of an internal topic stores.
+"""The I/O that the coordinators of groups, transactions and schemas have in common.
 
-- ``effects`` is the contract: what a shard is told, and what it asks for. A shard has no I/O.
+Each coordinator stores its state in an internal topic. A *shard* is the in-memory state of one partition of that topic.
+
+- ``effects`` is the interface of a shard. A shard does no I/O itself, and asks for it by queueing *effects*.
 - ``shards`` follows the topic's leaders, loads and unloads shards, and carries out their effects.
-- ``state_log`` creates, reads and appends to the topic. ``records`` encodes its records, and places keys.
-- A load reads only the latest of the ``snapshots`` and what follows it. That gives the ``live_records``.
+- ``state_log`` creates, reads and appends to the topic. ``records`` encodes its records, and maps keys to partitions.
+- To load a shard, ``snapshots`` reads the latest snapshot and the records after it, into ``live_records``.
 """

@@ -1,4 +1,8 @@
-"""What a shard is told, and what it asks the shell to do. A shard decides, and has no I/O and no clock."""
+"""The interface between a coordinator's logic and its I/O.
+
+A *shard* holds the state of one partition of a coordinator's topic, such as its groups. It has no I/O and no clock. It
+queues *effects* instead, such as a write or a reply, and ``shards.py`` carries them out.
+"""
 
 from __future__ import annotations
 
@@ -19,13 +23,13 @@ NO_PRODUCER_ID = -1
 class OldConnection(KafkaError):
     """A request came on a connection that its producer may have abandoned. It wasn't executed.
 
-    The handler closes that connection. A live client retries, and a delayed request dies (KAFKA-17754).
+    The handler closes that connection. A live client retries, and a delayed request has no effect (KAFKA-17754).
     """
 
 
 @dataclass(slots=True)
 class Reply:
-    """The answer to a request. ``to`` is what came with the request."""
+    """Send a response. ``to`` is the opaque handle that the shard was given with the request."""
 
     to: object
     response: Any
@@ -33,25 +37,28 @@ class Reply:
 
 @dataclass(slots=True)
 class Write:
-    """One batch to append. Writes settle in log order.
+    """Append one batch to the shard's partition. The outcomes of writes are reported in log order.
 
-    If the outcome is unknown, ``written`` is never called: the shell drops the shard, and loads it again.
+    If the outcome is unknown, ``written`` is never called: the shard is dropped, and loaded again from the log.
     """
 
     records: Sequence[StateRecord] | Marker
     written: Callable[[int | KafkaError, int], None]
-    """Gets the first offset once it is acknowledged, or the reason why it isn't in the log; and the time in ms."""
+    """Called with the outcome and the time in ms.
+
+    The outcome is the batch's first offset, or the error that kept it out of the log.
+    """
     timed_out: Callable[[KafkaError, int], None] | None = None
-    """Called first if that takes long, so that clients get an answer. The write stays pending."""
+    """Called before ``written`` if the write is slow, so that clients get an answer. The write stays pending."""
     origin: Origin | None = None
-    """For records that belong to a transaction: its ticket."""
+    """Set for the records of a transaction. It has the *ticket*: the transaction coordinator's permission to write."""
     is_state: bool = True
     """False for a snapshot, which only repeats what the log has."""
 
 
 @dataclass(slots=True)
 class Alarm:
-    """Call `Shard.tick` at this time, or never if it is None. A tick may come too early, and must then ask again."""
+    """Call `Shard.tick` at ``at_ms``. None cancels the alarm. If a tick comes early, the shard must set it again."""
 
     key: str
     at_ms: int | None
@@ -59,12 +66,12 @@ class Alarm:
 
 @dataclass(slots=True)
 class Send:
-    """Have a marker written to these partitions, however long that takes."""
+    """Write a transaction's commit or abort marker to these partitions, retrying for as long as it takes."""
 
     marker: Marker
     partitions: Sequence[tuple[str, int]]
     sent: Callable[[int], None]
-    """Gets the time in ms once all of them are acknowledged."""
+    """Called with the time in ms once every partition has acknowledged the marker."""
 
 
 @dataclass(slots=True)
@@ -85,7 +92,7 @@ class Pause:
     now_ms: int
 
     def extend(self, deadline_ms: int, timeout_ms: int) -> int:
-        """Move a deadline by the pause. It may have been set after the pause, so it gets one timeout at most."""
+        """Postpone a deadline by the pause, to at most one timeout from now: it may be newer than the pause."""
         return max(deadline_ms, min(deadline_ms + self.length_ms, self.now_ms + timeout_ms))
 
 
@@ -94,13 +101,13 @@ class Shard(Protocol):
 
     index: int
     effects: deque[Effect]
-    """What it wants done, in order. The shell takes them out."""
+    """The effects that the shard has asked for, in order. `Shards.act` removes them and carries them out."""
 
     def replay(self, record: StateRecord, offset: int, producer_id: int) -> None:
         """Apply one of the `LiveRecords`. ``producer_id`` is NO_PRODUCER_ID unless its transaction is open."""
 
     def loaded(self, now_ms: int) -> Steps[None]:
-        """All records have been replayed."""
+        """Finish loading, now that all records have been replayed."""
 
     def postpone(self, key: str, pause: Pause) -> None:
         """Extend the deadlines of a key's clients. A `tick` follows."""
@@ -109,4 +116,4 @@ class Shard(Protocol):
         """Handle a key's alarm."""
 
     def unload(self) -> Steps[None]:
-        """Give back the memory. The shell has already answered the waiting requests."""
+        """Release the shard's memory. Its waiting requests have already been answered."""

@@ -1,4 +1,4 @@
-"""The records of a coordinator's partition that still count, and their packed form in a snapshot. It has no I/O."""
+"""Compacts a coordinator's records in memory, and packs the result for ``snapshots.py``. It has no I/O."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.time_slicer import Steps
 
 _ENTRY = Struct(">qqii")
-"""The offset, the producer id, and the sizes of the key and the value, which follow."""
+"""The header of a packed record: its offset, producer id, key size and value size. The key and the value follow."""
 
 
 class LiveRecords:
-    """The latest record of each key, and those of open transactions. Records must be added in log order.
+    """The latest record of each key, and the records of open transactions. Records must be added in log order.
 
     Replaying these gives a shard the same state as replaying the whole log. They are never decoded here.
     """
@@ -25,16 +25,16 @@ class LiveRecords:
         self._latest: dict[bytes, int] = {}
         """The offset of each key's latest record that is in no open transaction."""
         self._pending: dict[int, dict[bytes, int]] = {}
-        """The same for each open transaction, by producer id."""
+        """For each open transaction, by producer id: the offset of each key's latest record."""
         self._producers: dict[bytes, set[int]] = {}
-        """The open transactions that have each key."""
+        """For each key, the producer ids of the open transactions that have written it."""
 
     def __iter__(self) -> Iterator[tuple[int, bytes, bytes, int]]:
         """Offset, key, value and producer id, in log order. Only an open transaction's records have a producer id."""
         return ((offset, *entry) for offset, entry in self._by_offset.items())
 
     def add(self, offset: int, key: bytes, value: bytes | None, producer_id: int) -> None:
-        """Add a record. One without a value deletes its key, in open transactions too."""
+        """Add a record. A tombstone (a record without a value) deletes its key, in open transactions too."""
         if value is None:
             self._by_offset.pop(self._latest.pop(key, -1), None)
             for each in self._producers.pop(key, ()):
@@ -49,7 +49,10 @@ class LiveRecords:
         self._by_offset[offset] = key, value, producer_id
 
     def end_transaction(self, marker: Marker) -> Steps[None]:
-        """Add a marker. Of two committed records with one key, the later record wins, whichever marker came first."""
+        """Apply a commit or abort marker.
+
+        If two transactions commit the same key, the record with the higher offset wins.
+        """
         for key, offset in self._pending.pop(marker.producer_id, {}).items():
             self._producers[key].remove(marker.producer_id)
             if not self._producers[key]:

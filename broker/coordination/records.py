@@ -1,6 +1,6 @@
 """The records of the coordinators' topics, in Kafka's formats, and the partition that stores each key.
 
-A key begins with an int16 that gives the record's type, and a value with one that gives its version.
+A key begins with an int16 that gives the record's type, and a value with an int16 that gives its version.
 """
 
 from __future__ import annotations
@@ -103,7 +103,7 @@ def _decoded(kind: type, version: int, data: bytes) -> Any:
 
 
 def partition_for(key: str, partitions: int) -> int:
-    """The partition that stores a group or a transactional id, chosen by Java's hash of it, as in Kafka."""
+    """The partition for a group id or transactional id. As in Kafka, Java's ``String.hashCode`` decides."""
     if len(key) > MAX_KEPT_LENGTH:
         return _partition_by_hash(key, partitions)
     return _partition_kept(key, partitions)

@@ -1,4 +1,8 @@
-"""The shards of one topic that this node leads: it loads and unloads them, and carries out their effects."""
+"""Runs a coordinator's shards: loads and unloads them as leadership moves, and does their I/O.
+
+A *shard* is the in-memory state of one partition of the coordinator's topic. It asks for writes, replies and alarms by
+queueing *effects* (``effects.py``). A *key* is a group id, a transactional id or the like, and belongs to one shard.
+"""
 
 from __future__ import annotations
 
@@ -43,7 +47,7 @@ S = TypeVar("S", bound=Shard)
 
 
 class Sending(Protocol):
-    """A marker on its way."""
+    """A transaction marker that is being sent to its partitions."""
 
     def cancel(self) -> None: ...
 
@@ -52,7 +56,7 @@ SendMarker = Callable[[Marker, Iterable[tuple[str, int]], Callable[[], None]], S
 
 
 class _Tenure(Generic[S]):
-    """One partition, from the start of its load until it is dropped."""
+    """One period in which this node coordinates a partition, from the start of the load until the shard is dropped."""
 
     __slots__ = ("is_acting", "is_over", "is_writing_snapshot", "sendings", "shard", "snapshots", "waiting")
 
@@ -60,7 +64,7 @@ class _Tenure(Generic[S]):
         self.snapshots = snapshots
         self.is_writing_snapshot = False
         self.shard: S | None = None
-        """None while it is loading."""
+        """None while the shard is loading."""
         self.waiting: dict[Deferred, Any] = {}
         """The unanswered requests, each with its answer in case the shard is dropped."""
         self.sendings: dict[int, Sending] = {}
@@ -71,7 +75,8 @@ class _Tenure(Generic[S]):
 class Shards(Generic[S]):
     """Has a loaded shard for each partition of one topic that this node leads.
 
-    A shard has what its log has, or is dropped. After each call to a shard, pass it to `act`.
+    A shard always matches its log: if a write's outcome is unknown, the shard is dropped and loaded again. After each
+    call to a shard, pass it to `act`.
     """
 
     def __init__(
@@ -131,7 +136,7 @@ class Shards(Generic[S]):
         return int(self._clock.monotonic() * 1000) + self._ahead_ms
 
     def time_ms(self, monotonic_s: float) -> float:
-        """A monotonic time on the shards' clock."""
+        """Convert a time of the monotonic clock to the shards' clock."""
         return monotonic_s * 1000 + self._ahead_ms
 
     @property
@@ -163,7 +168,7 @@ class Shards(Generic[S]):
         return tenure.shard
 
     def find(self, key: str) -> S | None:
-        """The shard that stores a key if it is loaded, even without a valid lease."""
+        """Return a key's shard if it is loaded. Unlike `of`, this doesn't check that the node is still the leader."""
         tenure = self._tenures.get(self.log.index_of(key))
         return None if tenure is None else tenure.shard
 
@@ -182,7 +187,7 @@ class Shards(Generic[S]):
                     await self._one_loaded.wait()
 
     def waiting(self, shard: S, answer_if_dropped: Any) -> Deferred:
-        """A Deferred to pass to a shard as ``to``. It gets the given answer if this node stops coordinating first."""
+        """Create the Deferred for a shard's reply. It gets ``answer_if_dropped`` if the shard is dropped first."""
         deferred = Deferred()
         tenure = self._tenure_of(shard)
         if tenure is None:
@@ -192,7 +197,7 @@ class Shards(Generic[S]):
         return deferred
 
     def act(self, shard: S) -> None:
-        """Carry out a shard's effects, and those that they cause at once."""
+        """Carry out a shard's queued effects, including any that are queued meanwhile."""
         tenure = self._tenure_of(shard)
         if tenure is None or tenure.is_acting:
             return
@@ -204,7 +209,7 @@ class Shards(Generic[S]):
             tenure.is_acting = False
 
     def follow(self, command: Any) -> None:
-        """Follow an applied command."""
+        """Load or drop shards as needed after a change of the cluster's metadata."""
         if isinstance(command, CreateTopic):
             if command.name == self.log.name:
                 self.start()
@@ -213,7 +218,8 @@ class Shards(Generic[S]):
         ):
             self._follow_leadership(_keeps_writes)
         elif isinstance(command, ImageReplaced | RemoveNode):  # the topic may have been created or deleted
-            self._follow_leadership(lambda old, new: old == new)  # writes with an unknown outcome may have been sealed
+            # Reload after any change of segment: the old segment may have been sealed with unacknowledged writes.
+            self._follow_leadership(lambda old, new: old == new)
 
     def _tenure_of(self, shard: S) -> _Tenure[S] | None:
         tenure = self._tenures.get(shard.index)
@@ -299,7 +305,10 @@ class Shards(Generic[S]):
         return has_more
 
     def _ring(self, key: str, now_ms: int) -> None:
-        """Shards store their times, so their clock can't leave out pauses. Their deadlines are moved instead."""
+        """Handle a key's alarm, after postponing its deadlines by any time for which this process was frozen.
+
+        The shards' clock can't simply skip such pauses, because its times are stored in the log.
+        """
         shard, pause_ms = self.find(key), int((self._awake.paused_s() - self._paused_before_s.pop(key)) * 1000)
         if shard is not None:
             if pause_ms:
@@ -355,7 +364,7 @@ class Shards(Generic[S]):
     async def _load(self, index: int, tenure: _Tenure[S]) -> None:
         """Try until the partition can be read, or is dropped."""
         backoff = Backoff(LOAD_AGAIN_S, LONGEST_LOAD_PAUSE_S)
-        level = logging.INFO  # at first, a segment may be on its way from the previous leader
+        level = logging.INFO  # a first failure is normal: the previous leader may still be sending a segment
         while not tenure.is_over:
             shard = self._new_shard(index)
             try:

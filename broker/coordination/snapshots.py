@@ -1,10 +1,10 @@
-"""Snapshots in a coordinator's log, so that loading takes time for the state, and not for the history.
+"""Snapshots in a coordinator's log, so that loading time depends on the size of the state and not on its history.
 
 A snapshot has the `LiveRecords` before some offset, its *start*. It is appended to the same log, in parts, so it is
-copied and stored like the rest. The other records from its start on are its *tail*.
+replicated like any other record. The other records from its start on are its *tail*.
 
-A snapshot is computed from the log alone, and the log stays complete without it. So one that is unfinished or doubtful
-is ignored.
+A snapshot is computed from the log alone, and the log stays complete without it. So a snapshot that is unfinished, or
+may not match the log, can safely be ignored.
 """
 
 from __future__ import annotations
@@ -23,9 +23,10 @@ from walrusmq.protocol.records.batch import Record, RecordBatch
 from walrusmq.protocol.records.markers import marker_in
 from walrusmq.runtime.time_slicer import TimeSlicer
 
-#: A snapshot is due once the tail is this long, and as long as the last snapshot. Such a tail loads in about 5 ms.
+#: A snapshot is due once the tail is at least this large, and at least as large as the last snapshot. Such a tail loads
+#: in about 5 ms.
 MIN_TAIL_BYTES = 1 << 16
-#: The largest part. The topic's ``max.message.bytes`` may allow less.
+#: The size limit for one part of a snapshot. The topic's ``max.message.bytes`` may allow less.
 PART_BYTES = 1 << 16
 #: How many offsets before the log's end are searched first for a snapshot. Each further search takes twice as many.
 FIRST_SEARCH_OFFSETS = 32
@@ -39,21 +40,24 @@ _VALUE = Struct(">hqii")
 
 
 class _Snapshot(NamedTuple):
-    """What each part says about the whole."""
+    """The description of a snapshot, which each of its parts repeats."""
 
     start_offset: int
     leader_epoch: int
-    """That in which the log was read. In a later one, lost records may have been replaced."""
+    """The leader epoch in which the snapshot was computed.
+
+    Parts appended in a later epoch are ignored, since the log may have been truncated in between.
+    """
     part_count: int
 
 
 @dataclass(slots=True)
 class Stored:
-    """What a partition holds, and how much had to be read for that."""
+    """The result of reading a partition: its live records, and how many bytes had to be read."""
 
     records: LiveRecords = field(default_factory=LiveRecords)
     start_offset: int | None = None
-    """That of the snapshot, if one was used."""
+    """The start of the snapshot, if one was used."""
     snapshot_bytes: int = 0
     tail_bytes: int = 0
     part_numbers: set[int] = field(default_factory=set)
@@ -61,7 +65,7 @@ class Stored:
 
 
 class Snapshots:
-    """Reads one partition by way of its latest snapshot, and writes the next. It lasts for one load and tenure."""
+    """Loads one partition from its latest snapshot, and writes new snapshots. Each load has its own instance."""
 
     def __init__(self, log: StateLog, index: int, slicer: TimeSlicer) -> None:
         self._log = log
@@ -70,7 +74,7 @@ class Snapshots:
         self._start_offset: int | None = None
         self._snapshot_bytes = 0
         self._tail_from_bytes = log.written_bytes[index]
-        """Where the tail begins, as the log counts written bytes."""
+        """The value that `StateLog.written_bytes` had at the start of the tail."""
 
     async def load(self) -> LiveRecords:
         """Read the partition to its end. Raises KafkaError."""
@@ -81,7 +85,10 @@ class Snapshots:
 
     @property
     def is_due(self) -> bool:
-        """Whether the tail is long, or has been sealed: compaction would then make the snapshot useless."""
+        """Whether a new snapshot is needed: the tail is long, or begins in a sealed segment.
+
+        Compaction may remove records from a sealed segment, and a snapshot is useless without its whole tail.
+        """
         tail_bytes = self._log.written_bytes[self._index] - self._tail_from_bytes
         if tail_bytes >= max(MIN_TAIL_BYTES, self._snapshot_bytes):
             return True
@@ -94,7 +101,10 @@ class Snapshots:
         )
 
     async def write(self) -> None:
-        """Append a snapshot of what is acknowledged now. Raises KafkaError, and isn't due again at once then."""
+        """Append a snapshot of all acknowledged records.
+
+        Raises KafkaError. A retry waits until the tail grows again.
+        """
         self._tail_from_bytes, self._start_offset = self._log.written_bytes[self._index], None
         partition = self._log.open(self._index)
         start_offset, leader_epoch = partition.high_watermark, partition.leader_epoch
@@ -103,7 +113,7 @@ class Snapshots:
         parts = await self._slicer.run(stored.records.packed(part_bytes))
         self._snapshot_bytes = sum(map(len, parts))
         for number in sorted(stored.part_numbers.difference(range(len(parts)))):
-            await self._append(number, None)  # or compaction would keep it for ever
+            await self._append(number, None)  # delete a leftover part of a larger snapshot
         head = _VALUE.pack(0, start_offset, leader_epoch, len(parts))
         for number, part in enumerate(parts):
             await self._append(number, head + part)
@@ -142,11 +152,11 @@ class Snapshots:
         return found
 
     async def _read_from(self, snapshot: _Snapshot, end_offset: int | None) -> Stored | None:
-        """None if a record is missing from the snapshot's start on: it may have been a tombstone or a marker."""
+        """Read a snapshot and its tail. None if any record is missing, since it may have been a tombstone or marker."""
         stored, next_offset = Stored(start_offset=snapshot.start_offset), snapshot.start_offset
         parts: list[bytes] = []
         early: list[RecordBatch] | None = []
-        """What was appended before the last part. It waits for the snapshot."""
+        """The batches before the snapshot's last part. They are applied once the snapshot is complete."""
         async for batch in self._log.read(self._index, next_offset, end_offset):
             header = batch.header
             if header.base_offset != next_offset or header.record_count != header.last_offset_delta + 1:
@@ -176,7 +186,7 @@ class Snapshots:
             await self._slicer.run(stored.records.end_transaction(marker_in(batch)))
             return
         producer_id = header.producer_id if header.is_transactional else NO_PRODUCER_ID
-        for record in records:  # this takes a tenth of the time that decoding the batch took
+        for record in records:  # no need to yield: this takes a tenth as long as decoding the batch did
             stored.records.add(record.offset, record.key or b"", record.value, producer_id)
 
 
@@ -186,7 +196,7 @@ def _part_number(record: Record) -> int | None:
 
 
 def _part_in(batch: RecordBatch) -> tuple[int, _Snapshot, bytes] | None:
-    """A part's number, snapshot and bytes, if the batch is one that can be used. Each part is a batch of its own."""
+    """Return the number, description and bytes of the snapshot part in a batch, or None if it has no usable part."""
     if not batch.records or (number := _part_number(batch.records[0])) is None:
         return None
     value = batch.records[0].value

@@ -1,4 +1,7 @@
-"""A coordinator's topic: created on first use, appended to, and read when a partition is taken over."""
+"""Creates, appends to and reads a coordinator's internal topic, such as ``__consumer_offsets``.
+
+``shards.py`` uses it.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +43,7 @@ from walrusmq.segments.sync.commit import settles
 
 #: How much is read at a time while loading.
 LOAD_BYTES = 1 << 16
-#: The least that a topic allows.
+#: The smallest valid value of ``segment.bytes``.
 MIN_SEGMENT_BYTES = 1 << 20
 
 #: How Kafka's coordinator translates append errors, so that clients retry or look up the coordinator again.
@@ -62,7 +65,7 @@ class StateTopic(NamedTuple):
     segment_bytes: int
     logger: logging.Logger
     is_durable: bool = False
-    """Whether each write must survive a power cut, even in a segment with one member."""
+    """Whether each write must survive a power cut, even if the partition has only one replica."""
     has_snapshots: bool = True
     """False for a topic that other programs read. Its shards replay every record, tombstones too."""
 
@@ -93,7 +96,7 @@ class StateLog:
         self._unsettled: Counter[int] = Counter()
         """The appends that have no outcome yet, by partition."""
         self.written_bytes: Counter[int] = Counter()
-        """The acknowledged changes of state since startup, by partition."""
+        """The bytes acknowledged since startup, by partition, not counting snapshots."""
 
     @property
     def topic(self) -> TopicImage | None:
@@ -107,7 +110,7 @@ class StateLog:
         return {index: each.open for index, each in enumerate(partitions) if self._led.leads(each)}
 
     def is_empty(self, index: int) -> bool:
-        """Whether a partition that this node leads has no records. One without files isn't opened for this."""
+        """Whether a partition that this node leads has no records. The check creates no files."""
         topic = self.topic
         assert topic is not None
         if not topic.partitions[index].sealed and index not in self._led.by_id.get(topic.id, {}):
@@ -206,7 +209,7 @@ class StateLog:
                 end(written.base_offset)
             elif partition.is_gone or partition.log_end_offset >= written.end_offset:
                 end(UnknownOutcome(str(error)))
-            else:  # a failed sync has cut it off
+            else:  # the batch was truncated after a failed sync
                 end(coordinator_error(error))
 
         def appended(outcome: Appended | KafkaError) -> None:
@@ -239,9 +242,9 @@ class StateLog:
         return encode_batch(records, producer=Producer(ticket.producer_id, ticket.epoch, 0), flags=TRANSACTIONAL)
 
     async def read(self, index: int, offset: int, end_offset: int | None) -> AsyncIterator[RecordBatch]:
-        """Read the batches that hold these offsets, past the last stable offset. Raises KafkaError.
+        """Read the batches in this range of offsets, including those of open transactions. Raises KafkaError.
 
-        Without an end, it also waits for batches that are still on their way: they might be acknowledged later.
+        If ``end_offset`` is None, it also waits for appends in flight, since they may still be acknowledged.
         """
         partition = self.open(index)
         while not partition.is_gone:
@@ -281,7 +284,7 @@ def _read_piece(partition: Partition, offset: int) -> bytes | None:
 
 
 def _batches(partition: Partition, offset: int, data: bytes) -> Iterator[RecordBatch]:
-    """Raises CorruptMessage. The read was verified, unless it came from a node of an older release."""
+    """Decode batches and check their offsets, since older releases send reads unverified. Raises CorruptMessage."""
     next_offset = 0
     for batch in decode_batches(data):
         if batch.header.base_offset < next_offset or batch.header.last_offset >= partition.log_end_offset:

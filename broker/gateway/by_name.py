@@ -28,7 +28,10 @@ NOTICE_S = 0.02
 
 
 def coordinator_of(key: str, context: GatewayContext, topic: str = OFFSETS_TOPIC) -> int:
-    """The node for a group id, or for a transactional id in its topic. Any node says that there is no topic yet."""
+    """Return the coordinator of a group id or transactional id, whose state is stored in ``topic``.
+
+    If the topic doesn't exist yet, this node is returned, since any node can report that.
+    """
     partition = state_partition(context.node.image, topic, key)
     return context.node.me.node_id if partition is None else partition.open.leader
 
@@ -36,7 +39,9 @@ def coordinator_of(key: str, context: GatewayContext, topic: str = OFFSETS_TOPIC
 async def ask_coordinator(
     request: Any, context: GatewayContext, topic: str, key: str, *, needs_client: bool = False
 ) -> Any:
-    """If the coordinator dies, ask the next one, as the client would after a second. Its later requests wait.
+    """Send a request to the coordinator of ``key``. If that node dies, retry once at its successor.
+
+    The client would retry too, but only after a second. Its later requests wait meanwhile.
 
     A request that ``needs_client`` isn't sent once its client has hung up.
     """
@@ -127,7 +132,7 @@ class Subject(NamedTuple):
 
 
 def _config_owner(key: tuple[int, str], context: GatewayContext) -> int:
-    """A node answers for its own configs. Any node answers for the others, or knows the right error."""
+    """Return the node that a broker resource names. This node answers for unknown brokers and all other resources."""
     resource_type, name = key
     named = (node_id for node_id in context.node.image.nodes if str(node_id) == name)
     return next(named, context.node.me.node_id) if resource_type == ResourceType.BROKER else context.node.me.node_id
@@ -215,7 +220,7 @@ async def forward_describe_log_dirs(request: Any, context: GatewayContext) -> De
 
 
 async def forward_alter_replica_log_dirs(request: Any, context: GatewayContext) -> Any:
-    """Ask the node that each directory stands for. This one refuses the directories that name no node."""
+    """Send each directory to the node that its prefix names. This node refuses directories without such a prefix."""
     node, each = context.node, context.slicer.each
     by_prefix = {f"node-{node_id}": node_id for node_id in node.image.nodes}
     by_node: dict[int, list[Any]] = {}

@@ -21,7 +21,7 @@ Refusal = Callable[[PartitionKey], ErrorCode | None]
 
 
 class Shape(NamedTuple):
-    """How to write the requests of an API, and read its responses."""
+    """The functions with which `Scatter` builds the requests of one API, and reads its responses."""
 
     topic: Callable[[Any, list[Any]], Any]
     """Makes a request's topic from its name or id and its partitions."""
@@ -31,7 +31,7 @@ class Shape(NamedTuple):
 
 
 class Scatter:
-    """One request on its way to the leaders of its partitions."""
+    """Splits one request among the leaders of its partitions, and gathers their results."""
 
     def __init__(self, shape: Shape, context: ForwardingContext, refusal: Refusal = lambda key: None) -> None:
         self._refusal = refusal
@@ -89,7 +89,7 @@ class Scatter:
         return [entry for entry in portion if entry[0] in moved] if moved else []
 
     def _merge_failure(self, node_id: int, portion: list[Entry]) -> Steps[list[Entry]]:
-        """Return the entries that another node leads by now, or is about to."""
+        """Mark an unreachable node's entries as failed. Return those to retry, because their leader is changing."""
         upstreams, moved = self._context.links.upstreams, []
         for entry in portion:
             key = entry[0]
@@ -104,7 +104,7 @@ class Scatter:
 
 
 def by_topic(entries: Iterable[Entry], new_topic: Callable[[Any, list[Any]], Any]) -> Steps[list[Any]]:
-    """The topics of a request or a response with these entries."""
+    """Group entries by topic, into the topic list of a request or response."""
     topics = []
     partitions: dict[TopicKey, list[Any]] = {}
     for (topic, _), value in entries:
@@ -119,7 +119,7 @@ def by_topic(entries: Iterable[Entry], new_topic: Callable[[Any, list[Any]], Any
 async def _ask_leaders(
     request: Any, entries: Iterable[Entry], shape: Shape, topic: Callable[..., Any], context: GatewayContext
 ) -> list[Any]:
-    """The topics of the response, made by ``topic``."""
+    """Ask the leaders, and return the response's topic list. ``topic`` builds each of its elements."""
     scatter = Scatter(shape, context)
     await scatter.ask(request, entries)
     return await context.slicer.run(by_topic(scatter.results.items(), topic))
@@ -135,7 +135,7 @@ def _entries(message: Any) -> Iterable[Entry]:
 
 
 def unfenced(entries: Iterable[Entry]) -> Iterable[Entry]:
-    """Remove the client's leader epochs. It may know some from records, but isn't told of new ones."""
+    """Remove the client's leader epochs. They may be outdated, because the client isn't told of new leaders."""
     for key, requested in entries:
         requested.current_leader_epoch = min(requested.current_leader_epoch, NO_EPOCH)
         yield key, requested
@@ -195,7 +195,7 @@ async def forward_describe_producers(
 async def forward_offset_for_leader_epoch(
     request: offset_for_leader_epoch.OffsetForLeaderEpochRequest, context: GatewayContext
 ) -> Any:
-    """Forward OffsetForLeaderEpoch. Metadata shows -1 as the current epoch, so that is what -1 means here."""
+    """Forward OffsetForLeaderEpoch. Epoch -1 means the current epoch, because the gateway's Metadata reports -1."""
 
     def with_real_epochs() -> Iterable[Entry]:
         for key, requested in unfenced(_epoch_entries(request)):

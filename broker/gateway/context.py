@@ -20,7 +20,8 @@ from walrusmq.broker.shares.sessions import OPENING_EPOCH, PartitionKey, Session
 from walrusmq.protocol.errors import LongMessage, TooManyElements
 from walrusmq.runtime.address import MAX_PORT, HostPort, is_loopback
 
-#: A large response is dropped while more than this share of max.buffered.bytes is in use. Decoding multiplies its size.
+#: A large response is dropped while more than this fraction of max.buffered.bytes is in use. Decoding multiplies its
+#: size.
 LARGE_RESPONSES_FRACTION = 0.25
 #: Requests don't say which address the client dialed. A client can add it to its id: ``app,via=localhost:4711``.
 _VIA = re.compile(r"\bvia=(?:([\w.-]{1,253})|\[([0-9a-fA-F:.]{2,45})\]):(\d{1,5})\Z", re.ASCII)
@@ -28,7 +29,7 @@ _VIA = re.compile(r"\bvia=(?:([\w.-]{1,253})|\[([0-9a-fA-F:.]{2,45})\]):(\d{1,5}
 
 @dataclass(slots=True)
 class NodeSession:
-    """A share session on one link."""
+    """The gateway's share session with one node, on behalf of one client."""
 
     link: Link
     epoch: int = OPENING_EPOCH
@@ -37,7 +38,7 @@ class NodeSession:
 
 @dataclass(slots=True)
 class Relayed:
-    """What a client's share session has on the nodes."""
+    """The sessions with nodes behind one client's share session. ``turn`` rotates which node is asked first."""
 
     nodes: dict[int, NodeSession] = field(default_factory=dict)
     turn: int = 0
@@ -72,7 +73,7 @@ class ForwardingContext(Context):
             return form.response.decode(frame, form.body_at, SHORT_ELEMENTS)[0]
         except TooManyElements:
             steps = form.response.decode_in_steps(frame, form.body_at)
-        if is_fetch or len(frame) <= LARGEST_POOLED_BYTES:  # a fetch asks for no more than its share
+        if is_fetch or len(frame) <= LARGEST_POOLED_BYTES:  # a fetch has already limited its response with max_bytes
             return (await self.slicer.run(steps))[0]
         memory = self.connection.memory
         if memory.used_bytes > memory.max_bytes * LARGE_RESPONSES_FRACTION:

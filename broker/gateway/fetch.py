@@ -1,7 +1,7 @@
-"""A forwarded fetch: read from all leaders, and if that isn't enough, wait for the first that has more.
+"""Forwards a Fetch: reads from all leaders, and below ``min_bytes`` waits for the first leader with more records.
 
-The client's session lives here, so it survives whatever happens to the nodes. No records are kept between requests.
-The fetches that are still waiting on other nodes end when the next request comes on their links.
+The client's fetch session stays on this node, so it survives whatever happens to the leaders. No records are kept
+between requests. A fetch that still waits at another leader ends when the next request arrives on the same connection.
 """
 
 from __future__ import annotations
@@ -30,7 +30,8 @@ from walrusmq.protocol.messages.fetch import (
 )
 from walrusmq.runtime.time_slicer import Steps
 
-#: The limit on record bytes in one response, not counting its first batch. They pass through memory.
+#: The limit on record bytes in one response, not counting its first batch. Unlike local records, forwarded records are
+#: held in memory.
 MAX_RESPONSE_BYTES = 1 << 23
 #: The longest part of an encoded answer.
 SLICE_BYTES = 1 << 18
@@ -84,7 +85,11 @@ class ForwardedFetch:
         refusal: Refusal = lambda key: None,
         last_fetched_epoch: Callable[[PartitionKey], int] | None = None,
     ) -> None:
-        """``last_fetched_epoch`` says what the leader gets in place of the client's."""
+        """Prepare the fetch.
+
+        ``refusal`` returns the error for a partition that mustn't be read. ``last_fetched_epoch`` returns the epoch to
+        send to a partition's leader in place of the client's.
+        """
         self._last_fetched_epoch = last_fetched_epoch
         self._request = request
         subscription, self._session, self._is_full = plan
@@ -117,7 +122,7 @@ class ForwardedFetch:
         return await run(self._response())
 
     def _entries(self) -> Iterable[Entry]:
-        """What is asked of each partition. The client's leader epoch is left out: it isn't told of new leaders."""
+        """Yield each partition's request, without the leader epoch: the client isn't told of new epochs."""
         for requested in self._partitions:
             key, in_place = (requested.topic, requested.index), self._last_fetched_epoch
             partition = FetchPartition(

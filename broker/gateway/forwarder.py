@@ -1,4 +1,7 @@
-"""Asks other nodes on behalf of clients: for those of the gateway, and for those that still use a former leader."""
+"""Holds the *links* (connections to nodes) and the memory for forwarding clients' requests.
+
+The gateway has one `Forwarder`. Another serves the clients of the ordinary ports that still ask a former leader.
+"""
 
 from __future__ import annotations
 
@@ -21,12 +24,12 @@ class Forwarder:
     """The links and the response memory of one listener's clients. Both are given back when a client leaves."""
 
     serves_all_listeners = False
-    """Then some clients may use TLS, whatever the gateway's protocol is."""
+    """Whether the clients come from the node's ordinary ports, where they may use TLS even if the gateway doesn't."""
 
     def __init__(
         self, node: Services, node_ports: list[Port], encryption: Encryption, limits: ConnectionLimits
     ) -> None:
-        """``node_ports`` are those of the node's listeners."""
+        """``node_ports`` are this node's ordinary client ports, through which it forwards requests to itself."""
         prefers_tls = self.serves_all_listeners and node.settings.security_inter_broker_protocol == "SSL"
         self.upstreams = Upstreams(node, node_ports, encryption, prefers_tls=prefers_tls)
         self.response_memory = ResponseMemory(limits.buffered_bytes)
@@ -52,9 +55,10 @@ class Forwarder:
 
     @property
     def max_clients(self) -> int | None:
-        """How many clients may have links. Together they use at most half of the files that are for connections."""
+        """How many clients may have links. Together they use at most half of the connections' file descriptors."""
         files = self._limits.connections_for_files
-        files_per_client = len(self._node.image.nodes) + 2  # both ends of one link are in this process
+        # a link per node, the client's socket, and our end of the local link
+        files_per_client = len(self._node.image.nodes) + 2
         return None if files is None else max(1, files // 2 // files_per_client)
 
     def bytes_per_client(self) -> int:
@@ -68,7 +72,7 @@ class Forwarder:
         return self.clients[connection]
 
     def forget(self, connection: Connection) -> None:
-        """The client has left."""
+        """Close the links and release the memory of a client that has disconnected."""
         if connection in self.clients:
             links, account = self.clients.pop(connection)
             links.close()

@@ -1,4 +1,8 @@
-"""One connection from the gateway to a node's client port. Requests are pipelined, and answered in order."""
+"""A *link*: one connection from the gateway to a node's client port, on behalf of one client.
+
+A link begins with a *greeting*, an ApiVersions request that confirms the node's identity and names the client. After
+that, requests are pipelined, and answered in order.
+"""
 
 from __future__ import annotations
 
@@ -45,19 +49,19 @@ logger = logging.getLogger("walrusmq.gateway")
 
 #: Smaller pieces of requests are joined, and sent in one system call. Larger ones aren't copied.
 JOINED_BYTES = 1 << 16
-#: How much one turn of the event loop sends.
+#: The most that one link sends in one turn of the event loop.
 MAX_SENT_PER_TURN_BYTES = 1 << 21
 #: The size limit for the first response. A non-Kafka server may announce any size.
 MAX_GREETING_BYTES = 1 << 16
-#: Later responses are limited by the memory that they wait for.
+#: Later responses may have any size that a frame allows. ``response_memory.py`` limits their total.
 MAX_RESPONSE_BYTES = (1 << 31) - 1
-#: Shorter responses never wait for memory.
+#: Responses up to this size are read without reserving memory.
 MAX_UNCOUNTED_BYTES = 1 << 15
 #: How much is read at a time, except for the rest of a long answer. One turn handles all answers in a read.
 RECEIVE_BYTES = 1 << 15
 #: Log lines per second about one node.
 LINES_PER_S = 1
-#: How much is read at a time while memory is short, since a link keeps it while it waits.
+#: How much is read at a time while memory is short, since a link has to buffer these bytes while it waits for memory.
 SHORT_RECEIVE_BYTES = 1 << 12
 #: How many request headers are kept encoded.
 MAX_KEPT_HEADERS = 256
@@ -79,7 +83,10 @@ Done = Callable[[memoryview | NoResponse], None]
 
 
 class PendingResponse(asyncio.Future[memoryview | NoResponse]):
-    """A `Done` for a response that may be long. It waits for its client's memory, and is skipped if it is cancelled."""
+    """A `Done` callback in the form of a future, for a response that may be long.
+
+    The link reserves memory from ``account`` before it reads the response, and skips it if the future is cancelled.
+    """
 
     def __init__(self, account: Account) -> None:
         super().__init__()
@@ -157,7 +164,7 @@ class Link(asyncio.BufferedProtocol):
     """Queues requests until the node has confirmed its identity. A closed link stays closed."""
 
     def __init__(self, upstream: Upstream, client: Client | None = None) -> None:
-        """The node will treat the link as ``client``. A probe has none."""
+        """The node will treat the link as ``client``. A link that only probes the node's health has no client."""
         self._client = client
         self._token = b""
         self.failure: str | None = None
@@ -235,7 +242,7 @@ class Link(asyncio.BufferedProtocol):
         peer = transport.get_extra_info("peername")
         if peer and is_loopback(peer[0]):
             system.send_unpaced(transport.get_extra_info("socket"))
-        # Containers swap addresses, so this one may belong to another cluster by now (KIP-1242).
+        # Containers swap addresses, so this address may belong to another cluster by now (KIP-1242).
         request = ApiVersionsRequest(
             client_software_name=GATEWAY_CLIENT_ID,
             client_software_version=walrusmq.__version__.partition("+")[0],
@@ -304,7 +311,7 @@ class Link(asyncio.BufferedProtocol):
             self._wait_for_memory(pending)
 
     def _pending(self) -> PendingResponse | None:
-        """Who gets the next response, unless that is the greeting."""
+        """Return the `PendingResponse` that the next frame belongs to, if any."""
         done = self.unanswered[0] if self._is_confirmed and self.unanswered else None
         return done if isinstance(done, PendingResponse) else None
 
@@ -339,5 +346,5 @@ class Link(asyncio.BufferedProtocol):
 
 
 def _allocate(size_bytes: int) -> mmap | bytearray:
-    """A large buffer is mapped, so that the system clears its pages one by one."""
+    """Allocate a buffer. A large one is memory-mapped, so that its pages are cleared on first use and not at once."""
     return system.private_memory(size_bytes) if size_bytes > LARGEST_POOLED_BYTES else bytearray(size_bytes)

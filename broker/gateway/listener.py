@@ -32,7 +32,8 @@ from walrusmq.runtime.tasks import SharedWork
 Forward = Callable[[Any, GatewayContext], Awaitable[Outcome]]
 """Answers a request by asking other nodes, in place of the request's usual handler."""
 
-#: The APIs that only certain nodes can answer. The node's own handlers answer all others, and forward batches.
+#: The APIs that only certain nodes can answer. The usual handlers serve all other APIs. That includes Produce, whose
+#: handler forwards batches itself.
 FORWARDED: dict[str, Forward] = {
     "Fetch": fetch,
     "ShareFetch": share_fetch.forward,
@@ -97,7 +98,7 @@ class Gateway(Listener):
     def __init__(
         self, node: Services, node_ports: list[Port], encryption: Encryption, limits: ConnectionLimits, metrics: Metrics
     ) -> None:
-        """``node_ports`` are those of the node's listeners. ``metrics`` are the gateway's, so nothing counts twice."""
+        """``node_ports`` are the node's ordinary ports. ``metrics`` are separate, so that no request counts twice."""
         self._node = replace(node, shared_work=SharedWork())  # a copy has its own fetch sessions and cached answers
         self._forwarder = Forwarder(node, node_ports, encryption, limits)
         self.upstreams, self.response_memory = self._forwarder.upstreams, self._forwarder.response_memory

@@ -1,7 +1,8 @@
-"""Keeps a delayed request of the first transaction protocol out of the next transaction (KAFKA-17754).
+"""Keeps a producer's delayed request from affecting its next transaction (KAFKA-17754).
 
-A coordinator goes by the order of its connections. Behind the gateway those are links, which are opened at a client's
-first request to that node. So the gateway applies the same rule to its clients' own connections.
+Before KIP-890, consecutive transactions have the same epoch. So a coordinator recognizes a delayed request only by its
+connection: the producer has since used a newer one. Behind the gateway, the coordinator sees the gateway's connections,
+which may have been opened in another order. So the gateway applies the same rule to its clients' connections.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ class NewestConnections:
         return opened_at < self._opened_at.get(producer, opened_at)
 
     def record(self, producer: Hashable, opened_at: float) -> None:
-        """A coordinator has accepted a request of the producer on this connection."""
+        """Record that a coordinator has accepted a request from the connection that was opened at ``opened_at``."""
         self._opened_at[producer] = max(opened_at, self._opened_at.pop(producer, opened_at))
         if len(self._opened_at) > MAX_KEPT:
             del self._opened_at[next(iter(self._opened_at))]

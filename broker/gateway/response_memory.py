@@ -1,7 +1,8 @@
-"""Memory for the nodes' responses, from their first byte until the client has read what was made of them.
+"""Limits the memory of forwarded responses, from their arrival until the client has read the merged response.
 
-A fetch asks for no more than its share, but each node sends at least one whole batch, and other responses have no
-limit. So a link waits here before it takes in a long response. Meanwhile the response stays with its node.
+A forwarded fetch limits its ``max_bytes``, but each node sends at least one whole batch, and other responses have no
+limit. So a *link* (a connection to a node) reserves memory here before it reads a long response. While the link waits,
+the response stays with the node that sends it.
 """
 
 from __future__ import annotations
@@ -14,25 +15,25 @@ from walrusmq.broker.server.listener import SHORT_MEMORY_TIMEOUT_S
 
 #: While links wait, this is how often we look for responses that clients have read.
 CHECK_S = 0.005
-#: No request may exceed the limit while unread responses take more than this share of it.
+#: The oldest request may exceed the memory limit, but only while unread responses use at most this fraction of it.
 UNREAD_FRACTION = 0.5
 
 
 class Account:
-    """What one client holds. The gateway forwards one of its requests at a time, apart from Produce."""
+    """The memory that one client holds. Apart from Produce, the gateway forwards one request per client at a time."""
 
     def __init__(self, memory: ResponseMemory, connection: Connection) -> None:
         self.memory = memory
         self.connection = connection
         self.held_bytes = 0
         self.is_collecting = False
-        """Whether its request still waits for nodes."""
+        """Whether the client's current request still waits for responses from nodes."""
         self.waiting: deque[tuple[int, asyncio.Future[None]]] = deque()
         self._unsent_bytes = 0
         self._unsent_at_s = float("-inf")
 
     def reserve(self, size_bytes: int) -> asyncio.Future[None] | None:
-        """Take memory. If that has to wait, returns a future: cancel it to give up."""
+        """Reserve memory. Returns None if it is granted at once, or else a future. Cancel the future to give up."""
         memory = self.memory
         memory.accounts[self] = None
         if not memory.is_short and memory.used_bytes + size_bytes <= memory.max_bytes:
@@ -49,7 +50,7 @@ class Account:
         self.held_bytes = size_bytes
 
     def release(self) -> None:
-        """Give everything back."""
+        """Release all of the client's memory, and cancel its waiting reservations."""
         self.hold(0)
         self.memory.accounts.pop(self, None)
         self._unsent_bytes, self._unsent_at_s = 0, float("-inf")
@@ -58,7 +59,7 @@ class Account:
 
     @property
     def is_done(self) -> bool:
-        """Whether its response has left this process."""
+        """Whether the client's response has been written to its socket, so that the memory can be released."""
         outgoing = self.connection.outgoing
         is_unsent = (outgoing.is_exclusive or outgoing.is_sending) and not self.connection.is_closing
         return not (self.is_collecting or is_unsent)
@@ -78,10 +79,10 @@ class ResponseMemory:
     def __init__(self, max_bytes: int) -> None:
         self.max_bytes = max_bytes
         self.used_bytes = 0
-        """It includes responses that were sent since the last `release_sent`."""
+        """The memory that all accounts hold. A response that has been sent counts until the next `release_sent`."""
         self.accounts: dict[Account, None] = {}
         self.is_short = False
-        """Whether links are waiting."""
+        """Whether links are waiting for memory."""
         self._timer: asyncio.TimerHandle | None = None
 
     def release_sent(self) -> int:
@@ -91,13 +92,13 @@ class ResponseMemory:
         return self.used_bytes
 
     def check_after(self, delay_s: float) -> None:
-        """Serve the waiting links soon."""
+        """Schedule an attempt to grant the waiting reservations, unless one is scheduled already."""
         if not self.is_short:
             self.is_short = True
             self._timer = asyncio.get_running_loop().call_later(delay_s, self._check)
 
     def stop(self) -> None:
-        """Serve no more links."""
+        """Stop granting reservations."""
         if self._timer is not None:
             self._timer.cancel()
 

@@ -1,7 +1,10 @@
-"""ShareFetch and ShareAcknowledge through the gateway. A client's session lives here, and has one on each link.
+"""Forwards ShareFetch and ShareAcknowledge to the partitions' leaders.
 
-No node's answer is ever dropped, since its records are locked. Nor is one kept for later, while its locks run out. When
-one node has records, the others are told to stop waiting, and all answers go into the same response.
+The gateway holds the client's share session, and opens a further session with each leader.
+
+A leader locks the records that it returns. So the gateway can neither drop a leader's response, nor keep it for a later
+request while the locks expire. When one node has records, the other nodes are told to stop waiting, and all answers go
+into the same response.
 """
 
 from __future__ import annotations
@@ -39,12 +42,13 @@ from walrusmq.protocol.errors import (
 from walrusmq.protocol.messages import share_acknowledge, share_fetch
 from walrusmq.runtime.time_slicer import Steps
 
-#: A fetch for fewer records than there are leaders can't wait on all at once. It waits this long on each in turn.
+#: A fetch for fewer records than there are leaders can't ask all leaders at once, or it might get too many records. It
+#: waits this long for each leader in turn.
 TURN_MS = 50
 
 
 async def forward(request: ShareRequest, context: GatewayContext) -> Any:
-    """Forward either request."""
+    """Forward a ShareFetch or ShareAcknowledge request."""
     is_fetch = isinstance(request, share_fetch.ShareFetchRequest)
     sessions, connection = context.share_sessions, context.connection
     try:
@@ -63,13 +67,13 @@ async def forward(request: ShareRequest, context: GatewayContext) -> Any:
 
 
 def _close_all(sessions: Sessions[Relayed], connection: object) -> None:
-    """The nodes release the records when the links close."""
+    """Close a connection's share sessions. The leaders release its records when the gateway disconnects from them."""
     for session in sessions.of_connection(connection):
         sessions.close(session)
 
 
 class _Relay:
-    """One request of a client."""
+    """Splits one request of a client among the leaders, and merges their responses."""
 
     def __init__(self, request: Any, session: MemberSession[Relayed], context: GatewayContext) -> None:
         self._request = request
@@ -85,7 +89,7 @@ class _Relay:
         self._has_news = False
         """Whether a node has sent records or an error."""
         self._has_failed = False
-        """Whether a partition couldn't be asked for."""
+        """Whether some partition doesn't exist, or the request to its leader has failed."""
 
     async def answer(self) -> Any:
         run = self._context.slicer.run
@@ -149,7 +153,7 @@ class _Relay:
             await asyncio.sleep(min(pause_s, 1.0))
 
     def _divide(self, leaders: list[int]) -> dict[int, int]:
-        """Each leader's share of ``max_records``."""
+        """Divide ``max_records`` among the leaders. The remainder goes to different leaders each time."""
         total, own = max(self._request.max_records, 0), self._session.own
         own.turn += 1
         count = len(leaders)
@@ -157,7 +161,7 @@ class _Relay:
         return {node_id: max(share, min(total, 1)) for node_id, share in shares.items()}
 
     async def _ask(self, max_records: dict[int, int], wait_ms: int) -> None:
-        """Send each of these nodes a request, and take all answers."""
+        """Send a request to each node in ``max_records``, and merge all responses."""
         if len(max_records) == 1:
             await self._ask_node(*next(iter(max_records.items())), wait_ms)
             return
@@ -166,7 +170,7 @@ class _Relay:
         try:
             while waiting and not self._has_news:
                 _, waiting = await asyncio.wait(waiting, return_when=asyncio.FIRST_COMPLETED)
-            for task in waiting if wait_ms > 0 else ():  # any request ends the wait of the one before it
+            for task in waiting if wait_ms > 0 else ():  # a node ends a forwarded fetch when another request follows
                 link = self._context.links.to(asking[task])
                 link.send([header(API_VERSIONS_KEY, 0, GATEWAY_CLIENT_ID)], lambda _: None)
             await asyncio.gather(*asking)

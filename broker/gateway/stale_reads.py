@@ -1,4 +1,4 @@
-"""Reads of clients that still use a former leader. They go to the leaders just as those of the gateway's clients do."""
+"""Forwards reads to the current leader, for clients that still ask a former leader. It reuses the gateway's code."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from walrusmq.protocol.messages.list_offsets import ListOffsetsRequest
 
 
 class StaleReads(Forwarder):
-    """The `Reads` of the node's own listener. Rights and quotas are checked here, as for any other request."""
+    """Implements `Reads` for the node's ordinary ports. This node checks ACLs and quotas, as for any other request."""
 
     serves_all_listeners = True
 
@@ -33,7 +33,7 @@ class StaleReads(Forwarder):
         wanted = {(each.topic, each.index): each async for each in context.slicer.each(plan.subscription.in_order())}
 
         def refusal(key: PartitionKey) -> ErrorCode | None:
-            """Asked before each try, since a failover may cut the log while the fetch waits."""
+            """Check the client's epoch before each attempt: a failover may truncate the log while the fetch waits."""
             return read_refusal_here(context, *key, wanted[key].current_leader_epoch)
 
         def last_fetched_epoch(key: PartitionKey) -> int:
@@ -60,7 +60,7 @@ class StaleReads(Forwarder):
         return results
 
     async def _run(self, forward: Callable[[ForwardingContext], Awaitable[Any]], context: Context) -> Any:
-        """A node that stops ends the request, as it ends any fetch that waits."""
+        """Run ``forward`` with the client's links. They count as a waiting fetch, so that a shutdown closes them."""
         connection = context.connection
         links, account = self.admit(connection)
         if connection.is_closing or context.node.is_ending_waits:

@@ -86,7 +86,7 @@ async def forward_add_partitions(request: adding.AddPartitionsToTxnRequest, cont
 
 
 async def forward_end_txn(request: EndTxnRequest, context: GatewayContext) -> Any:
-    """Forward EndTxn, unless its client has given up the connection: it may have begun its next transaction."""
+    """Forward EndTxn, unless the producer has abandoned this connection, and so may be in its next transaction."""
     may_be_late = context.api_version < FIRST_VERSION_WITH_NEW_EPOCH
     if may_be_late and context.newest_connections.is_old(request.producer_id, context.connection.opened_at):
         return CLOSE_CONNECTION
@@ -95,7 +95,7 @@ async def forward_end_txn(request: EndTxnRequest, context: GatewayContext) -> An
 
 
 async def forward_txn_offset_commit(request: txn_offset_commit.TxnOffsetCommitRequest, context: GatewayContext) -> Any:
-    """Forward TxnOffsetCommit to its group's coordinator. Like EndTxn, it mustn't outlive its client."""
+    """Forward TxnOffsetCommit to its group's coordinator. Like EndTxn, it is dropped if its connection is abandoned."""
     topic = txn_offset_commit.TxnOffsetCommitResponseTopic
     partition = txn_offset_commit.TxnOffsetCommitResponsePartition
     if context.api_version >= FIRST_VERSION_THAT_ADDS:

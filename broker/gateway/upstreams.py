@@ -1,4 +1,4 @@
-"""The nodes behind the gateway: where they are, whether they answer, and each client's links to them.
+"""The nodes behind the gateway: where they are, whether they answer, and each client's *links* (connections).
 
 Requests have no timeout here, because a JoinGroup may legitimately wait for minutes. Instead, a silent node with
 pending requests gets probed. If it stays silent, or the cluster declares it dead, its requests fail.
@@ -22,7 +22,8 @@ from walrusmq.runtime.address import HostPort, is_loopback
 from walrusmq.runtime.sockets import is_wildcard
 from walrusmq.segments.segment import OpenSegment
 
-#: How often nodes are checked. Silence is counted in checks, so that a stall of this process isn't blamed on others.
+#: How often nodes are checked. Silence is counted in checks, so that a stall of this process isn't blamed on other
+#: nodes.
 CHECK_S = 0.25
 CHECKS_PER_PROBE = 8
 MAX_SILENT_CHECKS = 24
@@ -42,7 +43,7 @@ class Upstreams:
         self._tls = encryption.dialer(port.name for port in sorted(own_ports, key=lambda each: self._rank(each.key)))
 
     def open_segment(self, topic: TopicKey, index: int) -> OpenSegment | None:
-        """The segment that says who leads a partition; None if there is no such partition."""
+        """Return the partition's open segment, which names its leader, or None if there is no such partition."""
         partition = self.partition(topic, index)
         return None if partition is None else partition.open
 
@@ -100,7 +101,7 @@ class Upstreams:
             upstream.probe.close("the probe has finished")
         upstream.probe = Link(upstream) if is_awaited else None
         if upstream.probe is not None:
-            self._open(upstream.probe, upstream.node_id)  # the answer to its greeting ends the silence
+            self._open(upstream.probe, upstream.node_id)  # any response to the probe resets silent_checks
 
     def _why_down(self, upstream: Upstream) -> str | None:
         if upstream.node_id == self._node.me.node_id:
@@ -130,7 +131,11 @@ class Upstreams:
         return min(addresses.items(), key=lambda each: (is_loopback(each[1][0]), self._rank(each[0])))
 
     def _rank(self, key: str) -> tuple[bool, bool, bool]:
-        """The best listener has the gateway's own protocol. The next best is at least encrypted if the gateway is."""
+        """A sort key that puts the preferred listener first.
+
+        Listeners with TLS come first if TLS is preferred. Next counts having the gateway's protocol, and then being
+        encrypted exactly if the gateway is.
+        """
         protocol = protocol_of_key(key)
         is_encrypted = protocol.endswith("SSL")
         lacks_tls = self._prefers_tls and not is_encrypted
@@ -143,7 +148,10 @@ def _on_this_machine(address: HostPort) -> HostPort:
 
 
 class Links:
-    """The links of one client connection. Clients share none: a node serves a connection's requests one by one."""
+    """The links of one client connection.
+
+    Links aren't shared, because one client's waiting request would block the others.
+    """
 
     def __init__(self, upstreams: Upstreams, connection: Connection) -> None:
         self._connection = connection
@@ -168,5 +176,5 @@ class Links:
             self._by_node.popitem()[1].close("the client has left")
 
     def end(self) -> None:
-        """See `WaitingFetch`: the node is stopping."""
+        """Close the links because the node is stopping. This implements `WaitingFetch`."""
         self.close()

@@ -1,4 +1,7 @@
-"""The committed offsets of a node's groups: passes changes to their shards, and removes old offsets."""
+"""Reads, commits and expires the offsets of the groups that this node coordinates.
+
+The offsets themselves are in *shards* (``shard.py``), one for each partition of ``__consumer_offsets``.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +54,7 @@ class CommittedOffsets:
         return self._shards.of(group_id).committed(group_id)
 
     def pending(self, group_id: str) -> Mapping[TopicPartition, object]:
-        """Its keys are the partitions for which an open transaction has committed an offset. Raises as `of`."""
+        """Return a mapping whose keys are the partitions with an offset in an open transaction. Raises like `of`."""
         return self._shards.of(group_id).pending.of(group_id)
 
     def commit(
@@ -87,7 +90,7 @@ class CommittedOffsets:
         self._shards.act(shard)
 
     async def wait_for_markers(self, group_id: str, keys: set[TopicPartition] | None, until_s: float) -> None:
-        """Wait until none of these offsets is pending, but not beyond a time of the loop. Raises as `of`."""
+        """Wait until no open transaction has any of these offsets, or until the loop's time ``until_s``."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout_at(until_s):
                 while (pending := self.pending(group_id)) and (keys is None or not pending.keys().isdisjoint(keys)):

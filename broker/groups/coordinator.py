@@ -1,4 +1,8 @@
-"""The group coordinator: it finds each request's group, and has the shell carry out the group's decisions."""
+"""The group coordinator, through which the handlers find a request's group and have its decisions carried out.
+
+Groups live in *shards*, one for each partition of ``__consumer_offsets``. A group does no I/O. It queues *effects*,
+such as writes and replies, so a handler must pass the group to `GroupCoordinator.act` after calling it.
+"""
 
 from __future__ import annotations
 
@@ -47,12 +51,12 @@ from walrusmq.segments.sync.commit import Acknowledged
 logger = logging.getLogger("walrusmq.groups")
 
 MS_PER_MINUTE = 60_000
-#: How often the silent members are stored, if they have changed.
+#: How often the deadlines of members with overdue heartbeats are stored (see ``silent_members.py``).
 SILENCE_CHECK_S = 1.0
 
 
 class GroupCoordinator:
-    """One per node: every group whose partition of ``__consumer_offsets`` the node leads. Used on the event loop."""
+    """Coordinates the groups whose partition of ``__consumer_offsets`` this node leads. Used on the event loop."""
 
     def __init__(self, parts: NodeParts, led: LedPartitions, deadlines: Deadlines, tell_leaders: TellLeaders) -> None:
         self._image = parts.image
@@ -129,7 +133,7 @@ class GroupCoordinator:
         await self.shards.wait_for_load(group_id)
 
     def group_of_members(self, group_id: str) -> Group | None:
-        """Look up a group by an id that is valid for members. Raises InvalidGroupId, and the errors of `group`."""
+        """Like `group`, but raises InvalidGroupId for the empty id, which no group with members can have."""
         if not group_id:
             raise InvalidGroupId("a group's id can't be empty")
         return self.group(group_id)
@@ -142,7 +146,7 @@ class GroupCoordinator:
         return group
 
     def group_to_join(self, request: JoinGroupRequest, client_host: str) -> Group | None:
-        """Look up a group for a classic member, creating it for a new one. None if an existing member's group is gone.
+        """Look up the group for a JoinGroup, creating it for a new member. None if a rejoining member's group is gone.
 
         Raises InvalidGroupId, InvalidSessionTimeout, GroupMaxSizeReached, InconsistentGroupProtocol, and the errors of
         `group_of_members`.
@@ -239,7 +243,7 @@ class GroupCoordinator:
             self.act(group)
 
     def append_marker(self, partition: Partition, marker: Marker, done: Acknowledged) -> None:
-        """End a transaction in a partition of ``__consumer_offsets``. Its offsets count before ``done`` is called."""
+        """End a transaction in a partition of ``__consumer_offsets``. Its offsets apply before ``done`` is called."""
         self.committed.end_transaction(partition.index, marker, done)
 
     async def delete(self, group_id: str) -> None:
@@ -263,7 +267,7 @@ class GroupCoordinator:
         await self.committed.expire(retention_ms, self._clock.now_ms)
 
     async def store_silent_members(self) -> None:
-        """See ``silent_members``."""
+        """Store the deadlines of members with overdue heartbeats, for the next coordinator."""
         for shard in self.shards.loaded if self._image.feature_level >= SNAPSHOTS_LEVEL else ():
             await self._slicer.run(shard.silent.check(self.now_ms()))
             self.shards.act(shard)

@@ -1,4 +1,4 @@
-"""What a shard needs of a group, whichever protocol its members speak."""
+"""The interface through which ``shard.py`` uses classic, consumer and share groups."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from walrusmq.broker.groups.members import MemberSession
 
 
 class Group(Protocol):
-    """A group of any type. It has no I/O, and holds back each reply until what that reveals is stored."""
+    """A group of any type. It has no I/O, and holds back each reply until the state that it reports is stored."""
 
     @property
     def group_id(self) -> str: ...
@@ -24,7 +24,7 @@ class Group(Protocol):
 
     @property
     def state(self) -> Enum:
-        """Its value is Kafka's name for the state."""
+        """The group's state, as an enum whose value is Kafka's name for it."""
 
     @property
     def protocol_type(self) -> str | None:
@@ -40,11 +40,11 @@ class Group(Protocol):
 
     @property
     def has_members(self) -> bool:
-        """Whether Kafka would refuse to delete it."""
+        """Whether the group has members, and so can't be deleted."""
 
     @property
     def is_empty(self) -> bool:
-        """Whether nobody is in the group or about to be."""
+        """Whether the group has no members, and none is about to join."""
 
     @property
     def empty_since_ms(self) -> int | None:
@@ -67,7 +67,7 @@ class Group(Protocol):
         """The running sessions. The group may change during the iteration."""
 
     def shorten_session(self, member_id: str, deadline_ms: int) -> None:
-        """End a member's session by this time, unless it reports."""
+        """Make a member's session expire by ``deadline_ms``, unless it sends a heartbeat first."""
 
     def retire(self) -> None:
         """End the group: fail the waiting requests, and give back its memory."""

@@ -1,4 +1,4 @@
-"""Group members, their protocols, and the node's limits on them."""
+"""The members of classic groups, and the limits on memory and names that apply to all types of group."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ MEMBER_BYTES = 700
 PENDING_BYTES = 300
 PROTOCOL_BYTES = 250
 
-#: ClassicMember ids that were handed out and not used yet (KIP-394); each is forgotten after its session timeout.
+#: The limit on a group's member ids that were handed out and not used yet (KIP-394). Each expires like a session.
 MAX_PENDING_MEMBERS = 10_000
 #: How long a new member may wait for its first rebalance to end: it can't heartbeat meanwhile. Kafka's value.
 NEW_MEMBER_TIMEOUT_MS = 5 * 60 * 1000
@@ -58,7 +58,7 @@ class GroupState(Enum):
 
 
 class MemberSession(NamedTuple):
-    """How long a member of any type of group may stay silent."""
+    """A member's session, in any type of group. It ends at ``deadline_ms``, unless a heartbeat arrives."""
 
     member_id: str
     deadline_ms: int
@@ -68,7 +68,10 @@ class MemberSession(NamedTuple):
 
     @classmethod
     def of_classic(cls, member_id: str, deadline_ms: int, timeout_ms: int) -> MemberSession:
-        """A classic member doesn't say how often it reports. Clients advise at least three times per session."""
+        """The session of a classic member, whose heartbeat interval is unknown.
+
+        It is usually under a third of the timeout.
+        """
         return cls(member_id, deadline_ms, timeout_ms, timeout_ms * 2 // 5)
 
 
@@ -104,7 +107,7 @@ def topics_of(metadata: bytes) -> list[str] | None:
     if version < 0:
         return None
     try:
-        # later versions only add fields at the end, and Kafka doesn't look at those either
+        # later versions only add fields at the end, which Kafka ignores here too
         subscription, _ = codec(ConsumerProtocolSubscription, 0).decode(memoryview(metadata), 2)
     except MalformedMessage:
         return None
@@ -125,7 +128,10 @@ class GroupsMemory(FairBudget):
         self._has_warned = False
 
     def check(self, owner: str, more_bytes: int) -> None:
-        """Raise GroupMaxSizeReached if this would exceed the owner's share. The first refusal is logged."""
+        """Raise GroupMaxSizeReached if this would exceed the owner's part of the budget.
+
+        The first refusal is logged.
+        """
         if self.has_room(owner, more_bytes):
             return
         held_mb, used_mb, all_mb = self.held_by(owner) >> 20, self.used >> 20, self.capacity >> 20
@@ -188,7 +194,7 @@ class GroupLimits:
     """Shared by all groups of a node."""
 
     def check_session_timeout(self, timeout_ms: int) -> None:
-        """Raise InvalidSessionTimeout for one out of bounds."""
+        """Raise InvalidSessionTimeout if the timeout is out of bounds."""
         if not self.min_session_ms <= timeout_ms <= self.max_session_ms:
             raise InvalidSessionTimeout(
                 f"a session timeout of {timeout_ms} ms isn't within {self.min_session_ms} to {self.max_session_ms} ms"
@@ -220,7 +226,7 @@ class PendingMembers:
     def add(self, member_id: str, deadline_ms: int, client_host: str) -> None:
         """Hand an id out. Raises GroupMaxSizeReached if the group or the client has too many."""
         if len(self._pending) >= MAX_PENDING_MEMBERS // 2:
-            # fair share: a client may hold as many as remain free
+            # for fairness, one address may hold only as many ids as remain free
             own = sum(host == client_host for _, host in self._pending.values())
             if own >= MAX_PENDING_MEMBERS - len(self._pending):
                 raise GroupMaxSizeReached(f"{own} members from {client_host} are about to join the group")
@@ -242,7 +248,7 @@ class PendingMembers:
             self.remove(member_id)
 
     def clear(self) -> None:
-        """Forget all."""
+        """Forget all pending ids."""
         for member_id in list(self._pending):
             self.remove(member_id)
 
@@ -325,7 +331,7 @@ class Roster(Mapping[str, ClassicMember]):
         return sum(_record_bytes(member, assignments) for member in self._members.values())
 
     def largest(self, assignments: Mapping[str, bytes], excess_bytes: int) -> list[str]:
-        """The largest members, just enough to cover the excess."""
+        """Choose the largest members, just enough of them that removing them saves ``excess_bytes``."""
         chosen = []
         sizes = {member.member_id: _record_bytes(member, assignments) for member in self._members.values()}
         for member_id in sorted(sizes, key=sizes.__getitem__, reverse=True):

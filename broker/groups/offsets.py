@@ -25,7 +25,7 @@ NO_EXPIRY_MS = -1
 #: The memory per offset, excluding metadata: 180 to 430 bytes, depending on the partitions per topic.
 OFFSET_BYTES = 300
 
-#: The value versions that Kafka writes. The one with an expiry time has no fields for epoch and topic id.
+#: The value versions that Kafka writes. The version with an expiry time has no fields for epoch and topic id.
 OFFSET_VERSION = 4
 EXPIRING_OFFSET_VERSION = 1
 GROUP_VERSION = 3

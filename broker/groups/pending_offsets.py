@@ -1,4 +1,4 @@
-"""The offsets that open transactions have committed. They count once the transaction's marker says so."""
+"""The offsets that open transactions have committed. They take effect when the transaction's commit marker arrives."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ PENDING_OFFSET_BYTES = 500
 class _Pending:
     committed: CommittedOffset
     is_overtaken: bool = False
-    """Whether a record that is later in the log counts already. Of two commits, the later record wins."""
+    """Whether a later record in the log has already set this offset.
+
+    The later record wins, even if this one commits.
+    """
 
 
 def bytes_of_pending(committed: CommittedOffset) -> int:
@@ -32,7 +35,7 @@ class PendingOffsets:
     def __init__(self, memory: FairBudget) -> None:
         self._memory = memory
         self._by_group: dict[str, dict[TopicPartition, dict[int, _Pending]]] = {}
-        """The innermost keys are producer ids, in the order of their records."""
+        """By group, partition and producer id. The producer ids are in the order of their records."""
         self._by_producer: dict[int, set[tuple[str, TopicPartition]]] = {}
 
     def __contains__(self, group_id: str) -> bool:
@@ -44,7 +47,7 @@ class PendingOffsets:
         return list(self._by_producer)
 
     def of(self, group_id: str) -> Mapping[TopicPartition, object]:
-        """Its keys are the partitions for which a group has a pending offset."""
+        """Return a mapping whose keys are the partitions for which a group has a pending offset."""
         return self._by_group.get(group_id, {})
 
     def add(self, producer_id: int, group_id: str, key: TopicPartition, committed: CommittedOffset) -> None:
@@ -56,7 +59,7 @@ class PendingOffsets:
         self._memory.reserve(committed.owner, bytes_of_pending(committed))
 
     def overtake(self, group_id: str, key: TopicPartition) -> None:
-        """Apply a stored commit that is in no transaction."""
+        """Mark a partition's pending offsets as superseded by a commit outside any transaction."""
         if group_id in self._by_group:
             for pending in self._by_group[group_id].get(key, {}).values():
                 pending.is_overtaken = True
@@ -67,7 +70,7 @@ class PendingOffsets:
             self._pop(producer_id, group_id, key)
 
     def end(self, producer_id: int, *, is_commit: bool) -> Iterator[tuple[str, TopicPartition, CommittedOffset | None]]:
-        """Take out a transaction's offsets one by one. Each comes with its value if that counts from now on."""
+        """Remove a transaction's offsets, and yield each. Its value is None if it was aborted or superseded."""
         for group_id, key in list(self._by_producer.get(producer_id, ())):
             rivals = self._by_group.get(group_id, {}).get(key, {})
             if producer_id not in rivals:

@@ -1,6 +1,7 @@
-"""The groups and offsets of one partition of ``__consumer_offsets``, without I/O.
+"""A *shard*: the groups and offsets of one partition of ``__consumer_offsets``.
 
-A change to offsets is written first, and applied once it is acknowledged. Its reply is None, or the KafkaError.
+A shard has no I/O. It queues *effects*, such as writes and replies, which ``coordination/shards.py`` carries out. A
+change to offsets is written first, and applied in memory once it is acknowledged. Its reply is None or a KafkaError.
 """
 
 from __future__ import annotations
@@ -60,7 +61,7 @@ MAX_CONNECTIONS_KEPT = 1000
 
 
 class Removal(NamedTuple):
-    """Something to remove, unless it has changed since it was chosen."""
+    """An offset or a group to remove, unless it has changed since it was chosen."""
 
     group_id: str
     key: TopicPartition | None
@@ -70,7 +71,7 @@ class Removal(NamedTuple):
 
 
 class GroupShard:
-    """After each call to one of its groups, pass that group to `collect`."""
+    """The groups and offsets of one partition. After each call to one of its groups, pass that group to `collect`."""
 
     def __init__(
         self, index: int, rules: ConsumerRules, limits: GroupLimits, rebalanced: Callable[[], None], now_ms: int
@@ -91,16 +92,19 @@ class GroupShard:
         self._stored: dict[str, GroupMetadataValue | StoredGroup | None] = {}
         """While loading: each group that the log names, and its last state."""
         self._commits_in_flight: Counter[str] = Counter()
-        """Each group's unacknowledged commits. A removal would be appended after them."""
+        """Each group's unacknowledged commits.
+
+        Nothing of such a group expires, or the tombstone could erase a commit.
+        """
         self._reserved: Counter[str] = Counter()
-        """The memory that those will need, by owner."""
+        """The memory reserved for the unacknowledged commits, by client address."""
         self._ending: set[int] = set()
         """The producers whose marker is being applied."""
         self._made_ms = now_ms
         self._taken_over_ms = 0
         """When this node began to load the shard; 0 if there was nothing to load."""
         self._newest_connections_ms: dict[int, float] = {}
-        """By producer id, the least recently used first."""
+        """When each producer opened its newest connection, by producer id. The least recently used comes first."""
 
     def replay(self, record: StateRecord, offset: int, producer_id: int) -> None:
         """Apply a stored record."""
@@ -126,7 +130,7 @@ class GroupShard:
                 stored.replay(record)
 
     def loaded(self, now_ms: int) -> Steps[None]:
-        """Restore the groups. Their members' sessions begin anew, unless they were silent."""
+        """Restore the groups. Sessions start afresh, except those whose deadlines ``silent_members.py`` has stored."""
         self._taken_over_ms = self._made_ms
         for group_id, value in self._stored.items():
             if isinstance(value, GroupMetadataValue):
@@ -182,13 +186,13 @@ class GroupShard:
     def make_classic(self, group: ConsumerGroup, owner: str, now_ms: int) -> ClassicGroup:
         """Put a classic group in the place of an empty consumer group.
 
-        The removal needn't be stored: until the classic group is, loading finds an empty group either way.
+        Nothing waits for the old group's tombstone. With or without it, a reload finds an empty group.
         """
         self.effects.append(Write(group.tombstones(), lambda *_: None))
         return self.make(group.group_id, owner, now_ms)
 
     def consumer_group_to_join(self, group_id: str, owner: str) -> ConsumerGroup:
-        """The consumer group with this id. A new one must get the heartbeat of a joining member next.
+        """Return the consumer group with this id, creating it if needed. The caller must submit the join next.
 
         Raises InvalidGroupId, GroupMaxSizeReached, and errors for a classic group that can't be converted now.
         """
@@ -206,7 +210,10 @@ class GroupShard:
         return self._make_consumer_group(group_id, owner, present)
 
     def share_group_to_join(self, group_id: str, owner: str) -> ShareGroup:
-        """The share group with this id. A new one must get a request next. Raises as `consumer_group_to_join`."""
+        """Return the share group with this id, creating it if needed. The caller must submit a request to it next.
+
+        Raises the same errors as `consumer_group_to_join`.
+        """
         present = self.groups.get(group_id)
         if isinstance(present, ShareGroup):
             return present
@@ -222,7 +229,7 @@ class GroupShard:
         return group
 
     def _make_consumer_group(self, group_id: str, owner: str, predecessor: ClassicGroup | None = None) -> ConsumerGroup:
-        """The predecessor isn't retired: it comes back unless the new group is stored."""
+        """Add a consumer group. Its classic predecessor stays intact, to be restored if the new group isn't stored."""
         group = ConsumerGroup(group_id, self.limits, self.rules, owner, self._give_way, self.rebalanced, predecessor)
         self.groups[group_id] = group
         return group
@@ -237,14 +244,14 @@ class GroupShard:
             self._forget(group)
 
     def put(self, group: Group) -> None:
-        """Add a group. One that has the same id is retired."""
+        """Add a group, ending any existing group with the same id."""
         if group.group_id in self.groups:
             self._forget(self.groups[group.group_id])
         self.groups[group.group_id] = group
         self.collect(group)
 
     def collect(self, group: Group) -> None:
-        """Make a group's effects the shard's, and set its alarm."""
+        """Move a group's pending effects to the shard's queue, and set the alarm for its next deadline."""
         for effect in group.pop_effects():
             match effect:
                 case Reply():
@@ -411,7 +418,7 @@ class GroupShard:
                 yield from [Removal(group_id, (topic, index), partitions[index]) for index in over]
 
     def pop_stale_offsets(self, group_id: str) -> Iterator[Removal]:
-        """Forget a group's offsets in deleted topics. Their records are still to be removed."""
+        """Drop a group's offsets for deleted topics from memory, and yield the removals that must still be written."""
         for topic, partitions in list(self.offsets.of(group_id).items()):
             stale = [index for index, committed in partitions.items() if self._is_stale(topic, committed)]
             for index in stale:
@@ -460,7 +467,10 @@ class GroupShard:
         self.collect(group)
 
     def _store(self, group: ClassicGroup, store: Store) -> None:
-        """Write a classic group's state. It is told one outcome: a timeout counts as a failure."""
+        """Write a classic group's state.
+
+        The group is told only the first outcome, and a timeout counts as a failure.
+        """
         if group.state is not GroupState.STABLE:  # a returning static member needs no rebalance
             self.rebalanced()
         is_told = False

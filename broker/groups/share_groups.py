@@ -1,4 +1,7 @@
-"""The share groups of a node: passes requests to them, and removes the states of deleted topics."""
+"""Passes requests to the share groups that this node coordinates, and cleans up after deleted topics.
+
+A *state* is a group's stored progress in one partition.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ T = TypeVar("T")
 
 Changed = Callable[[ShareState | KafkaError], None]
 TellLeaders = Callable[[str, Mapping[PartitionId, ShareState]], Awaitable[None]]
-"""Tells the partitions' leaders that these states of a group are void."""
+"""Tells the partitions' leaders that these states of a group were reset or deleted."""
 
 _DROPPED = NotCoordinator("this node no longer coordinates the group")
 
@@ -66,7 +69,7 @@ class ShareGroups:
         return outcome
 
     def change(self, group_id: str, changes: Iterable[tuple[PartitionId, Claim | Update, Changed]]) -> None:
-        """Store leaders' changes, in one batch if they fit. Each gets its outcome, maybe before this returns."""
+        """Store changes from partition leaders, in one batch if they fit. A callback may run before this returns."""
         try:
             shard, group = self._shards.of(group_id), self.group(group_id)
         except KafkaError as error:

@@ -1,6 +1,8 @@
 """Connects partitions' leaders with the coordinators of share groups, on this node or another.
 
-A leader claims and writes share states. A coordinator tells it when they are void, and asks where its partitions end.
+A *share state* is a group's progress in one partition. The coordinator stores it. The partition's leader first *claims*
+it, which fences earlier leaders, and then writes updates. The coordinator tells the leader when a state is *void*,
+because an administrator has reset or deleted it. It also asks leaders for their end offsets, to compute the lag.
 """
 
 from __future__ import annotations
@@ -49,17 +51,17 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.groups")
 
-#: The changes in one request, and in one call to a local group. Even the largest states then fit into a frame.
+#: The limit on changes in one request, and in one call to a local group. Even the largest states then fit into a frame.
 MAX_CHANGES = 128
-#: Requests in flight to one node.
+#: The limit on requests in flight to one node.
 MAX_REQUESTS = 8
-#: The limit for a change on another node, including its wait for a request.
+#: The timeout for a change at another node, including the time that it is queued here.
 CHANGE_TIMEOUT_MS = 6000
 #: The pauses between tries of a claim while the coordinator moves or loads.
 RETRY_PAUSES_S = doubling_pauses_s(0.002, 0.4, count=9)
-#: How long a coordinator waits for a leader. It can do without the answer.
+#: How long a coordinator waits for a leader. A missing answer is tolerated.
 LEADER_TIMEOUT_MS = 1000
-#: The partitions in one question to a leader.
+#: The limit on partitions in one request for end offsets.
 MAX_PARTITIONS = 200
 
 TRY_AGAIN = (NotCoordinator, CoordinatorNotAvailable, CoordinatorLoadInProgress)
@@ -116,7 +118,7 @@ class ShareStore:
             if isinstance(outcome, ShareState):
                 return outcome
             if not isinstance(outcome, TRY_AGAIN) or (pause_s := next(pauses_s, None)) is None:
-                raise type(outcome)(str(outcome))  # others may have got the same object
+                raise type(outcome)(str(outcome))  # raise a copy: other waiters may have the same exception
             await asyncio.sleep(pause_s)
 
     def write(
@@ -135,7 +137,7 @@ class ShareStore:
         self._gather(key, update, lambda outcome: done(outcome if isinstance(outcome, KafkaError) else None))
 
     async def tell_leaders(self, group_id: str, states: Mapping[PartitionId, ShareState]) -> None:
-        """Tell the leaders that these states are void. One that misses it is fenced at its next write."""
+        """Tell the leaders that these states are void. A leader that misses this is fenced at its next write."""
 
         async def tell(node_id: int, partitions: list[PartitionId]) -> None:
             request = VoidShareStatesRequest(
@@ -149,7 +151,7 @@ class ShareStore:
         await asyncio.gather(*(tell(*each) for each in self._by_leader(states).items()))
 
     async def ends(self, partitions: Iterable[PartitionId], group_id: str = "") -> dict[PartitionId, Ends]:
-        """Ask the leaders where partitions begin and end. Those without an answer are left out."""
+        """Ask the leaders where partitions begin and end. Partitions whose leader doesn't answer are left out."""
         found: dict[PartitionId, Ends] = {}
         silent: set[int] = set()
 
@@ -169,7 +171,7 @@ class ShareStore:
         return found
 
     async def change(self, request: ChangeShareStatesRequest) -> ChangeShareStatesResponse:
-        """Answer a leader on another node."""
+        """As the coordinator, store the claims and updates of a leader on another node."""
         if any(each.is_claim for each in request.changes):
             await self._cluster.has_applied(request.applied_index)
         by_group: dict[str, list[tuple[PartitionId, Claim | Update, Changed]]] = defaultdict(list)
@@ -184,7 +186,7 @@ class ShareStore:
         return ChangeShareStatesResponse(answers=answers)
 
     async def void(self, request: VoidShareStatesRequest) -> VoidShareStatesResponse:
-        """Answer a coordinator."""
+        """As a leader, tell a coordinator where the partitions begin and end."""
         for topic_id, index, epoch in zip(request.topic_ids, request.indexes, request.state_epochs, strict=False):
             self.on_void(ShareKey(request.group_id, topic_id, index), epoch)
         return VoidShareStatesResponse()
@@ -206,7 +208,7 @@ class ShareStore:
         self._gathered[key.group_id].append(((key.topic_id, key.partition), change, changed))
 
     def _pass_on(self) -> bool:
-        """Pass on some changes of one group. Returns whether more are waiting."""
+        """Send one batch of a group's changes to its coordinator. Returns whether more are waiting."""
         if not self._gathered:
             return False
         group_id = next(iter(self._gathered))
@@ -259,7 +261,7 @@ class ShareStore:
         return by_leader
 
     async def _ask_leader(self, node_id: int, request: Any, here: AnswerHere) -> Any:
-        """The response, or None if there is none."""
+        """Return the leader's response, or None if the request fails."""
         try:
             return await self._cluster.call(node_id, request, LEADER_TIMEOUT_MS, here)
         except (TransportError, KafkaError) as error:

@@ -1,7 +1,8 @@
-"""Carries the sessions of silent members over to the next coordinator. It has no I/O and no clock.
+"""Carries the session deadlines of *silent* members, whose heartbeats are overdue, over to the next coordinator.
 
-Heartbeats aren't stored, so a load begins each session anew. A member that is gone would then keep its partitions for
-as long as the coordinator moves now and then. So a shard stores one record with the deadlines of its silent members.
+Heartbeats aren't stored, so a new coordinator restarts all sessions. If the coordinator moves often enough, a dead
+member would never expire, and would keep its partitions. So each *shard* (partition of ``__consumer_offsets``) stores
+one record with the deadlines of its silent members. There is no I/O and no clock here.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ MEMBER_BYTES = 16
 
 
 class SilentMembers:
-    """Tracks one shard's silent members: those that are overdue, or haven't reported since the load."""
+    """Tracks one shard's silent members: those that are overdue, or have sent no heartbeat since the load."""
 
     def __init__(self, groups: Mapping[str, Group], effects: deque[Effect], max_record_bytes: int) -> None:
         self.with_members: set[str] = set()
@@ -44,12 +45,13 @@ class SilentMembers:
         self._stored = {(each.group_id, each.member_id): each.deadline_ms for each in members}
 
     def loaded(self, now_ms: int) -> Steps[None]:
-        """Bring back the deadlines of the restored members. Each still gets the time that it needs to report."""
+        """Restore the stored deadlines, but leave each member enough time for one heartbeat."""
         self._loaded_ms = now_ms
         for group in filter(None, map(self._groups.get, {group_id for group_id, _ in self._stored})):
             for member_id, _, timeout_ms, pause_ms in group.sessions():
                 deadline_ms = self._stored.get((group.group_id, member_id))
-                # A deadline that passed long ago says nothing: there was no coordinator, or one without this record.
+                # Ignore a deadline that passed long ago: there was no coordinator, or one that didn't update the
+                # record.
                 if deadline_ms is not None and now_ms < deadline_ms + timeout_ms:
                     group.shorten_session(member_id, max(deadline_ms, now_ms + pause_ms))
                 yield

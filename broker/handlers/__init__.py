@@ -1,11 +1,11 @@
 """A file for each request type, under Kafka's name for it. Each reads from top to bottom: checks, then the response.
 
-``context`` has what a handler may use. The folders have what supports the handlers:
+``context`` holds the services that a handler may use. The subpackages support the handlers:
 
-- ``guards``: rights, quotas and the size of responses.
+- ``guards``: ACLs, quotas and the size of responses.
 - ``cluster_view``: what clients are told about nodes and leaders.
 - ``records``: the parts of Produce and Fetch.
-- ``steps``: what a few related request types share.
+- ``steps``: code that a few related request types have in common.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""AddOffsetsToTxn: add the partition that stores a group to a producer's transaction (KIP-98)."""
+"""AddOffsetsToTxn: add a group's partition of ``__consumer_offsets`` to a producer's transaction (KIP-98)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""AddPartitionsToTxn: add partitions to a producer's transaction, or look them up in it (KIP-98, KIP-890)."""
+"""AddPartitionsToTxn: add partitions to a producer's transaction, or verify that it has them (KIP-98, KIP-890)."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ async def _add(requested: AddPartitionsToTxnTransaction, context: Context) -> li
 def _check(
     requested: AddPartitionsToTxnTransaction, added: dict[str, set[int]], context: Context
 ) -> Steps[Code | None]:
-    """Gather the partitions in ``added``. Returns the codes if any of them is forbidden or unknown."""
+    """Collect the partitions in ``added``. Returns their error codes if any is unauthorized or unknown, else None."""
     needs_rights = context.api_version < FIRST_VERSION_WITH_SEVERAL
     if needs_rights and context.access.refusal(WRITE, TRANSACTIONAL_ID, requested.transactional_id):
         return lambda *_: ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED

@@ -21,7 +21,7 @@ from walrusmq.protocol.messages.alter_configs import (
     AlterConfigsResponse,
 )
 
-#: How long the metadata log may take: these requests have no timeout of their own.
+#: How long to wait for the metadata log to commit a change. These requests have no timeout of their own.
 PROPOSAL_TIMEOUT_MS = 30_000
 
 
@@ -63,7 +63,7 @@ async def alter_resources(
 
 
 async def _alter(alterations: Sequence[Alteration], validate_only: bool, context: Context) -> list[KafkaError | None]:
-    """The error for each resource. None if it succeeded, or with ``validate_only`` would succeed."""
+    """Apply the changes, and return each resource's error, or None for success. ``validate_only`` only checks them."""
     node = context.node
     try:
         check_change_total(alterations)
@@ -108,7 +108,7 @@ def _fault(planner: ConfigPlanner, alteration: Alteration) -> KafkaError | None:
 
 
 async def _apply(node: Services, planner: ConfigPlanner, alteration: Alteration) -> None:
-    """Wait for earlier changes, then apply these on top of them. Raises a KafkaError."""
+    """Wait for earlier changes to the same resource, then apply this alteration. Raises a KafkaError."""
     async with node.proposer.config_lock(alteration.resource_type, alteration.resource_name):
         command = planner.plan(alteration)
         if command.configs:

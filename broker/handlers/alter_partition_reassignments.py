@@ -1,7 +1,7 @@
-"""AlterPartitionReassignments: move partitions to other nodes, change their number of copies, or cancel (KIP-455).
+"""AlterPartitionReassignments: move partitions to other nodes, change their replica count, or cancel (KIP-455).
 
-The response says that a reassignment is recorded. The leader then rolls the open segment over, and moves the sealed
-ones. A partition with one copy has its new leader before the response.
+The response only confirms that the reassignment is recorded. The leader then starts a new segment on the new nodes, and
+moves the older, sealed segments in the background. If a single node is assigned, it leads before the response is sent.
 """
 
 from __future__ import annotations
@@ -26,8 +26,10 @@ from walrusmq.protocol.messages.alter_partition_reassignments import (
 )
 
 ROLLOVER_COMMAND = "walrusmq", 0
-"""The client id and version of ``walrusmq rollover --to``, in all releases. Its one node is the next leader, and the
-partition keeps its copies."""
+"""The client id and API version that identify ``walrusmq rollover --to``, in all releases.
+
+The single node in its request means the next leader, and doesn't reduce the partition to one replica.
+"""
 
 
 class NothingMoves(KafkaError):
@@ -64,7 +66,10 @@ async def alter_partition_reassignments(
 def _plan(
     request: AlterPartitionReassignmentsRequest, name: str, requested: ReassignablePartition, context: Context
 ) -> Change:
-    """Raises UnknownTopicOrPartition, InvalidReplicaAssignment, InvalidReplicationFactor."""
+    """Validate one partition's entry, and return the function that carries it out.
+
+    Raises UnknownTopicOrPartition, InvalidReplicaAssignment or InvalidReplicationFactor.
+    """
     node, image, index = context.node, context.node.image, requested.partition_index
     topic = topic_with(image, name, index)
     if request.to_next_node:
@@ -103,7 +108,7 @@ async def _move_leader(node: Services, topic_id: bytes, index: int, leader: int)
 
 
 async def _reassign(node: Services, command: AssignPartition) -> None:
-    """A single node leads the partition by the time of the response, however many copies it had."""
+    """Record the new assignment. If it has a single node, move the leadership there first."""
     if len(command.assigned) == 1:
         await _move_leader(node, command.topic_id, command.partition, command.assigned[0])
     await node.proposer.propose_batched(command)
@@ -115,7 +120,7 @@ async def _set_copies(node: Services, topic_id: bytes, index: int, copies: int) 
 
 
 async def _cancel(node: Services, topic_id: bytes, index: int) -> None:
-    """The open segment returns to the former nodes. Sealed segments that have moved needn't."""
+    """Restore the former assignment. Sealed segments that have already moved may stay where they are."""
     partition = node.image.partition(topic_id, index)
     if not partition.is_reassigning:
         raise NothingMoves("No partition reassignment is in progress.")

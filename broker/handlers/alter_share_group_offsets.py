@@ -26,7 +26,7 @@ Accepted = tuple[PartitionId, int, AlterShareGroupOffsetsResponsePartition]
 async def alter_share_group_offsets(
     request: AlterShareGroupOffsetsRequest, context: Context
 ) -> AlterShareGroupOffsetsResponse:
-    """Many partitions go into several batches. If a later one fails, its partitions and the rest have the error."""
+    """Store the offsets in batches. If a batch fails, its partitions and those of all later batches get the error."""
     response, accepted = await _check(request, context)
     coordinator, owner = context.node.groups(), f"/{context.connection.client_host}"
     stored = 0

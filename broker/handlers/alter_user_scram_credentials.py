@@ -25,7 +25,7 @@ from walrusmq.protocol.scram import Credential
 
 #: The request has no timeout of its own.
 PROPOSAL_TIMEOUT_MS = 20_000
-#: Each change is an entry of the metadata log.
+#: The limit on changes per request, since each one becomes an entry of the metadata log.
 MAX_CHANGES = 10_000
 
 Change = ScramCredentialDeletion | ScramCredentialUpsertion
@@ -43,7 +43,7 @@ def _refused(
 async def alter_user_scram_credentials(
     request: AlterUserScramCredentialsRequest, context: Context
 ) -> AlterUserScramCredentialsResponse:
-    """As in Kafka, a request may change one credential of each user. The response comes once all nodes know."""
+    """Apply the changes, and respond once all live nodes have them. As in Kafka, each user may appear only once."""
     outcomes = await _planned([*request.deletions, *request.upsertions], context)
     commands = {name: each for name, each in outcomes.items() if not isinstance(each, KafkaError)}
     proposer, login = context.node.proposer, context.connection.login
@@ -85,7 +85,7 @@ def _command(change: Change, context: Context) -> SetCredentials | DeleteCredent
         return DeleteCredential(name=change.name, mechanism=mechanism)
     salt, salted_password = bytes(change.salt), bytes(change.salted_password)
     check_hashing(mechanism, change.iterations, salt)
-    if not salted_password:  # as in Kafka, any other length is taken
+    if not salted_password:  # as in Kafka, any other length is accepted
         raise UnacceptableCredential("the salted password is empty")
     return setting(change.name, [Credential.of_salted(mechanism, change.iterations, salt, salted_password)])
 

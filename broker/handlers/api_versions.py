@@ -21,7 +21,7 @@ from walrusmq.protocol.messages.api_versions import (
     SupportedFeatureKey,
 )
 
-#: Kafka 4.4's value. It tells clients that topic ids, KIP-951 and so on are supported.
+#: We report the ``metadata.version`` of Kafka 4.4. It tells clients that topic ids, KIP-951 and so on are supported.
 METADATA_VERSION = "metadata.version"
 MIN_METADATA_LEVEL = 7
 METADATA_LEVEL = 33
@@ -37,11 +37,11 @@ FIRST_VERSION_WITH_EXPECTATIONS = 5
 UNCHECKED_NODE = -1
 #: How long a gateway may take to say who its client is.
 IDENTIFY_TIMEOUT_MS = 2000
-#: The names that the node knows are shorter, and a connection shouldn't hold a megabyte for one.
+#: A client's software name is truncated to this length. All names that the node recognizes are shorter.
 MAX_KEPT_SOFTWARE_LENGTH = 64
 #: Most wrappers of librdkafka name it in their version. Confluent's for Go and .NET don't, and neither does ClickHouse.
 BUILT_ON_LIBRDKAFKA = ("confluent-kafka", "ClickHouse")
-#: These releases check a consumer's position at a new leader, and then forget to wake the thread that fetches.
+#: librdkafka 2.1 to 2.9 validate a consumer's position at a new leader, and then fail to wake the fetching thread.
 _STALLING_LIBRDKAFKA = re.compile(r"v?2\.[1-9]\.")
 
 #: What Kafka accepts as the name or version of a client's software (KIP-511).
@@ -79,7 +79,10 @@ def api_versions(request: ApiVersionsRequest, context: Context) -> Outcome:
 
 
 async def _greet_gateway(request: ApiVersionsRequest, context: Context) -> ApiVersionsResponse:
-    """Treat a gateway's link as the gateway's client from now on. A node that admits anybody can do without."""
+    """Find out which client a gateway has connected for, and give the connection that client's identity.
+
+    If the gateway doesn't confirm its token, the request fails, unless the node has neither authentication nor ACLs.
+    """
     connection, client = context.connection, await _client_of(request.gateway_id, bytes(request.gateway_token), context)
     if client is not None:
         connection.client_host, connection.is_from_gateway = client.host, True
@@ -109,7 +112,7 @@ async def _client_of(gateway_id: int, token: bytes, context: Context) -> Client 
 
 
 def _encoded(context: Context) -> EncodedResponse:
-    """The encoded response for this version, cached until the image changes."""
+    """The encoded response for this version, cached until the cluster's metadata changes."""
     supported = {METADATA_VERSION: (MIN_METADATA_LEVEL, METADATA_LEVEL)}
     finalized = {METADATA_VERSION: METADATA_LEVEL}
     if context.api_version >= FIRST_VERSION_WITH_LEVEL_ZERO:

@@ -21,7 +21,7 @@ from walrusmq.protocol.messages.consumer_group_describe import (
 from walrusmq.protocol.messages.share_group_describe import DescribedGroup as DescribedShareGroup
 from walrusmq.protocol.messages.share_group_describe import ShareGroupDescribeRequest
 
-#: A partition's index in the response.
+#: The size of a partition index in the response.
 INDEX_BYTES = 4
 
 Described = TypeVar("Described", DescribedGroup, DescribedShareGroup)
@@ -31,7 +31,10 @@ Described = TypeVar("Described", DescribedGroup, DescribedShareGroup)
 async def consumer_group_describe(
     request: ConsumerGroupDescribeRequest, context: Context
 ) -> ConsumerGroupDescribeResponse:
-    """Answer each group in the request's order. A classic group isn't found: clients then use DescribeGroups."""
+    """Answer each group in the request's order.
+
+    A classic group gets GROUP_ID_NOT_FOUND, which makes clients try DescribeGroups.
+    """
     return ConsumerGroupDescribeResponse(groups=await describe_each(request, context, _describe, refused_description))
 
 
@@ -74,7 +77,7 @@ async def _describe(group_id: str, context: Context, size: ResponseSize) -> Desc
 
 
 def _size_of(member: Member) -> tuple[int, int]:
-    """A member's elements, and its approximate bytes in the response."""
+    """Return how many elements, and about how many bytes, a member adds to the response."""
     topics = member.assignment.topic_partitions + member.target_assignment.topic_partitions
     texts = member.member_id, member.client_id, member.subscribed_topic_regex or "", *member.subscribed_topic_names
     topic_bytes = sum(len(topic.topic_name) + INDEX_BYTES * len(topic.partitions) for topic in topics)

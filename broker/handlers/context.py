@@ -56,7 +56,7 @@ ProduceKind = tuple[str | bytes, int, int, str | None]
 
 
 class OnDemand(Generic[T]):
-    """A part that is made by the first call."""
+    """Creates a service on the first call, and returns the same instance from then on."""
 
     def __init__(self, start: Callable[[], T]) -> None:
         self.started: T | None = None
@@ -96,7 +96,7 @@ class Reads(Protocol):
     """Asks the leaders on behalf of a client of this node (see ``gateway/stale_reads.py``)."""
 
     def has_room(self, context: Context) -> bool:
-        """Whether there are enough file descriptors for this client's links."""
+        """Whether there are enough file descriptors for this client's connections to the leaders."""
 
     async def fetch(self, request: FetchRequest, plan: FetchPlan, context: Context) -> FetchResponse:
         """Read each partition of the plan from its leader, which may be this node."""
@@ -133,7 +133,7 @@ class Services:
     share_store: Callable[[], ShareStore]
     shares: OnDemand[Deliveries]
     reads: Callable[[], Reads]
-    """Returns what forwards the reads of this node's clients, starting it on first use."""
+    """Returns the service that forwards the reads of this node's clients, starting it on first use."""
 
     logins: Logins | None = None
     """None unless some port needs a login."""
@@ -147,17 +147,20 @@ class Services:
     kept_subscriptions: KeptSubscriptions = field(default_factory=KeptSubscriptions, init=False)
     waiting_fetches: set[WaitingFetch] = field(default_factory=set)
     failed_fetches: dict[int, FailedFetch] = field(default_factory=dict)
-    """By connection (its ``sender``)."""
+    """The last failed fetch of each connection, keyed by the connection's ``sender``."""
     store_problems: Callable[[], list[str]] = list
-    """What fails with the object store."""
+    """Returns the current problems with the object store, one line each."""
     own_problems: Callable[[], list[str]] = list
-    """Why this node can't serve its clients, without names of topics."""
+    """Returns the reasons why this node can't serve its clients. They name no topics."""
     unstored_age_ms: Callable[[], int] = lambda: -1
     """The age of the oldest record that isn't in the object store: 0 if there is none, and -1 without a store."""
     entrances: Callable[[], list[Entrance]] = list
-    """Who gets in at each port."""
+    """Returns a description of each port, and of the authentication that it requires."""
     ask_registry: Callable[[str, str, str], Awaitable[tuple[int, Any]]] | None = None
-    """Gets a path of the schema registry for a principal and its host: the status, and the JSON. None if it is off."""
+    """Serves a GET of the schema registry as a given principal and host, and returns the status and the JSON body.
+
+    None if the registry is off.
+    """
     registry_url: str | None = None
     """Where the schema registry listens. None if it is off."""
     is_ending_waits: bool = False
@@ -209,7 +212,7 @@ class Services:
 
 @dataclass(slots=True)
 class Context:
-    """Shared by a connection's consecutive requests of the same API version."""
+    """What a handler gets besides the request. A connection reuses it while API version and client id stay the same."""
 
     node: Services
     connection: Connection
@@ -220,7 +223,7 @@ class Context:
     fetch_progress: FetchProgress | None = None
     """Detects a stuck consumer. None until a fetch has returned records."""
     forwarded_rate: ForwardedRate | None = None
-    """How fast records are forwarded for this client. None until the first are."""
+    """How fast records are forwarded for this client. None until any have been forwarded."""
     access: Access = field(init=False)
     """What the client may do."""
     is_gateway: ClassVar[bool] = False
@@ -235,7 +238,7 @@ class Context:
         return self.node.slicer
 
     def require_feature_level(self, level: int, feature: str) -> None:
-        """Raise UnsupportedVersion, Kafka's answer to a feature that isn't finalized, while older nodes may run."""
+        """Raise UnsupportedVersion if the cluster's feature level is below ``level``, as in a rolling upgrade."""
         if self.node.image.feature_level < level:
             text = f"{feature} need feature level {level}: upgrade all nodes, and unset feature.level.max"
             self.connection.report(text)

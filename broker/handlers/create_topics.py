@@ -74,7 +74,7 @@ async def _plan(
 
 
 def _check_whole(request: CreateTopicsRequest, counts: Counter[str], node: Services) -> None:
-    """Validate the request as a whole, ignoring topics whose names were refused."""
+    """Validate the request as a whole, ignoring topics with duplicate or reserved names."""
     creatable = [topic for topic in request.topics if counts[topic.name] == 1 and topic.name != METADATA_LOG_NAME]
     if creatable and request.timeout_ms <= 0:
         raise RequestTimedOut(f"a timeout of {request.timeout_ms} ms leaves no time: nothing was created")

@@ -27,7 +27,7 @@ from walrusmq.protocol.messages.delete_acls import (
 
 @handles(DeleteAclsRequest, needs=on_cluster(ALTER))
 async def delete_acls(request: DeleteAclsRequest, context: Context) -> DeleteAclsResponse | Unanswered:
-    """Remove what each filter matches, and answer once no live node enforces it any more."""
+    """Remove the rules that each filter matches, and respond once all live nodes have dropped them."""
     async for requested in context.slicer.each(request.filters):
         if is_unknown_filter(requested):
             return refuse_unknown(context)
@@ -42,7 +42,7 @@ async def delete_acls(request: DeleteAclsRequest, context: Context) -> DeleteAcl
 
 
 async def _delete(filters: list[DeleteAclsFilter], context: Context) -> list[DeleteAclsFilterResult]:
-    await context.node.proposer.propose(ChangeAcls())  # a node that lags would overlook the newest rules
+    await context.node.proposer.propose(ChangeAcls())  # an empty change brings this node's rules up to date
     results: list[DeleteAclsFilterResult] = []
     removed: list[Acl] = []
     async for requested in context.slicer.each(filters):

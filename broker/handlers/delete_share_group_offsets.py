@@ -17,7 +17,7 @@ from walrusmq.protocol.messages.delete_share_group_offsets import (
 async def delete_share_group_offsets(
     request: DeleteShareGroupOffsetsRequest, context: Context
 ) -> DeleteShareGroupOffsetsResponse:
-    """Answer each topic. As in Kafka, one in which the group has no progress counts as unknown."""
+    """Answer each topic. As in Kafka, a topic for which the group has no offsets is reported as unknown."""
     coordinator = context.node.groups()
     try:
         if not request.group_id:

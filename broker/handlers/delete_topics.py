@@ -72,7 +72,7 @@ def _plan(requested: list[DeleteTopicState], image: ClusterImage) -> Iterator[De
 
 
 def _checked(result: DeletableTopicResult, was_named: bool, context: Context) -> DeletableTopicResult:
-    """Refuse what the client may not delete. Only one that may describe a topic learns its name, or that it exists."""
+    """Apply the ACLs to a result. A client without DESCRIBE learns neither a topic's name nor whether it exists."""
     access, name = context.access, result.name
     if name is None or access.allows(DELETE, CLUSTER):
         return result
@@ -88,11 +88,12 @@ def _checked(result: DeletableTopicResult, was_named: bool, context: Context) ->
 
 
 def _spared(result: DeletableTopicResult, context: Context) -> DeletableTopicResult:
-    """Without its topic, the schema registry would give out its ids again."""
+    """Refuse to delete the schema registry's topic, without which the registry would reuse schema ids."""
     if result.error_code or result.name != SCHEMAS_TOPIC or not context.node.led.is_reserved(SCHEMAS_TOPIC):
         return result
     topic = context.node.image.topics_by_name.get(SCHEMAS_TOPIC)
-    if topic is not None and len(topic.partitions) != 1:  # the registry can't use it, and nothing else mends that
+    # The registry needs exactly one partition, so deleting such a topic is the only way to repair it.
+    if topic is not None and len(topic.partitions) != 1:
         return result
     return _failed(result.name, result.topic_id, InvalidRequest(f"{SCHEMAS_TOPIC} belongs to the schema registry"))
 
@@ -106,7 +107,7 @@ def _contradictory(state: DeleteTopicState) -> DeletableTopicResult:
 
 
 def _by_name(name: str, count: int, ids: Counter[bytes], image: ClusterImage) -> DeletableTopicResult:
-    """The result for a name; takes the topic's id out of ``ids`` if the request has that too."""
+    """Return the result for a topic name. If the request also has the topic's id, remove that from ``ids``."""
     topic = image.topics_by_name.get(name)
     if count > 1:
         return _failed(name, ZERO_UUID, InvalidRequest("Duplicate topic name."))

@@ -16,13 +16,13 @@ from walrusmq.protocol.messages.describe_acls import (
     DescribeAclsResponse,
 )
 
-#: Kafka's own words, which consoles show.
+#: Kafka's exact text, which admin UIs display.
 NOTHING_TO_DESCRIBE = "No Authorizer is configured on the broker"
 
 
 @handles(DescribeAclsRequest, needs=on_cluster(DESCRIBE))
 async def describe_acls(request: DescribeAclsRequest, context: Context) -> DescribeAclsResponse | Unanswered:
-    """List the rules by the resources that they are about."""
+    """List the matching rules, grouped by resource."""
     if is_unknown_filter(request):
         return refuse_unknown(context)
     if context.node.authorizer is None:

@@ -34,8 +34,8 @@ MAX_NAMED_TOPICS = 5
 def describe_cluster(request: DescribeClusterRequest, context: Context) -> Outcome:
     """Describe the nodes as brokers. Unlike in Kafka, there are no controller endpoints for clients.
 
-    Only our own tools ask for details. These name the real controller and need requests to other nodes, so the handler
-    then returns a coroutine.
+    Only our own tools ask for details. The details name the real controller and need requests to other nodes, so the
+    handler then returns a coroutine.
     """
     response = _described(request, context)
     if request.include_details and not response.error_code:
@@ -89,7 +89,7 @@ async def _add_copies(response: DescribeClusterResponse, context: Context) -> No
 
 
 async def _some_of(topics: Iterable[str], context: Context) -> list[str]:
-    """The first few of these topics that the client may know of."""
+    """The first few of these topics that the client may describe."""
     names = [name async for name in context.slicer.each(topics) if context.access.allows(DESCRIBE, TOPIC, name)]
     return names[:MAX_NAMED_TOPICS]
 

@@ -87,7 +87,7 @@ def _topic_rows(name: str, node: Services) -> list[ConfigRow]:
 
 
 def _node_rows(name: str, context: Context) -> list[ConfigRow]:
-    """The node's own configs; the empty name asks for what was set for all nodes at run time."""
+    """Return this node's configs. For the empty name, return the dynamic configs that apply to all nodes."""
     node = context.node
     if is_this_node(name, node.me.node_id):
         reached_at = context.connection.local_host, context.connection.local_port

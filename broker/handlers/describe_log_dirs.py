@@ -53,13 +53,13 @@ async def _wanted(request: DescribeLogDirsRequest, context: Context) -> dict[str
 
 
 async def _sizes(requested: dict[str, Iterable[int]], context: Context) -> list[DescribeLogDirsTopic]:
-    """By topic, the partitions that this node has a copy of any segment of."""
+    """Return the size of each requested partition of which this node holds any segment, grouped by topic."""
     node = context.node
     topics = []
     async for name, indexes in context.slicer.each(requested.items()):
         sizes = []
         async for index in context.slicer.each(indexes):
-            topic = node.image.topics_by_name.get(name)  # it may be deleted meanwhile
+            topic = node.image.topics_by_name.get(name)  # the topic may have been deleted meanwhile
             held = held_of(topic, index, node.store) if topic and 0 <= index < len(topic.partitions) else None
             if held is not None:
                 sizes.append(DescribeLogDirsPartition(partition_index=index, partition_size=held.size_bytes))

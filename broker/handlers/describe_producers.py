@@ -18,11 +18,10 @@ from walrusmq.protocol.messages.describe_producers import (
 from walrusmq.segments.log.producers import ProducerSnapshot
 from walrusmq.segments.segment import OpenTransaction
 
-#: The limit on producers per response (about 5 MB). A request can list a partition with thousands of them any number of
-#: times.
+#: The limit on producers per response (about 5 MB). A request may repeat a partition that has thousands of producers.
 MAX_DESCRIBED_PRODUCERS = 100_000
 NONE = -1
-#: Markers have no coordinator's epoch here. Kafka's tools only pass it on when they abort a transaction.
+#: WalrusMQ's transaction markers have no coordinator epoch. Kafka's tools only echo it when they abort a transaction.
 COORDINATOR_EPOCH = 0
 
 

@@ -24,7 +24,7 @@ UNKNOWN = -1
 INTERNAL_LISTENER = "INTERNAL"
 FIRST_VERSION_WITH_NODES = 2
 NOT_HOSTED = "This server does not host this topic-partition."
-"""Kafka's own words."""
+"""Kafka's exact error text."""
 
 
 @handles(DescribeQuorumRequest, needs=on_cluster(DESCRIBE))
@@ -48,7 +48,7 @@ async def describe_quorum(request: DescribeQuorumRequest, context: Context) -> D
 
 
 def _node(member: QuorumMember, context: Context) -> Voter:
-    """A member and its address. A single node needs no address."""
+    """Describe a member of the quorum. The only node of a cluster is listed without an address."""
     if context.node.proposer.log.is_alone:
         return Voter(node_id=member.node_id)
     return Voter(

@@ -93,7 +93,10 @@ async def _topic(
 async def _add_lags(
     topics: list[DescribeShareGroupOffsetsResponseTopic], states: States, group_id: str, context: Context
 ) -> None:
-    """The lag stays -1 where the partition's leader doesn't answer. With a ``group_id``, its locks are counted too."""
+    """Fill in each partition's lag, which stays -1 if its leader doesn't answer.
+
+    If ``group_id`` isn't empty, also count the group's records in flight.
+    """
     parts: list[tuple[PartitionId, DescribeShareGroupOffsetsResponsePartition]] = [
         ((topic.topic_id, part.partition_index), part)
         async for topic in context.slicer.each(topics)

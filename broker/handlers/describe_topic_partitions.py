@@ -47,7 +47,7 @@ async def describe_topic_partitions(
     names, hidden = await _split_by_rights(names, bool(request.topics), context)
     first = request.cursor.partition_index if request.cursor and names[:1] == [request.cursor.topic_name] else 0
     limit = min(max(request.response_partition_limit, 1), MAX_PAGE_PARTITIONS)
-    # segments name real nodes, so their partitions do too, even through a gateway
+    # Segment details name real nodes, so report the partitions' real nodes too, even through a gateway.
     only_broker = None if request.include_segments or request.include_copies else context.only_broker()
     response = await _page(names, first, limit, only_broker, context)
     if request.include_segments:
@@ -63,7 +63,7 @@ async def describe_topic_partitions(
 async def _split_by_rights(
     names: list[str], were_named: bool, context: Context
 ) -> tuple[list[str], list[DescribeTopicPartitionsResponseTopic]]:
-    """The topics that the client may describe, and an error for each other one that it has named."""
+    """Return the topics that the client may describe, and an error for each forbidden topic that it named."""
     visible, hidden = [], []
     async for name in context.slicer.each(names):
         if context.access.allows(DESCRIBE, TOPIC, name):
@@ -74,7 +74,7 @@ async def _split_by_rights(
 
 
 def _refusal(request: DescribeTopicPartitionsRequest, names: list[str]) -> ErrorCode:
-    """Fail every listed topic. A request for all topics lists none, so its response is empty."""
+    """Return the error for an invalid request, or NONE. The caller reports it for each topic in the request."""
     cursor = request.cursor
     if cursor is not None and cursor.partition_index < 0:
         return ErrorCode.INVALID_REQUEST
@@ -89,7 +89,7 @@ def _refusal(request: DescribeTopicPartitionsRequest, names: list[str]) -> Error
 async def _page(
     names: list[str], first: int, limit: int, only_broker: NodeAddress | None, context: Context
 ) -> DescribeTopicPartitionsResponse:
-    """Up to ``limit`` partitions, those of ``names[0]`` from ``first`` on."""
+    """Describe up to ``limit`` partitions, starting at partition ``first`` of the first topic."""
     image = context.node.image
     response = DescribeTopicPartitionsResponse()
     left, placements = limit, Placements(image, only_broker)
@@ -126,7 +126,7 @@ async def _add_segments(response: DescribeTopicPartitionsResponse, context: Cont
             left -= len(partition.sealed) + 1
             if left < 0:
                 return
-            sealed, last = list(partition.sealed), partition.open  # they may change between turns
+            sealed, last = list(partition.sealed), partition.open  # the segments may change during an await
             described.segments = [
                 SegmentDetails(
                     segment_id=segment.id,
@@ -162,9 +162,9 @@ async def _add_copies(response: DescribeTopicPartitionsResponse, context: Contex
 
 
 async def _hide_draining(response: DescribeTopicPartitionsResponse, context: Context) -> None:
-    """``node drain`` of the releases without copies waits until no segment of committed offsets names its node.
+    """Omit draining nodes from the segments of ``__consumer_offsets`` that the leader can serve without them.
 
-    So leave a draining node out wherever the partition's leader doesn't need its copy.
+    This is for ``walrusmq node drain`` from releases before replication, which waits until no segment lists its node.
     """
     image = context.node.image
     draining = {node_id for node_id in image.nodes if is_draining(image, node_id)}
@@ -200,7 +200,7 @@ def _describe(
 def _describe_partition(
     index: int, partition: PartitionImage, placements: Placements
 ) -> DescribeTopicPartitionsResponsePartition:
-    """Describe a partition. Every member holds the whole open segment, so there are no other eligible leaders."""
+    """Describe a partition. The eligible leader replicas of KIP-966 don't apply here, so their lists are empty."""
     placement = placements.of(partition)
     return DescribeTopicPartitionsResponsePartition(
         error_code=placement.error_code,

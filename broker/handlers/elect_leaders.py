@@ -1,4 +1,4 @@
-"""ElectLeaders: move partitions to their first assigned nodes, or give leaders to those without (KIP-460)."""
+"""ElectLeaders: move partitions to their preferred leaders, or elect leaders for leaderless partitions (KIP-460)."""
 
 from __future__ import annotations
 
@@ -36,14 +36,14 @@ class PreferredLeaderNotAvailable(KafkaError):
 
 
 class EligibleLeadersNotAvailable(KafkaError):
-    """No member of the open segment is live."""
+    """No node that has the partition's open segment is live."""
 
     code = ErrorCode.ELIGIBLE_LEADERS_NOT_AVAILABLE
 
 
 @handles(ElectLeadersRequest, needs=on_cluster(ALTER, lists_items=True))
 async def elect_leaders(request: ElectLeadersRequest, context: Context) -> ElectLeadersResponse:
-    """Answer once the partitions have their leaders. A request for all partitions omits those that need nothing."""
+    """Answer once the partitions have their leaders. A request for all partitions omits those that need no election."""
     results: dict[str, list[PartitionResult]] = {}
     changes: list[tuple[Change, Outcome]] = []
     async for name, index in context.slicer.each(_requested(request, context.node.image)):
@@ -66,7 +66,7 @@ def _requested(request: ElectLeadersRequest, image: ClusterImage) -> Iterator[tu
 
 
 def _plan(node: Services, election_type: int, name: str, index: int) -> Change:
-    """Raises the errors of this module, InvalidRequest and UnknownTopicOrPartition."""
+    """Check that an election is needed and possible, and return the function that holds it. Raises a KafkaError."""
     if election_type not in (PREFERRED, UNCLEAN):
         raise InvalidRequest(f"Unknown election type {election_type}")
     image = node.image

@@ -17,7 +17,7 @@ FIRST_VERSION_WITH_NEW_EPOCH = 5
 
 @handles(EndTxnRequest, needs=on_transactional_id(WRITE))
 async def end_txn(request: EndTxnRequest, context: Context) -> EndTxnResponse | Unanswered:
-    """Answer once the decision is stored, and normally once the markers are too."""
+    """Respond once the decision is stored. Normally the response also waits for the markers in the partitions."""
     key, producer = request.transactional_id, Identity(request.producer_id, request.producer_epoch)
     try:
         coordinator = await coordinator_for(key, context)

@@ -24,7 +24,7 @@ GROUP = 0
 TRANSACTION = 1
 RESOURCE_TYPES = {GROUP: ResourceType.GROUP, TRANSACTION: ResourceType.TRANSACTIONAL_ID}
 NOBODY = -1
-#: librdkafka uses this version. It gives up and shows the text only for an authorization error. After any other error
+#: librdkafka uses this version. It fails with our error message only for an authorization error. After any other error
 #: it retries until it times out, and never says why.
 LIBRDKAFKAS_VERSION = 2
 

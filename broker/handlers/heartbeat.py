@@ -19,7 +19,7 @@ def heartbeat(request: HeartbeatRequest, context: Context) -> HeartbeatResponse 
     try:
         return _beat(request, context)
     except CoordinatorLoadInProgress:
-        # as in Kafka: membership is checked after loading, when the session restarts
+        # As in Kafka, succeed while the group loads. All sessions start afresh afterwards.
         return HeartbeatResponse()
     except KafkaError as error:
         return HeartbeatResponse(error_code=error.code)

@@ -15,7 +15,7 @@ from walrusmq.runtime.waits import Deferred
 
 #: From this version on, a member without an id is given one first, and joins with it (KIP-394).
 FIRST_VERSION_WITH_IDS_FIRST = 4
-#: From this version on, the protocol of an answer may be null, as it is in every refusal.
+#: From this version on, the response's protocol name may be null, as it is in every refusal.
 FIRST_VERSION_WITHOUT_PROTOCOL = 7
 #: From this version on, a returning static leader is told that it leads, and to skip the assignment (KIP-814).
 FIRST_VERSION_THAT_SKIPS_ASSIGNMENT = 9

@@ -22,7 +22,10 @@ FIRST_VERSION_WITH_TYPES = 1
 
 @handles(ListConfigResourcesRequest, needs=on_cluster(DESCRIBE_CONFIGS))
 async def list_config_resources(request: ListConfigResourcesRequest, context: Context) -> ListConfigResourcesResponse:
-    """List topics, nodes, and the groups and metrics subscriptions that have configs. There are no loggers."""
+    """List topics, nodes, and the groups and metrics subscriptions that have configs.
+
+    Broker loggers aren't supported.
+    """
     if context.api_version < FIRST_VERSION_WITH_TYPES:
         names = context.node.image.metrics_configs
         return ListConfigResourcesResponse(config_resources=[ConfigResource(resource_name=name) for name in names])

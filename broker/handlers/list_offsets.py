@@ -121,7 +121,11 @@ async def _find(request: ListOffsetsRequest, topic: str, requested: ListOffsetsP
 
 
 def _tiered_offset(partition: Partition, timestamp: int, image: PartitionImage) -> Steps[int]:
-    """Uploads may end in any order. So: from where on nodes have everything, and up to where the store has."""
+    """Return one of the special offsets of tiered storage, or -1.
+
+    Uploads may finish out of order. So the local start is the offset from which the nodes hold every segment, and the
+    tiered end is the offset up to which the object store holds every segment.
+    """
     local_start = stored_end = start = partition.log_start_offset
     is_stored_so_far = True
     for segment in image.sealed[:]:

@@ -1,4 +1,4 @@
-"""ListPartitionReassignments: partitions that are moving on request (KIP-455). Rotation and repair don't count."""
+"""ListPartitionReassignments: the reassignments in progress (KIP-455). The cluster's automatic moves aren't listed."""
 
 from __future__ import annotations
 

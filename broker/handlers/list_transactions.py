@@ -15,7 +15,7 @@ from walrusmq.protocol.messages.list_transactions import (
 )
 from walrusmq.runtime.patterns import InvalidPattern, compile_pattern
 
-#: Kafka knows two more states. It stores neither.
+#: The valid state filters. Kafka has two more states than we do, but never stores them.
 STATE_NAMES = frozenset({*(state.value for state in State), "Dead", "PrepareEpochFence"})
 
 

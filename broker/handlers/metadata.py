@@ -49,9 +49,10 @@ from walrusmq.protocol.primitives import ZERO_UUID
 #: Requests have ids from version 10 on, but Kafka accepts them only from version 12 (KIP-516).
 FIRST_VERSION_WITH_IDS = 10
 FIRST_VERSION_THAT_TAKES_IDS = 12
-#: A client's own timeout isn't in the request; most give up after 30 s and ask again.
+#: How long creating a topic may take. The request has no timeout, and most clients give up after 30 s.
 AUTO_CREATE_TIMEOUT_MS = 10_000
-#: Responses with at least this many partitions are cached. Smaller ones are cheap to encode, and would evict them.
+#: Responses with at least this many partitions are cached. Smaller ones are cheap to encode, and would evict the large
+#: ones.
 MIN_PARTITIONS_TO_KEEP = 200
 
 Answer: TypeAlias = MetadataResponse | EncodedResponse
@@ -195,7 +196,7 @@ async def _known_topics(
     index = image.applied_index
     if is_all:
         topics = await _visible_topics(context)
-    # partitions without a leader are errors, and those are counted again in each answer
+    # Don't cache a response with leaderless partitions: the error metrics skip encoded responses.
     is_kept = sum(len(topic.partitions) for topic in topics) >= MIN_PARTITIONS_TO_KEEP and all(
         image.is_live(leader) for leader in image.led_counts
     )
@@ -246,9 +247,10 @@ async def _respond(request: MetadataRequest, context: Context, topics: list[Meta
 async def _without_this_leader(
     context: Context, topics: list[MetadataResponseTopic], addresses: list[NodeAddress]
 ) -> tuple[list[MetadataResponseTopic], list[NodeAddress]]:
-    """Disown the replicated segments, which other members may have taken over.
+    """Report this node's replicated partitions as leaderless, because it has lost contact with the controller.
 
-    Clients keep asking a node that they are connected to. So it leaves itself out, unless it still leads something.
+    Other nodes may have taken them over. Clients keep asking a node that they are connected to, so this node also drops
+    out of the list of brokers, unless it still leads an unreplicated partition.
     """
     me, image = context.node.me.node_id, context.node.image
     entries, has_disowned, still_leads = [], False, False

@@ -156,7 +156,7 @@ def _refusal(partition: AnyPartition, topic: TopicImage, node: Services) -> int:
 
 
 def _owner(request: AnyCommit, context: Context) -> str:
-    """The owner that is charged for the offsets' memory.
+    """Return the key of the memory budget that pays for these offsets.
 
     Commits from non-members are charged separately, so that they can't stop groups from forming, even at the same
     address.

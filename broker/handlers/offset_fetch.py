@@ -28,7 +28,7 @@ FIRST_VERSION_WITH_GROUPS = 8
 FIRST_VERSION_WITH_IDS = 10
 FIRST_VERSION_WITH_ERROR = 2
 #: How long ``require_stable`` waits for transactions to end. librdkafka 2.16 resets its position if
-#: UNSTABLE_OFFSET_COMMIT meets a rebalance.
+#: UNSTABLE_OFFSET_COMMIT arrives during a rebalance.
 STABLE_WAIT_S = 0.2
 COORDINATOR_IS_ELSEWHERE = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE)
 NO_OFFSET = -1
@@ -53,8 +53,9 @@ def response_or_close(
 ) -> OffsetFetchResponse | Unanswered:
     """The response, or CLOSE_CONNECTION if it would stall the client.
 
-    A consumer of librdkafka 2.16 that is told of another coordinator never asks again, and reads nothing until the next
-    rebalance. After a lost connection, it does ask again. Its admin client doesn't require stable offsets.
+    A librdkafka 2.16 consumer doesn't retry after NOT_COORDINATOR or COORDINATOR_NOT_AVAILABLE, and reads nothing until
+    the next rebalance. It does retry after a lost connection. ``require_stable`` tells its consumer from its admin
+    client.
     """
     error_code = response.groups[0].error_code if response.groups else response.error_code
     if error_code in COORDINATOR_IS_ELSEWHERE and request.require_stable and context.connection.is_librdkafka:
@@ -84,7 +85,10 @@ async def _only_group(
 async def _group(
     requested: OffsetFetchRequestGroup, context: Context, size: ResponseSize, stable_by_s: float | None
 ) -> OffsetFetchResponseGroup:
-    """``stable_by_s`` is the loop's time until which to wait for pending offsets, or None to ignore them."""
+    """Fetch one group's offsets.
+
+    ``stable_by_s`` is the event loop's time until which to wait for offsets in open transactions. None ignores them.
+    """
     response = OffsetFetchResponseGroup(group_id=requested.group_id)
     try:
         context.access.require(DESCRIBE, GROUP, requested.group_id)
@@ -123,7 +127,7 @@ async def _keys(requested: OffsetFetchRequestGroup, context: Context) -> set[Top
 
 
 async def _hide(topic: OffsetFetchResponseTopics, unstable: Collection[TopicPartition], context: Context) -> None:
-    """Replace the offsets that an open transaction is about to change (KIP-447)."""
+    """Report UNSTABLE_OFFSET_COMMIT for the offsets that an open transaction is about to change (KIP-447)."""
     async for at, part in context.slicer.each(enumerate(topic.partitions)):
         if (topic.name, part.partition_index) in unstable:
             topic.partitions[at] = _partition(part.partition_index, NOTHING, ErrorCode.UNSTABLE_OFFSET_COMMIT)

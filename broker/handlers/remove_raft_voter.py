@@ -14,7 +14,7 @@ from walrusmq.protocol.primitives import ZERO_UUID
 async def remove_raft_voter(request: RemoveRaftVoterRequest, context: Context) -> RemoveRaftVoterResponse:
     """Remove the whole node. If only its vote were removed, the controller would give it back.
 
-    Directories have no ids here, as DescribeQuorum says too: each voter has the zero UUID.
+    Log directories have no ids in WalrusMQ, so each voter's directory id is the zero UUID.
     """
     refusal = _refusal(request, context)
     if refusal is None:

@@ -14,7 +14,10 @@ from walrusmq.protocol.messages.sasl_authenticate import SaslAuthenticateRequest
 async def sasl_authenticate(
     request: SaslAuthenticateRequest, context: Context
 ) -> SaslAuthenticateResponse | Unanswered:
-    """A failed login ends the connection. A busy node closes it without an error, which clients would take as final."""
+    """Process one SASL message. A failed login gets an error, and its connection is closed.
+
+    An overloaded node closes the connection without an error, because clients don't retry authentication errors.
+    """
     login = context.connection.login
     if login is None:
         return SaslAuthenticateResponse(

@@ -14,7 +14,7 @@ VERSION_WITH_BARE_MESSAGES = 0
 
 @handles(SaslHandshakeRequest, needs=NO_RIGHTS)
 def sasl_handshake(request: SaslHandshakeRequest, context: Context) -> Outcome:
-    """List the mechanisms, also for a client that asked for another one. A port without logins has none."""
+    """Begin a login, and list the enabled mechanisms. A port without SASL answers ILLEGAL_SASL_STATE."""
     login = context.connection.login
     if login is None:
         return SaslHandshakeResponse(error_code=ErrorCode.ILLEGAL_SASL_STATE)
@@ -28,7 +28,7 @@ def sasl_handshake(request: SaslHandshakeRequest, context: Context) -> Outcome:
 
 
 async def _before_closing(response: SaslHandshakeResponse, context: Context) -> SaslHandshakeResponse:
-    """As a coroutine, this has its place among the responses before the close gets one."""
+    """Respond, then close. A coroutine runs after its response's slot is reserved, so the close comes second."""
     context.connection.close_in_turn(None)
     return response
 

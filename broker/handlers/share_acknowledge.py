@@ -1,4 +1,4 @@
-"""ShareAcknowledge: accept, release or reject records, or renew their locks. It is answered once that is stored."""
+"""ShareAcknowledge: accept, release or reject a share group's records, or renew their locks (KIP-932)."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from walrusmq.runtime.time_slicer import Steps
 
 @handles(ShareAcknowledgeRequest, needs=NEEDS)
 async def share_acknowledge(request: ShareAcknowledgeRequest, context: Context) -> ShareAcknowledgeResponse:
-    """Each partition's acknowledgements count all or not at all."""
+    """Respond once the acknowledgements are stored. Those of one partition succeed or fail together."""
     try:
         session, outcomes = await begin(request, context)
     except KafkaError as error:

@@ -1,4 +1,4 @@
-"""ShareFetch: acknowledge records, then acquire more, or wait in line for them (KIP-932)."""
+"""ShareFetch: acknowledge records, then acquire more, or wait for more (KIP-932)."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ ERROR_WAIT_MS = 100
 
 @handles(ShareFetchRequest, needs=NEEDS)
 async def share_fetch(request: ShareFetchRequest, context: Context) -> ShareFetchResponse:
-    """Answer as soon as any record is acquired, whatever ``min_bytes`` says: its lock is running."""
+    """Respond as soon as any record is acquired, even below ``min_bytes``, because the record's lock is timing out."""
     try:
         session, outcomes = await begin(request, context)
     except KafkaError as error:
@@ -74,7 +74,7 @@ class _Fetch:
         self._over: asyncio.Future[None] | None = None
 
     async def acquire(self, may_wait: bool) -> None:
-        """Take what there is, or else wait."""
+        """Acquire the available records. If there are none, wait for some."""
         run, request, session = self._context.slicer.run, self._request, self._session
         if loading := await run(self._find_queues()):
             await self._wait_for_load(loading)
@@ -87,7 +87,10 @@ class _Fetch:
         session.had_errors = self._has_errors
 
     def acquire_from(self, queue: LedQueue) -> bool:
-        """The queue's turn has come to this fetch. Returns True if it has left the line."""
+        """Try to acquire records, as the first of the queue's waiters.
+
+        Returns True if this fetch has stopped waiting.
+        """
         assert self._over is not None
         if not self._over.done() and not self._acquire(queue):
             return False
@@ -101,7 +104,7 @@ class _Fetch:
             self._over.set_result(None)
 
     def _find_queues(self) -> Steps[list[LedQueue]]:
-        """Returns those that are still loading."""
+        """Find the queue of each partition in the session. Returns the queues whose state is still loading."""
         loading = []
         for key in self._session.in_turn():
             try:
@@ -132,7 +135,7 @@ class _Fetch:
             yield
 
     def _acquire(self, queue: LedQueue) -> bool:
-        """Returns whether the partition has something to report."""
+        """Acquire records from one partition. Returns True if there is a reason to respond: records or an error."""
         key = queue.key[1:]
         if key in self.found or self._session.is_closed or self._context.connection.is_closing:
             return True
@@ -199,7 +202,7 @@ class _Fetch:
             yield
 
     def response(self, outcomes: Outcomes) -> Steps[ShareFetchResponse]:
-        """A session's first answer names all its partitions. Later ones name those that have something to say."""
+        """Build the response. A session's first response lists all partitions, later ones only those with results."""
         if self._request.share_session_epoch == OPENING_EPOCH:
             for key in list(self._session.partitions):
                 self._data(key)

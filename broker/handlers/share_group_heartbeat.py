@@ -16,7 +16,7 @@ from walrusmq.protocol.messages.share_group_heartbeat import ShareGroupHeartbeat
 
 @handles(ShareGroupHeartbeatRequest, needs=on_group(READ))
 async def share_group_heartbeat(request: ShareGroupHeartbeatRequest, context: Context) -> ShareGroupHeartbeatResponse:
-    """Answer once the member's changes are stored. Its first heartbeat already brings its partitions."""
+    """Answer once the member's changes are stored. The first response already has its assignment."""
     coordinator = context.node.groups()
     client_host = f"/{context.connection.client_host}"
     try:

@@ -1,4 +1,4 @@
-"""TxnOffsetCommit: store a group's offsets so that they count once a transaction commits (KIP-98, KIP-447, KIP-890)."""
+"""TxnOffsetCommit: store a group's offsets, which take effect when a transaction commits (KIP-98, KIP-447, KIP-890)."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ FIRST_VERSION_WITH_ABORTABLE = 4
 FIRST_VERSION_THAT_ADDS = 5
 FIRST_VERSION_WITH_IDS = 6
 
-#: The errors that older versions don't know: the version that has each, and what is sent before.
+#: The errors that older versions don't know, each with its first version and its substitute in earlier versions.
 OLDER_CODES = {
     ErrorCode.TRANSACTION_ABORTABLE: (FIRST_VERSION_WITH_ABORTABLE, ErrorCode.INVALID_TXN_STATE),
     ErrorCode.CONCURRENT_TRANSACTIONS: (FIRST_VERSION_THAT_ADDS, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS),
@@ -61,7 +61,10 @@ async def txn_offset_commit(request: TxnOffsetCommitRequest, context: Context) -
 
 
 async def _commit(request: TxnOffsetCommitRequest, accepted: list[Accepted], context: Context) -> None:
-    """The member is checked after the ticket has come, so that no rebalance fits between the check and the write."""
+    """Verify the transaction with its coordinator, which issues a *ticket*, and then store the offsets.
+
+    The member is checked only after the wait for the ticket, so that no rebalance can come between check and write.
+    """
     context.require_feature_level(TRANSACTIONS_LEVEL, "transactions")
     if not request.group_id:
         raise InvalidGroupId("a group's id can't be empty")
@@ -81,7 +84,7 @@ async def _commit(request: TxnOffsetCommitRequest, accepted: list[Accepted], con
 
 
 def _check_member(request: TxnOffsetCommitRequest, accepted: list[Accepted], context: Context) -> None:
-    """Unlike in OffsetCommit, a producer needn't name a member."""
+    """Check the group member, if the request names one. Unlike in OffsetCommit, naming one is optional."""
     generation = request.generation_id_or_member_epoch
     group = context.node.groups().group(request.group_id)
     if group is None and generation >= 0:

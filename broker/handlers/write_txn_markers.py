@@ -1,7 +1,7 @@
-"""WriteTxnMarkers: an operator aborts a transaction that holds readers back (KIP-664).
+"""WriteTxnMarkers: an operator aborts a transaction that blocks read_committed consumers (KIP-664).
 
-Nodes send each other markers with a request of their own. A client's marker goes through the coordinator, which fences
-the producer and aborts the transaction in all its partitions, so that none is ever half committed.
+Nodes send each other markers with an internal request instead. A client's marker goes through the coordinator, which
+fences the producer and aborts the transaction in all its partitions, so that no transaction is ever half committed.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from walrusmq.protocol.messages.write_txn_markers import (
 
 @handles(WriteTxnMarkersRequest, needs=on_cluster(CLUSTER_ACTION, or_else=ALTER))
 async def write_txn_markers(request: WriteTxnMarkersRequest, context: Context) -> WriteTxnMarkersResponse:
-    """Answer each partition. One in which the producer has no open transaction succeeds."""
+    """Abort the transaction in each partition. It isn't an error if the producer has no open transaction there."""
     response = WriteTxnMarkersResponse()
     async for marker in context.slicer.each(request.markers):
         result = WritableTxnMarkerResult(producer_id=marker.producer_id)

@@ -1,7 +1,7 @@
-"""Whether a node that has just started has its copies again, so that the next node can be stopped safely.
+"""Keeps a restarted node unready until its replicas are back, so that a rolling restart can safely stop the next node.
 
-It waits only for copies that the cluster can give it now, and never for a node that is down. Once it has caught up,
-that holds until it stops.
+The node waits only for replicas (*copies*) that the cluster can give it now, and never for a node that is down. Once it
+has caught up, it isn't checked again.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ logger = logging.getLogger("walrusmq.node")
 
 LOOK_AGAIN_S = 0.1
 PAUSE_FACTOR = 10
-"""The pause after a look is at least this many times as long as the look, which grows with the cluster."""
+"""The pause between two checks is at least this many times the duration of a check, which grows with the cluster."""
 PATIENCE_S = 120.0
-"""After ``replica.rejoin.ms`` and this long without progress, the node gives up, or it might stay unready for good."""
+"""After ``replica.rejoin.ms`` plus this time without progress, the node reports ready although it lacks copies."""
 CHECKING = "checking its copies of segments"
 
 
@@ -39,16 +39,19 @@ class Lacking:
     open_segments: int = 0
     sealed_segments: int = 0
     size_bytes: int = 0
-    """That of the sealed ones."""
+    """The total size of the missing sealed segments."""
 
 
 def lacking_on(node_id: int, image: ClusterImage, config_of: ConfigOf) -> Steps[Lacking]:
-    """Count the segments that have too few copies, and want this node for one."""
+    """Count the under-replicated segments of which this node should get a copy."""
     lacking, copies = Lacking(), Copies(image)
     for topic in list(image.topics.values()):
         config = config_of(topic)
         answers: dict[object, tuple[bool, dict[tuple[int, ...], bool]]] = {}
-        """Thousands of partitions and segments share a few: whether the node is wanted, and what it is owed."""
+        """A cache by placement, since thousands of partitions have the same.
+
+        Each value is the result of `_is_wanted`, and the results of `_is_owed` by the segment's holders.
+        """
         for partition in topic.partitions:
             yield
             opened = copies.of_open(partition, config)
@@ -80,7 +83,10 @@ def _is_wanted(node_id: int, image: ClusterImage, partition: PartitionImage) -> 
 def _is_owed(
     node_id: int, image: ClusterImage, partition: PartitionImage, segment: SealedSegment, config: LogConfig
 ) -> bool:
-    """A copy that merely replaces that of a dead node isn't owed. Otherwise all nodes might be unready at once."""
+    """Whether the node must get a copy of this sealed segment before it is ready.
+
+    A copy that only replaces a dead node's doesn't count. Otherwise all nodes might be unready at once.
+    """
     if not live_holders(image, segment):
         return False
     staying = sum(each in image.nodes and not image.nodes[each].is_leaving for each in segment.holders)
@@ -97,7 +103,7 @@ class CatchingUp:
         self._is_checking_files = is_checking_files
         self._tasks = Tasks(logger)
         self.waits_for: list[str] = []
-        """One line each. Empty once the node has caught up."""
+        """What the node still waits for, as lines for /readyz. Empty once the node has caught up."""
         self.has_given_up = False
         """Whether the node counts as ready, although it still waits."""
 
@@ -109,7 +115,7 @@ class CatchingUp:
             self._tasks.run(self._watch(), "waiting for this node's copies")
 
     async def stop(self) -> None:
-        """Stop looking."""
+        """Stop checking for missing copies."""
         await self._tasks.end()
 
     async def _watch(self) -> None:
@@ -142,7 +148,7 @@ class CatchingUp:
         if not node.image.is_live(me):
             return [CHECKING], float("inf")
         lines = [CHECKING] if self._is_checking_files() else []
-        if node.me.replaces is not None:  # until it is gone, its segments don't want this node
+        if node.me.replaces is not None:  # this node gets the replaced node's segments only after its removal
             old = node.image.nodes.get(node.me.replaces[0])
             if old is not None and old.incarnation == node.me.replaces[1] and not old.is_leaving:
                 lines.append(f"waiting for the removal of node {old.id}, which it replaces")

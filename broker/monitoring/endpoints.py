@@ -24,7 +24,7 @@ BeforeScrape = Callable[[], Awaitable[None]]
 AccessOf = Callable[[str, str], Access]
 """Gives the rights of a principal at an address."""
 OPEN_PATHS = ("/healthz", "/readyz")
-"""These need no login."""
+"""The health probes, which need no authentication."""
 
 
 def endpoints(
@@ -48,7 +48,7 @@ def endpoints(
 
 
 class MetricsPage:
-    """A scrape. The first one loads the exporter in a thread, since its imports would hold the loop for tens of ms.
+    """Serves /metrics. The first scrape imports the exporter in a thread, since that takes tens of milliseconds.
 
     All requests in one turn of the loop get the same text: many scrapers cost hardly more than one.
     """
@@ -94,7 +94,7 @@ class MetricsPage:
 
 
 def _may_see(access: Access | None, sees_cluster: bool, labels: Mapping[str, str]) -> bool:
-    """A topic's series need DESCRIBE on it, a group's on that too, and all others on the cluster."""
+    """Whether a viewer may see a series. It needs DESCRIBE on the series' topic and group, or else on the cluster."""
     if "topic" not in labels:
         return sees_cluster
     return access is not None and access.sees(labels["topic"], labels.get("group"))

@@ -1,6 +1,6 @@
 """Builds a node's probes and metrics, and serves them and the overview over HTTP. It also logs slow requests.
 
-Each costly part is loaded on first use, so it costs nothing until somebody looks.
+Each costly part is loaded on first use, so it costs nothing until a page is requested.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.transactions.coordinator import TransactionCoordinator
     from walrusmq.runtime.lifecycle import Lifecycle
 
-#: Under a low limit on open files, logins that wait may take one for this many of the segments' files.
+#: Under a low limit on open files, one HTTP login may be in progress for this many of ``max.open.files``.
 FILES_PER_LOGIN = 8
 
 

@@ -1,4 +1,4 @@
-"""Where a node's metrics come from."""
+"""Connects each metric in the catalogue to the part of the node that supplies its value."""
 
 from __future__ import annotations
 

@@ -18,12 +18,12 @@ from walrusmq.segments.store import SegmentStore
 
 #: The limit on /readyz lines of each kind.
 MAX_REASONS = 20
-#: A rollover that takes this long is more than a pause.
+#: A rollover (the switch to a partition's next segment) that takes this long is reported as stuck.
 STUCK_S = 3.0
 
 
 def without_names(lines: Callable[[], list[str]], summary: str) -> list[str]:
-    """What /readyz says where it matters who asks. It is open to all, and its lines may name topics."""
+    """Replace the lines of /readyz with a summary. They may name topics, and /readyz needs no authentication."""
     found = lines()
     return found if found in ([], ["starting"], ["stopping"]) else [f"{summary}: the overview page and the log say why"]
 
@@ -55,7 +55,7 @@ class Readiness:
         return self._reasons(self._store.write_failures()[:MAX_REASONS])
 
     def for_doctor(self, rollovers: Rollovers) -> list[str]:
-        """Why a node that serves takes no records, or only some. It names no topic, since not all may know those."""
+        """List why this node refuses records, for ``walrusmq doctor``. No topic is named, since ACLs may hide it."""
         refused, stuck = len(self._store.write_failures()), rollovers.count_older(STUCK_S)
         lines = [f"the disk has refused the last write of {refused} of its partitions"] if refused else []
         lines += [f"{stuck} of its partitions can't open their next segment, and take no records"] if stuck else []
@@ -66,7 +66,7 @@ class Readiness:
         return self._reasons(lines) + self.outvoted()
 
     def outvoted(self) -> list[str]:
-        """Where this node keeps records that its cluster has forgotten, and how to get them back."""
+        """Describe the records that this node has set aside because the cluster lost them, and how to recover them."""
         try:
             return [] if self._disk.is_stalled else outvoted_problems(self._store)
         except OSError:  # `warnings` reports that the folder can't be read
@@ -85,7 +85,7 @@ class Readiness:
 
     def warnings(self) -> list[str]:
         """Problems that need attention but don't stop clients, one line each."""
-        if self._disk.is_stalled:  # a call from here would block the event loop
+        if self._disk.is_stalled:  # reading the data folder would block the event loop
             return []
         try:
             names = self._store.names_set_aside()

@@ -1,4 +1,8 @@
-"""The metrics of share groups. A group's coordinator has its backlog, even without members. Leaders have the rest."""
+"""The metrics of share groups.
+
+A group's coordinator reports its backlog, even if the group has no members. The partitions' leaders report all other
+metrics.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,7 @@ if TYPE_CHECKING:
     from walrusmq.runtime.time_slicer import Steps
 
 VERDICTS = ("gap", "accept", "release", "reject", "renew")
-"""By Kafka's number."""
+"""The label of each acknowledgement type, indexed by Kafka's number for it."""
 
 Stored = list[tuple[str, bytes, int, "ShareState"]]
 

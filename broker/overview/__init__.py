@@ -3,11 +3,10 @@
 Every node can answer for the cluster. Nothing here runs unless a page is requested.
 
 - ``cluster_activity`` asks all nodes for live data, and each reports its ``own_activity`` and ``record_times``.
-  ``tails`` finds the markers that lag leaves out.
+  ``tails`` finds transaction markers, which don't count as lag.
 - ``live_picture`` is what open pages show: the ``segment_map``, the ``lag`` of groups, and the cluster's ``problems``.
 - ``record_pages`` answers a ``record_query``: it merges a ``record_walk`` through each partition, keeps what the
-  ``record_search`` finds, and gives it one of the ``record_forms``.
-  It asks through a ``viewers_client``.
+  ``record_search`` finds, and formats it with ``record_forms``. It reads through a ``viewers_client``.
 - ``viewers_registry`` asks a schema registry: ``record_schemas`` decodes records, and ``topic_schemas`` lists versions.
 - ``static/`` has the page itself. ``overview.js`` says which script does what.
 

@@ -1,4 +1,4 @@
-"""The offsets of all partitions and groups in the cluster, as last reported by its nodes."""
+"""Polls all nodes for the offsets of their partitions and groups, for the overview page and ``/metrics/kafka``."""
 
 from __future__ import annotations
 
@@ -62,12 +62,12 @@ class ClusterActivity:
         own: OwnActivity,
         call_peer: CallPeer,
     ) -> None:
-        """``own`` answers for this node."""
+        """``own`` reports this node's activity, and ``call_peer`` sends a request to any node."""
         self._image = image
         self._own = own
         self._call_peer = call_peer
         self._ends: dict[bytes, dict[int, OpenEnd]] = {}
-        """By topic id and partition. Partitions that nobody has used aren't there."""
+        """Each partition's end, by topic id and index. Partitions that were never used have no entry."""
         self.nodes: dict[int, DescribeActivityResponse] = {}
         """Each live node's last report."""
         self.transactional: dict[tuple[bytes, int], TransactionalPartition] = {}
@@ -105,22 +105,22 @@ class ClusterActivity:
         return OpenEnd(opened.id, opened.first_offset, 0)
 
     def high_watermark(self, topic: TopicImage, index: int) -> int:
-        """The end of a partition. It doesn't go back if the leader knows of a rollover before this node does."""
+        """Return a partition's high watermark. Unlike `end_of`, this accepts a segment that we don't know yet."""
         first_offset = topic.partitions[index].open.first_offset
         reported = self._ends.get(topic.id, {}).get(index)
         return first_offset if reported is None else max(first_offset, reported.high_watermark)
 
     def hidden(self, topic: TopicImage, index: int) -> Gaps:
-        """The runs of markers and aborted records near a partition's end."""
+        """Return the offset ranges of transaction markers and aborted records near a partition's end."""
         found = self.transactional.get((topic.id, index))
         return () if found is None else list(zip(found.hidden_firsts, found.hidden_ends, strict=False))
 
     def held_back(self, topic: TopicImage, indexes: Iterable[int]) -> int:
-        """How many entries of these partitions committed readers can't read yet."""
+        """How many records of these partitions are hidden from read_committed consumers by open transactions."""
         return sum(found.held_back for index in indexes if (found := self.transactional.get((topic.id, index))))
 
     def transactions(self, access: Access) -> list[LongTransaction]:
-        """The transactions that have been open for a while, the oldest first, as far as a viewer may see them."""
+        """List the long-running transactions that a viewer may see, the oldest first."""
         found = {each.transactional_id: each for reported in self.nodes.values() for each in reported.transactions}
         seen = []
         for each in sorted(found.values(), key=lambda each: -each.open_ms):
@@ -151,14 +151,14 @@ class ClusterActivity:
         seen: set[str] = set()
         for reported in self.nodes.values():
             for group in reported.groups:
-                if group.group_id not in seen:  # for a moment two nodes may coordinate it
+                if group.group_id not in seen:  # two nodes may report a group while it moves
                     seen.add(group.group_id)
                     yield group
 
     async def record_times(self, records: Iterable[RecordPlace]) -> dict[RecordPlace, int]:
         """When records were written, in ms since 1970, according to the nodes that hold them.
 
-        Without an answer, a record counts as the newest of its sealed segment. In an open segment it is left out.
+        If no node answers, a record in a sealed segment gets that segment's latest timestamp. Others are left out.
         """
         times: dict[RecordPlace, int] = {}
         by_holder: dict[int, list[RecordPlace]] = {}

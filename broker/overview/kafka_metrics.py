@@ -1,6 +1,7 @@
-"""``/metrics/kafka``: the whole cluster for Prometheus, as one target that any node answers.
+"""Serves ``/metrics/kafka``: the metrics of the whole cluster, which Prometheus can scrape from any one node.
 
-There may be tens of thousands of series. So the text is written here, in turns, and not by prometheus_client.
+There may be tens of thousands of series. prometheus_client would block the event loop, so the text is written here, a
+slice at a time.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ POLICY = "cleanup.policy"
 
 
 class KafkaMetrics:
-    """Writes the text of one scrape, in turns, so that a large cluster doesn't hold the event loop."""
+    """Writes the text of one scrape, in slices, so that a large cluster doesn't hold the event loop."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""How far consumer groups are behind in time, and the warnings about that for the page and the log."""
+"""Measures consumer groups' lag in seconds, and warns about it on the overview page and in the log."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ logger = logging.getLogger("walrusmq.groups")
 BEHIND_S = 30
 """A group counts as behind at this lag. Clients commit every 5 seconds by default."""
 CAUGHT_UP_S = 15
-"""It has caught up below this lag. The gap keeps a group near the limit from filling the log."""
+"""A group has caught up below this lag. The gap keeps a group near the limit from filling the log."""
 MAX_BEHIND = 100
 """The limit on lagging group and topic pairs that are tracked for the log."""
 MAX_TIMED_PARTITIONS = 32
@@ -53,7 +53,7 @@ class LagWatch:
         self._behind: set[tuple[str, str]] = set()
 
     async def measure(self, activity: ClusterActivity) -> list[Lag]:
-        """The lag of each group in each topic, unless no node can tell the time of an unread record."""
+        """Measure each group's lag in each topic. A lag is left out if none of its records' timestamps can be read."""
         unread = await self._unread(activity)
         times = await activity.record_times(place for places in unread.values() for place in places)
         now_ms = self._node.clock.now_ms()
@@ -107,12 +107,12 @@ def _is_out_of_reach(partition: PartitionImage, offset: int, live: set[int]) -> 
 
 
 def _past(offset: int, hidden: Gaps) -> int:
-    """The first unread record. A marker before it may be much older."""
+    """Skip the markers and aborted records at ``offset``, which may be much older than the first unread record."""
     return next((end for first, end in hidden if first <= offset < end), offset)
 
 
 def roughly(seconds: float) -> str:
-    """A duration for people."""
+    """Format a duration for people, such as "3 minutes"."""
     for unit, unit_s in (("days", 86_400), ("hours", 3_600), ("minutes", 60)):
         if seconds >= 2 * unit_s:
             return f"{seconds // unit_s:.0f} {unit}"

@@ -1,4 +1,7 @@
-"""The cluster state that open pages show. It is sent in full once, then as changes every second."""
+"""Streams the cluster's state (the *picture*) to open overview pages: in full once, and then as changes every second.
+
+A partition appears in the picture as its *chain*: the list of its segments (see ``segment_map.py``).
+"""
 
 from __future__ import annotations
 
@@ -47,18 +50,18 @@ TICK_S = 1.0
 TICKS_PER_LAG = 5
 """Lag in seconds takes reads from disk, so it is measured less often."""
 COUNTING_SHARE = 0.02
-"""Counting copies looks at every segment. It gets this share of the time, unless nodes change or writes fail."""
+"""Counting replicas visits every segment. It may use this fraction of the time, or more when nodes change or fail."""
 MAX_PARTITIONS = 5_000
 """The limit on partitions in a picture. Further topics are only counted."""
 MAX_GROUPS = 500
 HIDDEN_PROBLEMS = "The cluster has a problem. Its details need the right DESCRIBE on the cluster."
 MAX_TRANSACTIONS = 20
 NOTHING = -2
-"""A new viewer's picture number. No change applies to it."""
+"""The picture number of a viewer that has seen none yet. It is never one below the current number."""
 
 
 class LivePicture:
-    """Shared by all viewers with the same rights. It polls the nodes once for all, and only while there are any.
+    """The picture for all viewers with the same rights. It polls the nodes only while it has viewers.
 
     A viewer that misses a change gets the whole picture again.
     """
@@ -74,7 +77,7 @@ class LivePicture:
         controller: Callable[[], int],
         access: Access = UNRESTRICTED,
     ) -> None:
-        """``controller`` gives the node id of the controller that is known here."""
+        """``controller`` returns the id of the controller, as far as this node knows."""
         self._access, self._sees = access, access.sees
         self._me = me
         self._image = image
@@ -90,7 +93,7 @@ class LivePicture:
         self._change = b""
         """What has changed since the picture before."""
         self._is_next = asyncio.Event()
-        """Set, and replaced, when there is a next picture."""
+        """Wakes the viewers when the next picture is ready. It is then replaced by a new event."""
         self._one_by_one = asyncio.Lock()
         self._ticking: asyncio.Task[None] | None = None
         self._topics: dict[bytes, Any] = {}
@@ -103,7 +106,7 @@ class LivePicture:
         self._touched: dict[bytes, set[int]] = {}
         """Partitions whose chains have changed since the last picture."""
         self._hidden: dict[tuple[bytes, int], int] = {}
-        """Where the last marker ends in each chain of the picture."""
+        """The end of each partition's last transaction marker, as last sent."""
         self._groups: dict[str, Json] = {}
         self._groups_left_out = 0
         self._health = Health(image, activity)
@@ -111,7 +114,7 @@ class LivePicture:
         self._counted_index = -1
         self._next_count_s = 0.0
         self._nodes: object = None
-        """What the counts and chains know of the nodes."""
+        """The feature level and the nodes' states at the last count, for detecting a change."""
         self._failure: list[str] = []
         """The problem to show while the picture can't be updated."""
 
@@ -161,13 +164,13 @@ class LivePicture:
                     logger.exception("couldn't update the overview page")
                     self._failure = ["This page is out of date. The node's log says why."]
                     self._is_outdated = True
-                    self._number += 2  # everybody needs a whole picture
+                    self._number += 2  # skipping a number makes each viewer get a whole picture
                 is_next, self._is_next = self._is_next, asyncio.Event()
                 is_next.set()
             await asyncio.sleep(max(0.0, began_s + TICK_S - loop.time()))
 
     async def _draw(self, tick: int) -> None:
-        """Find what has changed."""
+        """Poll the nodes, and build the event with the changes since the last picture."""
         ends = await self._activity.refresh()
         self._touch_hidden()
         if tick % TICKS_PER_LAG == 0:
@@ -176,7 +179,7 @@ class LivePicture:
         groups = self._changed_groups()
         if self._topics is not self._image.topics or self._is_outdated:
             await self._choose_topics()
-            self._number += 2  # everybody needs a whole picture
+            self._number += 2  # skipping a number makes each viewer get a whole picture
             return
         touched, self._touched = self._touched, {}
         change = self._current_state()
@@ -200,7 +203,7 @@ class LivePicture:
         self._number += 1
 
     def _touch_hidden(self) -> None:
-        """A chain is sent again if its markers have changed."""
+        """Mark the partitions with new transaction markers, so that their chains are sent again."""
         before = self._hidden
         self._hidden = {
             key: each.hidden_ends[-1] for key, each in self._activity.transactional.items() if each.hidden_ends
@@ -210,7 +213,7 @@ class LivePicture:
                 self._touched.setdefault(topic_id, set()).add(index)
 
     async def _judge(self) -> None:
-        """Count what lacks copies, and find the problems. A change of a node may change every chain."""
+        """Count the missing replicas, and update the problems. If a node has changed, the whole picture is resent."""
         image, clock = self._health.reachable(), asyncio.get_running_loop().time
         nodes = [(each.id, each.incarnation, each.is_live, each.is_leaving) for each in image.nodes.values()]
         self._is_outdated |= (image.feature_level, nodes) != self._nodes
@@ -319,7 +322,7 @@ class LivePicture:
                     each.topic: [each.indexes, each.offsets] for each in group.committed if self._sees(each.topic)
                 },
             }
-            for each in group.shares:  # start offsets, what is done after them, and what is in flight
+            for each in group.shares:  # for share groups: start offsets, finished records after them, records in flight
                 if self._sees(each.topic):
                     held = [in_flight.get((group.group_id, each.topic, index), 0) for index in each.indexes]
                     columns = [each.indexes, each.start_offsets, each.done_counts, held]
@@ -349,7 +352,7 @@ class LivePicture:
         return topic if topic is not None and self._sees(topic.name) else None
 
     def _follow(self, index: int, command: Any, result: Any) -> None:
-        """Note what an applied command changes in the picture."""
+        """Mark the parts of the picture that a change of the metadata has outdated."""
         match command:
             case (
                 RolloverSegment() | MoveLogStart() | CompactSegment() | MoveSegment() | SetHolders() | AssignPartition()

@@ -1,4 +1,4 @@
-"""Reports this node's partitions and groups to other nodes."""
+"""Reports this node's partitions, groups and health to whichever node serves the overview page or its metrics."""
 
 from __future__ import annotations
 
@@ -52,12 +52,12 @@ MAX_GROUPS = 1_000
 MAX_GROUP_OFFSETS = 50_000
 """The limit on committed offsets and members in one response."""
 MAX_IN_FLIGHT = 5_000
-"""The limit on queues with records in flight in one response."""
+"""The limit on share groups' partitions with records in flight in one response."""
 LAST_OFFSET = 2**63 - 1
 MAX_REPAIRS = 100
 """The limit on repairs in one response."""
 LONG_TRANSACTION_MS = 1000
-"""Shorter transactions aren't reported: they hold nobody back for long."""
+"""Shorter transactions aren't reported: they hardly delay consumers."""
 MAX_TRANSACTIONS = 100
 MAX_TRANSACTION_TOPICS = 20
 MAX_TRANSACTION_PARTITIONS = 100
@@ -81,7 +81,10 @@ class OwnActivity:
         is_catching_up: Callable[[], bool],
         sealed: Callable[[], RepairServices | None],
     ) -> None:
-        """The coordinators and ``sealed`` give None until they are needed. The others say what ``/readyz`` does."""
+        """``coordinator``, ``transactions`` and ``sealed`` return None while that service hasn't been started.
+
+        ``unready``, ``warnings`` and ``is_catching_up`` return what ``/readyz`` reports.
+        """
         self._node = node
         self._led = node.led
         self._store = node.store
@@ -172,7 +175,7 @@ class OwnActivity:
                 )  # fmt: skip
 
     def _add_repairs(self, described: DescribeActivityResponse, sealed: RepairServices) -> None:
-        """A holder's transfers are left out: it only checks its copy, or takes a compacted one."""
+        """Report the missing segments that are being copied here. Transfers of segments that are here don't count."""
         if sealed.reconciler.is_stuck and sealed.reconciler.problem:
             described.repair_problems = [sealed.reconciler.problem]
         described.repairs = [
@@ -204,7 +207,10 @@ class OwnActivity:
             described.groups.append(activity)
 
     def _share_offsets(self, group: ShareGroup) -> Steps[list[ShareOffsets]]:
-        """The coordinator doesn't know where partitions end. So it says what is done, and the page takes that off."""
+        """Report a share group's start offsets, and how many later records are done.
+
+        The coordinator doesn't know where the partitions end, so the page computes the backlog from these numbers.
+        """
         found = []
         for topic_id, states in list(group.states.by_topic.items()):
             if (topic := self._node.image.topics.get(topic_id)) is None:
@@ -215,7 +221,7 @@ class OwnActivity:
                     start = max(state.start_offset, topic.partitions[index].log_start_offset)
                     offsets.indexes.append(index)
                     offsets.start_offsets.append(start)
-                    gaps = gaps_of(topic.partitions[index], start)  # the page takes these off itself
+                    gaps = gaps_of(topic.partitions[index], start)  # the page subtracts the gaps itself
                     offsets.done_counts.append(
                         count_between(start, LAST_OFFSET, gaps) - state.lag(start, LAST_OFFSET, gaps)
                     )

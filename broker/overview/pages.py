@@ -1,4 +1,4 @@
-"""The page for browsers: its static files, the events that keep it up to date, and what it asks for."""
+"""Serves the overview page: its static files, its stream of live events, and its queries for records and members."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ MAX_VIEWERS = 16
 MAX_WAITING = 16
 """The limit on clients waiting for one page. Some pages take seconds, and probes must still be able to connect."""
 MAX_PAUSE_S = 20.0
-"""How long a quota holds a response back. The rest of the pause refuses the next request."""
+"""The longest that a quota delays a response. If the pause is longer, further requests are refused until it ends."""
 CONTENT_TYPES = {"html": "text/html", "css": "text/css", "js": "text/javascript"}
 STATIC = {
     path: (
@@ -63,7 +63,7 @@ SECURITY_HEADERS = {
     "Cross-Origin-Resource-Policy": "same-origin",
 }
 MAX_MEMBERS = 1_000
-"""Further members are only counted."""
+"""The limit on the group members that are listed. Further members are only counted."""
 
 
 class OverviewPages:
@@ -76,13 +76,13 @@ class OverviewPages:
         self._encryption = encryption
         self._lag = LagWatch(node)
         self._pictures: dict[object, LivePicture] = {}
-        """By the identity of an `Access`. Those that nobody views are dropped when another is made."""
+        """The live cluster views, by their viewers' identity. Unused ones are dropped when a new one is created."""
         self._scraped = self._new_activity()
-        """Scrapes poll separately, because the picture tracks changes since its own last poll."""
+        """Scrapes poll the nodes separately, because a `LivePicture` relies on the changes since its own last poll."""
         self._scrapes = SharedWork()
         self._reading, self._describing = ViewersThread(), ViewersThread()
         self._listing_schemas = ViewersThread()
-        """A registry that hangs mustn't hold up the other pages."""
+        """Schemas have their own thread, so that a registry that hangs doesn't hold up the other pages."""
         self._registry: ViewersRegistry | None = None
         self._waiting: Counter[str] = Counter()
         """How many clients wait for each page, by path."""
@@ -185,7 +185,7 @@ class OverviewPages:
         return await self._as_viewer(request, self._listing_schemas, lambda _: registry.schemas(request, topic, wanted))
 
     async def _within_quota(self, request: HttpRequest, read: Callable[[], Awaitable[HttpResponse]]) -> HttpResponse:
-        """Charge the viewer for what it is shown. No listener does, since this node vouches for its client."""
+        """Apply the viewer's fetch quota. The Kafka port doesn't, because it treats the page's client as a gateway."""
         node, user = self._node, request.principal.removeprefix(USER_PREFIX)
         quota = find_quota(node.image.quotas, CONSUMER_BYTE_RATE, user, CLIENT_ID)
         if quota is None or not node.knows_clients:

@@ -1,4 +1,4 @@
-"""Describes the cluster's health: what is wrong, and what to do."""
+"""Describes the cluster's health for the overview page: what is wrong, and what to do about it."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from walrusmq.runtime.disk_space import DiskSpace
 
 MAX_SIMILAR_LINES = 3
 ROUTINE = ("starting", "stopping")
-"""These reasons why a node doesn't serve are part of any restart."""
+"""The reasons for not serving that are a normal part of any restart."""
 FAILOVER_S = 3.0
-"""What an election or a failover mends is only a problem once it has lasted this long."""
+"""A missing controller or leader is reported as a problem only once it has lasted this long."""
 
 
 class Health:
-    """Follows the cluster from one picture to the next, to tell a failover from an outage."""
+    """Tracks the cluster's health over time, to tell a brief failover from an outage."""
 
     def __init__(self, image: ClusterImage, activity: ClusterActivity) -> None:
         self._image = image
@@ -35,7 +35,10 @@ class Health:
         """Whether something is wrong that should pass by itself in a moment."""
 
     def reachable(self) -> ClusterImage:
-        """The image, with nodes that stay silent as dead. Without a controller, the image itself never learns that."""
+        """Return the cluster's metadata, with nodes that have stopped answering marked as dead.
+
+        Only a controller can record a node's death, so without one the real metadata still shows such nodes as live.
+        """
         if not (self._has_lasted and self._activity.silent):
             return self._image
         image = copy(self._image)
@@ -67,12 +70,12 @@ class Health:
         self.problems = found
 
     def forget(self) -> None:
-        """Nobody has watched for a while."""
+        """Reset the history, which is outdated after a time without viewers."""
         self._disturbed_since_s, self._has_lasted = None, False
 
 
 def _outage(image: ClusterImage, counts: CopyCounts, aside: Collection[int]) -> list[str]:
-    """The headline, and what to do."""
+    """Describe an outage: a headline, and then what to do."""
     internal = counts.unwritable_group_partitions + counts.unwritable_transaction_partitions
     unwritable = counts.unwritable_partitions - internal
     unreadable = counts.unreadable_segments + counts.partitions_without_leader
@@ -116,7 +119,7 @@ def warnings(image: ClusterImage, activity: ClusterActivity, counts: CopyCounts,
 
 
 def _aside(image: ClusterImage, activity: ClusterActivity) -> dict[int, str]:
-    """The nodes that have stepped aside, and what they say of their disks."""
+    """Return the nodes that have taken themselves out of service, each with its disk's problem."""
     sick = (each for reported in activity.nodes.values() for each in reported.sick_nodes)
     return {each.node_id: each.problem for each in sick if not image.is_live(each.node_id)}
 
@@ -128,7 +131,7 @@ def lag_warnings(lags: list[Lag]) -> list[str]:
 
 
 def transaction_warnings(transactions: list[LongTransaction]) -> list[str]:
-    """The open transactions that make committed readers fall behind."""
+    """Warn of the open transactions that make read_committed consumers fall behind."""
     return _first_few(
         [
             f"Transaction {each.transactional_id} has been open for {roughly(each.open_ms / 1000)}, and holds back the "
@@ -140,7 +143,7 @@ def transaction_warnings(transactions: list[LongTransaction]) -> list[str]:
 
 
 def _shortage(activity: ClusterActivity, counts: CopyCounts) -> list[str]:
-    """What has too few copies, and how its repair goes."""
+    """Describe the under-replicated partitions and segments, and the progress of their repair."""
     internal, segments = counts.short_internal_partitions, counts.under_replicated_segments
     partitions = counts.under_replicated_partitions - counts.unwritable_partitions - internal
     parts = [_counted(partitions, "partition")] if partitions > 0 else []

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 MAX_CHARACTERS = 1_000
 """``/records`` truncates each key and value to this length."""
 CONTROLS = bytes(set(range(32)) - set(b"\t\n\r\x1b"))
-"""Data with one of these is binary, even if it is valid UTF-8: a small integer usually is."""
+"""Data with any of these control characters is shown as binary, even if it is valid UTF-8, as small integers are."""
 
 
 class Room(NamedTuple):
@@ -31,7 +31,7 @@ WHOLE = Room(64 << 10, 1 << 20, 200, 4 << 10)
 
 
 def shown(record: Record, room: Room, decoder: Decoder | None = None) -> Json:
-    """A record of ``/browse``. Its headers are pairs, since a name may repeat."""
+    """Format a record for ``/browse``. Its headers are pairs, since a name may repeat."""
     headers = [
         [_data(name.encode(errors="surrogateescape"), room.header_bytes), _data(value, room.header_bytes)]
         for name, value in record.headers[: room.headers]
@@ -45,7 +45,7 @@ def shown(record: Record, room: Room, decoder: Decoder | None = None) -> Json:
 
 
 def plain(record: Record) -> Json:
-    """A record of ``/records``."""
+    """Format a record for ``/records``."""
     return _place(record) | {"key": as_text(record.key), "value": as_text(record.value)}
 
 
@@ -54,7 +54,7 @@ def _place(record: Record) -> Json:
 
 
 def _data(data: bytes | None, max_bytes: int) -> Json | None:
-    """The size, and the beginning as ``text`` or as ``hex``."""
+    """Describe a key, value or header by its size, and by its first bytes as ``text`` or as ``hex``."""
     if data is None:
         return None
     start, text = data[:max_bytes], _decoded(data, max_bytes)
@@ -63,7 +63,7 @@ def _data(data: bytes | None, max_bytes: int) -> Json | None:
 
 
 def _decoded(data: bytes, max_bytes: int) -> str | None:
-    """The beginning, if it is UTF-8. A character that is cut in two is left out."""
+    """Decode the first bytes, or return None if they aren't UTF-8. A truncated last character is left out."""
     try:
         return getincrementaldecoder("utf-8")().decode(data[:max_bytes], final=len(data) <= max_bytes)
     except UnicodeDecodeError:

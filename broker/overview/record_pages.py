@@ -1,7 +1,7 @@
-"""A page of a topic's records: the walks through its partitions, merged by time.
+"""Builds one page of a topic's records for the browser. It reads each partition with a `Walk`, and merges by time.
 
-The node keeps nothing between two pages. Each names the places at both of its ends, as cursors with an offset for
-each partition. So paging neither skips nor repeats a record, whatever the timestamps are.
+The node keeps nothing between two pages. Instead, each page comes with a *cursor* for either end, which has an offset
+for each partition. So paging neither skips nor repeats a record, whatever the timestamps are.
 """
 
 from __future__ import annotations
@@ -35,13 +35,16 @@ if TYPE_CHECKING:
 LAST_RECORDS = 20
 """How many records ``/records`` has."""
 READING_S = 1.0
-"""After this long, a page that has got anywhere ends, full or not. Other viewers wait for the same thread."""
+"""After this long, a page is returned even if it isn't full, provided that it has advanced.
+
+Other viewers are waiting.
+"""
 PARTITIONS_AT_ONCE = 8
 MAX_PROBLEMS = 5
 
 
 class Browsing:
-    """One request. `prepare` runs on the node's loop, and the rest on the viewers' thread."""
+    """One request for records. `prepare` runs on the node's event loop, and the rest on a `ViewersThread`."""
 
     def __init__(
         self, image: ClusterImage, topic: TopicImage, query: RecordQuery, decoder: Decoder | None = None
@@ -56,7 +59,7 @@ class Browsing:
         self._reached_ms: int | None = None
 
     def prepare(self) -> Steps[None]:
-        """Copy the chains, which the node goes on changing."""
+        """Copy the partitions' segment lists, which the node keeps changing while the thread reads them."""
         for index in self._query.partitions:
             partition = self._topic.partitions[index]
             self._images[TopicPartition(self._topic.name, index)] = replace(partition, sealed=partition.sealed[:])
@@ -149,7 +152,10 @@ class Browsing:
             self._walks.append(Walk(reading, where, self._images[where], self._live, places[where], ends[where]))
 
     async def _offsets(self, cluster: Cluster, timestamp: int) -> dict[TopicPartition, int]:
-        """Look up the partitions that have no problem yet. Those that fail get one."""
+        """Look up each readable partition's offset for a timestamp.
+
+        A failure is recorded as that partition's problem.
+        """
         wanted = {where: timestamp for where in self._images if where.partition not in self._problems}
         found: dict[TopicPartition, int] = {}
         backoff = RequestBackoff(cluster.request_timeout_s)
@@ -166,7 +172,7 @@ class Browsing:
 
 
 async def _read_all(walks: list[Walk], width: int) -> None:
-    """Read a stretch of each."""
+    """Let each walk read its next range of offsets, a few walks at a time."""
 
     async def work() -> None:
         while walks:

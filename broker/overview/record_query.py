@@ -1,4 +1,4 @@
-"""What a request for records asks for, and who may ask. No I/O."""
+"""Parses and validates the overview page's queries for records, and decides who may send them. No I/O."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from walrusmq.runtime.address import is_loopback
 PAGE_RECORDS = 50
 MAX_RECORDS = 200
 MAX_PARTITIONS = 256
-"""The limit on partitions that are read together. A cursor has an offset for each, and must fit into a request."""
+"""The limit on partitions that are read together. A page's *cursor* has an offset for each, and must fit into a URL."""
 MAX_SEARCH_CHARACTERS = 200
 MAX_NUMBER = 2**63 - 1
 UNKNOWN = -1
-"""In a cursor: the partition had no leader, so its place is still to be found."""
+"""The offset in a cursor for a partition that had no leader, and whose position is therefore unknown."""
 STARTS = ("before", "after", "offset", "time", "from")
 FORWARDED = ("forwarded", "x-forwarded-for", "x-real-ip", "via")
 """Headers that mark a request as forwarded by a proxy."""
@@ -33,29 +33,29 @@ def may_read(request: HttpRequest) -> bool:
 
 
 def parameters(query: str) -> dict[str, str]:
-    """The parameters of a URL. The first of each name counts, and empty ones don't."""
+    """Parse a query string. Of repeated parameters the first wins, and empty ones are ignored."""
     return dict(reversed(parse_qsl(query)))
 
 
 @dataclass(frozen=True, slots=True)
 class RecordQuery:
-    """One page of a topic. Without ``offsets`` or ``time_ms``, it begins at the end that it leads away from."""
+    """A query for one page of a topic. By default it reads backward from the end, or forward from the start."""
 
     partitions: range
     is_backward: bool
     offsets: tuple[int, ...] | None
-    """One for each partition. A page has the records from there on, or those before."""
+    """A starting offset for each partition. A forward page begins there, and a backward page ends just before it."""
     time_ms: int | None
     search: Search | None
     limit: int
     is_whole: bool
-    """Whether it asks for one record, with as much of it as is ever shown."""
+    """Whether the query is for a single record, which is shown with much higher size limits."""
     decodes: bool = False
     """Whether keys and values that name a schema are also shown and searched as JSON."""
 
     @classmethod
     def of(cls, given: Mapping[str, str], partition_count: int) -> RecordQuery:
-        """Raises BadQuery."""
+        """Build a query from a URL's parameters. Raises BadQuery."""
         if unknown := given.keys() - {"topic", "partition", "find", "in", "limit", "whole", "decode", *STARTS}:
             raise BadQuery(f"There is no parameter {min(unknown)!r}")
         if len(starts := [name for name in STARTS if name in given]) > 1:
@@ -109,7 +109,7 @@ def _partitions(text: str | None, count: int) -> range:
 
 
 def _offsets(name: str, cursor: str, count: int) -> tuple[int, ...]:
-    """A partition that was added after the cursor was made begins at 0."""
+    """Parse a cursor into one offset per partition. A partition that is newer than the cursor begins at 0."""
     offsets = [UNKNOWN if each == str(UNKNOWN) else _number(f"offset in {name!r}", each) for each in cursor.split(".")]
     if len(offsets) > count:
         raise BadQuery(f"The parameter {name!r} has more offsets than there are partitions")

@@ -1,4 +1,7 @@
-"""Decodes the keys and values that name a schema, on the viewers' thread. What can't be decoded stays as it is."""
+"""Decodes keys and values that carry a schema id into JSON, for the overview page. Other data stays as it is.
+
+This runs on a `ViewersThread`, and never on the node's event loop.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +24,12 @@ from walrusmq.schemas.framing import Framed, unframe
 from walrusmq.schemas.schema import DoesNotFit, InvalidSchema, Schema
 
 MAX_LOOKUPS = 100
-"""For the keys of one page, and again for its values."""
+"""The limit on schema lookups for one page. Keys and values each have their own count."""
 MAX_MISSES = 10
-"""Then the keys, or the values, are taken for other data: each big-endian number begins with byte 0."""
+"""After this many failed lookups, a page's keys (or values) are assumed to have no schema.
+
+A schema id is marked by a leading zero byte, but small big-endian integers begin with one too.
+"""
 LOOKUPS_S = 4.0
 DECODING_S = 5.0
 """One page's time for finding schemas, and for decoding. Together they leave time to read the records."""
@@ -31,7 +37,7 @@ MAX_DECODED_BYTES = 1 << 20
 """Larger data isn't decoded, and longer JSON is cut: a few bytes can stand for a million fields."""
 MAX_KEPT = 32
 KEPT_S = 10.0
-"""How long a parsed schema, or the registry's failure, is remembered. What a reference means can change."""
+"""How long a parsed schema, or the registry's failure, is remembered. A schema's references can change."""
 
 _JSON = json.JSONEncoder(ensure_ascii=False)
 
@@ -52,7 +58,7 @@ class Kept(NamedTuple):
 
 
 class Memory:
-    """What one page leaves for the next, since a search asks for many. Only the reading thread uses it."""
+    """Caches parsed schemas between pages, since a search loads many pages. Only one thread uses it at a time."""
 
     def __init__(self) -> None:
         self._kept: dict[tuple[object, SchemaText], Kept] = {}
@@ -77,18 +83,18 @@ class Memory:
 
 
 class Decoder:
-    """Decodes the records of one page, for a viewer whose ``rights`` the ``registry`` applies."""
+    """Decodes the records of one page. ``rights`` identifies the viewer, so that no other gets its cached schemas."""
 
     def __init__(self, registry: SchemaRegistry, memory: Memory, rights: object) -> None:
         self._registry, self._memory, self._rights = registry, memory, rights
         self._schemas: dict[int | UUID, tuple[str, Schema] | None] = {}
         self._lookups: Counter[bool] = Counter()
         self._misses: Counter[bool] = Counter()
-        """Both are by whether a key named the schema."""
+        """Both counters have True as the index for keys, and False for values."""
         self._lookups_s, self._decoding_s = LOOKUPS_S, DECODING_S
         self._pace = Pace()
         self._learning = asyncio.Lock()
-        """Partitions are read together, and each must wait for a schema that another is asking for."""
+        """Partitions are read concurrently. The lock makes each wait for a lookup that another has begun."""
         self.problem: str | None = None
         """Why a record that may name a schema wasn't decoded."""
 
@@ -135,13 +141,13 @@ class Decoder:
         try:
             text = self._as_json(schema.decode(framed.payload, as_json=True))
         except DoesNotFit:
-            return None  # it only begins like such a record
+            return None  # the data only happens to begin like a schema id
         finally:
             self._decoding_s -= time.monotonic() - began_s
         return Decoded(framed.schema if isinstance(framed.schema, int) else str(framed.schema), schema_type, text)
 
     def _as_json(self, value: object) -> bytes:
-        """It ends soon after ``MAX_DECODED_BYTES``."""
+        """Encode a value as JSON, and stop soon after ``MAX_DECODED_BYTES``."""
         text = bytearray()
         for piece in _JSON.iterencode(value):
             self._pace.step()

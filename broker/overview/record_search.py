@@ -1,4 +1,4 @@
-"""Whether a record contains a text. It is plain text, never a pattern, so the time is linear in the record's size."""
+"""The overview page's search in records. It takes plain text and no patterns, so its time is linear."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ OVERLAP_BYTES = 4 << 10
 
 
 class Search:
-    """Ignores case. It also finds the text as JSON escapes it, and for ``0x…`` the bytes that it stands for."""
+    """Finds a text, ignoring case. It also finds the text's JSON-escaped form, and for ``0x…`` the bytes in hex."""
 
     def __init__(self, text: str, place: str) -> None:
         self._in_key, self._in_value, self._in_headers = (place in ("all", each) for each in PLACES[1:])
         self._pace = Pace()
         self._folded = None if text.isascii() else text.casefold()
-        # An escape has no case, so the usual spellings are tried.
+        # Lowercasing doesn't convert a letter that JSON has escaped, so escape each usual capitalization.
         escaped = [json.dumps(each)[1:-1] for each in (text, text.lower(), text.upper(), text.title())]
         self._lowered = {each.encode().lower() for each in (text, *escaped)}
         self._exact = b""
         if text.startswith("0x"):
-            with suppress(ValueError):  # then it is only text
+            with suppress(ValueError):  # not valid hex, so search for it as text only
                 self._exact = bytes.fromhex(text[2:])
 
     def matches(self, record: Record, decoder: Decoder | None = None) -> bool:
@@ -48,7 +48,7 @@ class Search:
         parts = [
             part for name, value in record.headers for part in (name.encode(errors="surrogateescape"), value) if part
         ]
-        # There may be thousands, so one look at all comes first. Alone, it would find a text that spans two.
+        # There may be thousands of headers, so search them joined first. Then rule out a match that spans two.
         return has(b"\0".join(parts)) and any(map(has, parts))
 
     def _has(self, data: bytes | None) -> bool:

@@ -23,7 +23,7 @@ from walrusmq.segments.segment import SealedSegment
 from walrusmq.segments.store import SegmentStore
 
 MAX_HELD_READS = 64
-"""Reads per request from segments of partitions that other nodes lead. Each takes a thread, and may open a file."""
+"""The limit per request on reads from partitions that other nodes lead. Each uses a thread, and may open a file."""
 
 
 async def describe_record_times(request: DescribeRecordTimesRequest, node: Services) -> DescribeRecordTimesResponse:

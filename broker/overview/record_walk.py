@@ -1,7 +1,8 @@
-"""A walk through the committed records of one partition, in either direction, a stretch at a time.
+"""Reads the committed records of one partition in either direction (a *walk*), for ``record_pages.py``.
 
-Logs can only be read forwards. So a walk backwards reads a stretch before its place, and turns it round. Stretches
-begin short and grow: a page costs little, and a search few fetches.
+A walk reads one *stretch*, a range of offsets, at a time. Logs can only be read forward, so a backward walk reads the
+stretch before its position, and reverses it. Stretches begin short, which keeps an ordinary page cheap, and then grow,
+so that a long search needs few fetches.
 """
 
 from __future__ import annotations
@@ -35,15 +36,15 @@ GROWTH = 4
 FIRST_FETCH_BYTES = 16 << 10
 FETCH_BYTES = 256 << 10
 STRETCH_BYTES = 1 << 20
-"""A stretch backwards is given up for a shorter one once it has this much, and still needs another fetch."""
+"""A backward stretch that exceeds this size before its last fetch is abandoned, and retried with fewer offsets."""
 UNPACKED_BYTES = 4 << 20
-"""A fetch ends with the batch that unpacks it to more than this. Otherwise it could unpack to gigabytes."""
+"""The rest of a fetch is dropped once this much is decompressed. Otherwise it could expand to gigabytes."""
 MAX_STRETCH_OFFSETS = 8_192
-"""Of small records, a longer stretch would take too much of a request's time."""
+"""The longest stretch. With small records, a longer one would take too much of a request's time."""
 
 
 class Step(NamedTuple):
-    """A record that was found, or else the end of a stretch. Steps of all partitions are taken in their order."""
+    """A matching record, or the end of a stretch. The page merges all partitions' steps by their first three fields."""
 
     time_ms: int
     offset: int
@@ -71,17 +72,17 @@ class Reading:
 
 
 class Walk:
-    """A place is between two offsets: place 5 has offset 4 behind it, and 5 ahead."""
+    """A walk through one partition. Its position, a *place*, lies between offsets: place 5 is between 4 and 5."""
 
     def __init__(
         self, reading: Reading, where: TopicPartition, image: PartitionImage, live: Container[int], place: int, end: int
     ) -> None:
         self.where, self.start, self.end = where, min(image.log_start_offset, end), end
         self.first = self.place = max(self.start, min(place, end))
-        """Where the walk began, and where the steps that were taken have led."""
+        """Where the walk began, and where it is after the steps that the page has consumed."""
         self.steps: deque[Step] = deque()
         self.problem: str | None = None
-        """Why it can't go on."""
+        """The error that has ended the walk, if any."""
         self.lost = joined([(each.first_offset, each.end_offset) for each in image.sealed if is_lost(each, live)])
         """The offsets that are only on nodes that are down. The walk steps over them."""
         self._gaps = joined(gaps_of(image), self.lost)
@@ -96,7 +97,7 @@ class Walk:
 
     @property
     def needs_reading(self) -> bool:
-        """Whether its next step is unknown."""
+        """Whether the walk has run out of steps, and has more to read."""
         is_over = self._read <= self.start if self._reading.is_backward else self._read >= self.end
         return not (self.steps or is_over or self.problem)
 
@@ -141,12 +142,12 @@ class Walk:
                 unpacked_bytes += len(record.value or b"")
                 if self._reading.finds(record):
                     found.append(record)
-            if position.fetched != fetched:  # it was cut short, perhaps for its keys or headers
+            if position.fetched != fetched:  # the fetch hit UNPACKED_BYTES, perhaps with large keys or headers
                 unpacked_bytes = max(unpacked_bytes, UNPACKED_BYTES)
             at, size_bytes = position.fetched or end, size_bytes + max(fetched_bytes, unpacked_bytes)
         for record in reversed(found):
             self._add(record, record.offset)
-        if len(found) == found.maxlen:  # older ones may have dropped out
+        if len(found) == found.maxlen:  # the deque may have dropped older matches
             self._read = found[0].offset
             return
         self._reach(start, oldest)

@@ -24,13 +24,13 @@ MAX_SEALED_SHOWN = 40
 """The newest sealed segments of a partition are drawn one by one. Older ones are sent as totals."""
 MAX_PARTITIONS_OF_TOPIC = 1_000
 MAX_GAPS = 40
-"""Only the largest are sent: compaction may leave many small ones."""
+"""The limit on a partition's offset gaps. Only the largest are sent, since compaction may leave many small ones."""
 
 Json = dict[str, Any]
 
 
 class SegmentMap:
-    """Draws the chains of one picture."""
+    """Describes each partition's *chain*, the list of its segments, for one update of the overview page."""
 
     def __init__(self, image: ClusterImage, activity: ClusterActivity, config_of: ConfigOf) -> None:
         self._image = image
@@ -54,12 +54,14 @@ class SegmentMap:
     def chain(self, topic: TopicImage, index: int) -> Steps[Json]:
         """The segments of a partition, oldest first.
 
-        A row of ``sealed`` is a segment: id, the holder whose colour it has, first offset, end offset, bytes and all
-        holders. ``open`` has id, leader, first offset, high watermark, bytes and members. A row of ``older`` sums up
-        the older segments with the same holders: those, and how many segments and bytes. ``copies`` is how many there
-        should be. ``gaps`` are the ranges of offsets that lie in no segment.
-        The holder -2 is the object store. ``hidden`` are those of markers and
-        aborted records near the end.
+        - ``sealed`` has a row for each recent sealed segment: its id, the node whose colour it is drawn in, its first
+          offset, end offset, bytes, and the nodes that hold it. Node -2 is the object store.
+        - ``older`` sums up the earlier segments. Each row has a set of nodes, and the count and bytes of their
+          segments.
+        - ``open`` has the open segment's id, leader, first offset, high watermark, bytes and replicas.
+        - ``copies`` is the number of replicas that there should be.
+        - ``gaps`` are the offset ranges that lie in no segment.
+        - ``hidden`` are the offset ranges of transaction markers and aborted records near the end.
         """
         partition, end = topic.partitions[index], self._activity.end_of(topic, index)
         opened, copies = partition.open, self._copies.of_open(partition, self._config_of(topic))

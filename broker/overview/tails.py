@@ -1,6 +1,7 @@
-"""Finds the markers and aborted records near the ends of partitions, so that a group's lag needn't count them.
+"""Finds the transaction markers and aborted records near each partition's end (its *tail*), to leave them out of lag.
 
-Only batch headers are read, and each of them once. Further back, a few markers make no difference to anybody.
+Otherwise a consumer that has read everything would still show a lag. A consumer that is further behind has a real lag,
+in which a few markers hardly matter. Only batch headers are read, and each of them once.
 """
 
 from __future__ import annotations
@@ -25,12 +26,12 @@ from walrusmq.segments.segment import Abort
 logger = logging.getLogger("walrusmq.overview")
 
 MAX_RUNS = 200
-"""How many runs of hidden offsets are kept for a partition."""
+"""How many ranges of markers and aborted records are kept for a partition."""
 READ_BYTES = 256 << 10
 READING_S = 0.15
-"""The limit on one refresh. The next one begins with the partitions that were left."""
+"""The time limit for one refresh. The next refresh begins with the partitions that this one didn't reach."""
 RETRY_S = 0.005
-"""The pause while another node is asked, or an index is built."""
+"""The pause before retrying a read that waits for another node, or for an index to be built."""
 
 
 class Tail:
@@ -77,7 +78,7 @@ class Tails:
     def __init__(self, node: Services) -> None:
         self._node = node
         self._tails: dict[Partition, Tail] = {}
-        """The one that was looked at longest ago comes first."""
+        """Each partition's tail, the least recently scanned first."""
         self._reading = asyncio.Lock()
 
     async def of(self, partitions: Iterable[Partition]) -> dict[Partition, Tail]:
@@ -101,7 +102,7 @@ class Tails:
             return False
         try:
             return not await self._node.slicer.run(tail.advance(partition, self._node.store.files))
-        except (KafkaError, OSError) as error:  # its readers get the error too
+        except (KafkaError, OSError) as error:  # consumers get this error too, so it isn't hidden
             logger.debug("markers count as lag in %s: %s", partition, error)
             return False
 
@@ -109,7 +110,7 @@ class Tails:
 def _batches(
     partition: Partition, files: Files, offset: int, max_bytes: int
 ) -> Generator[tuple[BatchHeader, bool], None, None]:
-    """The headers of one read, and whether a committed reader skips each batch."""
+    """Yield the batch headers of one read, each with whether read_committed consumers skip the batch."""
     records, aborts, _ = read_committed(partition, offset, max_bytes, True)
     if records is None:
         return

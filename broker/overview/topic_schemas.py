@@ -1,4 +1,4 @@
-"""The answer of ``/schemas``: a version of each of a topic's subjects, and the version before it."""
+"""Serves the overview's ``/schemas``: one version of a topic's key and value schemas, each with its predecessor."""
 
 from __future__ import annotations
 
@@ -10,11 +10,13 @@ from walrusmq.client.registry import NO_SUBJECT, NO_VERSION, Registered, Registr
 from walrusmq.schemas.limits import MAX_SCHEMA_BYTES
 
 MAX_VERSIONS = 1_000
-"""Only the newest are listed."""
+"""The limit on the version numbers that are listed for a subject. The newest are kept."""
 
 
 async def subjects_of(registry: SchemaRegistry, topic: str, wanted: Mapping[str, int | None]) -> list[Json]:
-    """``wanted`` has a version, or None for the latest, for ``key`` and for ``value``. Raises RegistryError.
+    """Describe a topic's key and value subjects. Raises RegistryError.
+
+    ``wanted`` maps ``key`` and ``value`` to the version to show, or to None for the latest.
 
     A subject that the viewer may not read is left out, like one that doesn't exist.
     """

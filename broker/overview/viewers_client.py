@@ -1,4 +1,7 @@
-"""A client that has the rights of a page's viewer. This node vouches for it, as its gateway does for a client."""
+"""The Kafka client with which the overview page reads records and groups, under the ACLs of the page's viewer.
+
+It needs no password: this node vouches for the viewer with a token, as a gateway does (``security/gateway_tokens.py``).
+"""
 
 from __future__ import annotations
 
@@ -30,11 +33,11 @@ T = TypeVar("T")
 CLIENT_ID = "walrusmq-page"
 REQUEST_TIMEOUT_MS = 5_000
 TIMEOUT_S = 15.0
-"""The limit on waiting for one's turn, and on the work itself."""
+"""The time limit for waiting for the thread, and again for the work itself."""
 
 
 class Viewer:
-    """What a client needs to connect for a viewer. Make it on the node's loop, and use it on any one thread."""
+    """Connects to the cluster as one viewer. Create it on the node's event loop, and run it on any one thread."""
 
     def __init__(self, node: Services, encryption: Encryption, client: Client) -> None:
         me = node.image.nodes[node.me.node_id]
@@ -75,13 +78,13 @@ class Viewer:
 
 
 class ViewersThread:
-    """Works for one viewer at a time, away from the node's loop: clients may have packed 100 MB into a small batch."""
+    """Runs one viewer's work at a time on a thread, since even a small batch may decompress to 100 MB."""
 
     def __init__(self) -> None:
         self._one_by_one = asyncio.Lock()
 
     async def run(self, viewer: Viewer, work: Callable[[Admin], Awaitable[T]]) -> T:
-        """Raises TimeoutError, ClientError and KafkaError."""
+        """Run ``work`` with a client for the viewer. Raises TimeoutError, ClientError or KafkaError."""
         outcome: Future[T] = Future()
         outcome.set_running_or_notify_cancel()
 

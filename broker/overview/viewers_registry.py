@@ -1,4 +1,4 @@
-"""The schema registry that a page asks. Only a node that has one imports this, and with it the registry's client."""
+"""Connects the overview page to a schema registry. It is imported only if the node has a registry to ask."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ REQUEST_TIMEOUT_MS = 2_000
 
 
 class InNode(RegistryHttp):
-    """Takes the place of HTTP for the cluster's own registry. It only reads, and with a viewer's rights."""
+    """Calls the cluster's own registry directly, in place of HTTP.
+
+    It only reads, and does so with a viewer's rights.
+    """
 
     def __init__(self, node: Services, loop: asyncio.AbstractEventLoop, viewer: HttpRequest) -> None:
         self._node, self._loop, self._viewer = node, loop, viewer
@@ -31,7 +34,7 @@ class InNode(RegistryHttp):
         return "this cluster"
 
     def request(self, method: str, path: str, body: object = None) -> Any:
-        """It blocks, so never call it on the node's loop. Raises RegistryError."""
+        """Serve a GET. This blocks, so never call it on the node's event loop. Raises RegistryError."""
         assert method == "GET", "the page changes nothing"
         asked = asyncio.run_coroutine_threadsafe(self._ask(path), self._loop)
         try:
@@ -50,7 +53,10 @@ class InNode(RegistryHttp):
 
 
 class ViewersRegistry:
-    """An outside registry comes first, and is asked with the node's login. Make it on the node's loop."""
+    """Uses the external registry if one is configured, with the node's credentials, or else the cluster's own.
+
+    Create it on the node's event loop.
+    """
 
     def __init__(self, node: Services) -> None:
         settings, password = node.settings, node.settings.schema_registry_password
@@ -67,11 +73,11 @@ class ViewersRegistry:
             )
 
     def decoder(self, request: HttpRequest, access: Access) -> Decoder:
-        """For one page of records."""
+        """Create a decoder for one page of records."""
         return Decoder(self._client(request), self._memory, access.identity)
 
     async def schemas(self, request: HttpRequest, topic: str, wanted: Mapping[str, int | None]) -> Json:
-        """The answer of ``/schemas``. Call it on a viewers' thread."""
+        """Build the response to ``/schemas``. Call it on a `ViewersThread`."""
         try:
             return {"subjects": await subjects_of(self._client(request), topic, wanted), "problem": None}
         except RegistryError as error:

@@ -1,4 +1,4 @@
-"""One request, as the functions that answer it see it: its parameters, its rights, and the stored state."""
+"""A `Call` is one request to the schema registry: its parameters, its client's rights, and the stored state."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from walrusmq.schemas.sources import FORMS, Sources
 MAX_STORED_BYTES = 256 << 20
 """The limit on the memory for all schemas. Beyond it, only deleting works."""
 MAX_BODY_VALUES = 5000
-"""The event loop decodes and merges a body's values. A schema is one string, and each reference counts as four."""
+"""The limit on JSON values in a body, which the event loop has to process. A schema is one, and a reference four."""
 
 T = TypeVar("T")
 
@@ -35,7 +35,10 @@ class Text(str):
 
 @dataclass(slots=True)
 class Call:
-    """A function that gets one leaves the shard alone, and adds to ``changes``. Its answer waits for those."""
+    """One request. Its handler must not modify ``shard``, the stored state, but appends records to ``changes``.
+
+    The response is sent once those records are stored.
+    """
 
     shard: RegistryShard
     parser: Parser
@@ -45,12 +48,12 @@ class Call:
     query: dict[str, list[str]]
     body: bytes
     context: str = DEFAULT_CONTEXT
-    """That of the path's prefix."""
+    """The schema context from the path's prefix, ``/contexts/NAME``."""
     changes: list[StateRecord] = field(default_factory=list)
     _not_imported: set[Version] = field(default_factory=set)
 
     def parameter(self, name: str) -> str:
-        """Empty if it isn't given."""
+        """Return a query parameter, or the empty string if it is missing."""
         return self.query.get(name, [""])[0]
 
     def flag(self, name: str) -> bool:
@@ -64,7 +67,7 @@ class Call:
         return list(entries[max(offset, 0) :][: None if limit < 1 else limit])
 
     def fields(self) -> Json:
-        """The body."""
+        """Decode the body, which must be a JSON object. Raises Refused."""
         try:
             _check_value_count(self.body)
             fields = json.loads(self.body.decode("utf-8-sig") or "null")
@@ -77,7 +80,7 @@ class Call:
         return fields
 
     def subject(self, given: str, operation: Operation = Operation.DESCRIBE) -> str:
-        """The subject that a name or an alias stands for. Raises Refused unless the client may do this with it."""
+        """Resolve a name or an alias to a subject. Raises Refused unless the client may do ``operation`` on it."""
         self.require(operation, subject := self.resolved(given))
         return subject
 
@@ -89,7 +92,10 @@ class Call:
         return subject
 
     def require(self, operation: Operation, subject: str) -> None:
-        """A subject has the ACLs of its topic. A context, and the whole registry, have those of the cluster."""
+        """Raise Refused unless the operation is allowed.
+
+        A subject uses its topic's ACLs, anything else the cluster's.
+        """
         if split(subject)[1]:
             what = f"the topic '{topic_of(subject)}'"
             refusal = self.access.refusal(operation, ResourceType.TOPIC, topic_of(subject))
@@ -107,7 +113,10 @@ class Call:
         return self.may(Operation.DESCRIBE, subject)
 
     async def imported(self, versions: Iterable[Version]) -> list[Version]:
-        """Those that the client may read because a subject that it sees refers to them, directly or not."""
+        """Return the versions that the client may read because a subject that it may read refers to them.
+
+        Indirect references count too.
+        """
         return [each async for each in self.slicer.each(list(versions)) if await self._is_imported(each)]
 
     async def _is_imported(self, version: Version) -> bool:
@@ -169,14 +178,14 @@ class Call:
 
 def _check_value_count(body: bytes) -> None:
     """Count the commas and brackets outside of strings, which is far quicker than decoding."""
-    most_quotes = 4 * (MAX_BODY_VALUES + 1)  # a value may be a string, and have a name
+    most_quotes = 4 * (MAX_BODY_VALUES + 1)  # each value may be a quoted string with a quoted name
     pieces = body.replace(b"\\\\", b"").replace(b'\\"', b"").split(b'"', most_quotes)
     if sum(map(b"".join(pieces[::2]).count, b",[{")) > MAX_BODY_VALUES:
         raise Refused(Code.UNPROCESSABLE, f"A body has at most {MAX_BODY_VALUES} JSON values. Send less metadata.")
 
 
 def integer(text: str) -> int | None:
-    """None if the text is no number, or a far too long one."""
+    """Parse an integer of up to 19 digits, or return None."""
     return int(text) if re.fullmatch(r"-?[0-9]{1,19}", text) else None
 
 

@@ -1,4 +1,4 @@
-"""Why a schema can't be a subject's next version."""
+"""Checks whether a schema is compatible with a subject's earlier versions, and explains why not."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from walrusmq.schemas.sources import Source, Sources
 MAX_PROBLEMS = 20
 """How many reasons an answer gives."""
 RESERVED_PROPERTY = "confluent:reserved"
-"""A property of the metadata that lists names, separated by commas, which no field at the top level may have."""
+"""The metadata property with a comma-separated list of names that no top-level field may have."""
 
 
 def checked_versions(call: Call, subject: str, content: Content) -> list[Version]:
-    """Those that a new version must be compatible with, the newest first."""
+    """Return the versions that a new version must be compatible with, the newest first."""
     config, versions = call.shard.config(subject), call.shard.versions(subject)[::-1]
     if group := config.get("compatibilityGroup"):
         own = content.properties.get(group)
@@ -28,7 +28,7 @@ def checked_versions(call: Call, subject: str, content: Content) -> list[Version
 
 
 async def incompatibilities(call: Call, subject: str, content: Content, versions: Sequence[Version]) -> list[str]:
-    """What is wrong against the first of the versions that the content doesn't fit."""
+    """Return the reasons why ``content`` is incompatible, for the first version that it conflicts with."""
     level = call.shard.config(subject)["compatibilityLevel"]
     new = source_of(call.shard, split(subject)[0], content)
     if reasons := await _misused_reserved_fields(call, subject, content, new):
@@ -57,7 +57,10 @@ def _worded(problem: Problem, direction: str) -> str:
 
 
 async def _misused_reserved_fields(call: Call, subject: str, content: Content, source: Source) -> list[str]:
-    """With ``validateFields``, a name stays reserved and unused at every level. Clients match parts of this wording."""
+    """With ``validateFields``, report reserved names that are used or dropped, whatever the compatibility level.
+
+    Clients match parts of these messages.
+    """
     if call.shard.config(subject).get("validateFields") is not True:
         return []
     latest, reserved = call.shard.latest(subject), _reserved(content)

@@ -1,4 +1,4 @@
-"""The requests for configurations and modes. Each belongs to a subject, to a context, or to the whole registry."""
+"""The schema registry's ``/config`` and ``/mode``. Each applies to a subject, a context, or the whole registry."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ async def config(call: Call, given: str = GLOBAL) -> Json:
 
 
 async def set_config(call: Call, given: str = GLOBAL) -> Json:
-    """Fields that aren't named stay as they are, and null removes one. The answer has all that are set.
+    """Update a configuration, and return all its fields. Omitted fields stay as they are, and null removes a field.
 
     The level is called ``compatibility`` here, and ``compatibilityLevel`` when it is stored or read.
     """
     scope, fields = _changeable(call, given), call.fields()
     changed = {name: _checked(name, value) for name, value in fields.items() if value is not None}
     changed = {name: value for name, value in changed.items() if value is not None}
-    if changed.get("alias"):  # it leads this subject's clients to another one
+    if changed.get("alias"):  # an alias redirects clients, so it needs the right on its target too
         call.require(Operation.ALTER_CONFIGS, within(split(scope)[0], changed["alias"]))
     call.require_writable(scope)
     call.require_room()
@@ -73,7 +73,7 @@ async def set_mode(call: Call, given: str = GLOBAL) -> Json:
         raise Refused(Code.INVALID_MODE, f"Invalid mode. Valid values are {', '.join(MODES)}.")
     call.require_room()
     if wanted == "IMPORT":
-        call.require(Operation.ALTER_CONFIGS, GLOBAL)  # an import takes ids, which all subjects share
+        call.require(Operation.ALTER_CONFIGS, GLOBAL)  # an import chooses ids, which all subjects share
         if shard.mode(scope) != "IMPORT" and not call.flag("force"):
             versions = shard.in_scope(scope)
             if not all(each.is_deleted for each in versions):
@@ -96,7 +96,10 @@ def _renamed(fields: Json, old: str, new: str) -> Json:
 
 
 def _unused(call: Call, versions: list[Version]) -> list[Version]:
-    """Those of the versions that no other one needs. Else an import could change what an id means."""
+    """Return the versions that no remaining version refers to.
+
+    The others must stay, or an import could replace them, and so change the meaning of their referrers.
+    """
     going = dict.fromkeys(versions)
     referrers = call.shard.referrers
     staying = [

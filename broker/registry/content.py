@@ -1,4 +1,4 @@
-"""What an id stands for: a schema's text, its references, its metadata and its rules."""
+"""A schema's *content*, which the registry gives an id: its text, references, metadata and rules."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ MAX_NUMBER = 2**31 - 1
 """The highest id or version. Records have four bytes for an id."""
 LATEST = -1
 MAX_REFERENCES = 1000
-"""How many schemas one may refer to, directly or not."""
+"""How many other schemas one schema may refer to, directly or indirectly."""
 
 _RULE_LISTS = ("migrationRules", "domainRules", "encodingRules")
 _RULE_FIELDS = ("name", "doc", "kind", "mode", "type", "tags", "params", "expr", "onSuccess", "onFailure")
 
 
 class Reference(NamedTuple):
-    """``name`` is what the text calls the other schema."""
+    """A reference to another schema. ``name`` is the name by which the referring schema's text imports it."""
 
     name: str
     subject: str
@@ -40,7 +40,7 @@ class Content(NamedTuple):
 
     @classmethod
     def of(cls, fields: Json) -> Content:
-        """From a request or a stored value. Raises Refused."""
+        """Build the content from the JSON of a request or of a stored record. Raises Refused."""
         schema_type, text = fields.get("schemaType") or "AVRO", fields.get("schema") or ""
         if not isinstance(schema_type, str) or not isinstance(text, str):
             raise Refused(Code.INVALID_SCHEMA, "Invalid schema: schema and schemaType must be strings.")
@@ -61,7 +61,7 @@ class Content(NamedTuple):
 
     @property
     def properties(self) -> dict[str, str]:
-        """Those of the metadata."""
+        """The ``properties`` in the schema's metadata."""
         return dict(unpacked(self.metadata).get("properties", {}))
 
     @property
@@ -71,13 +71,13 @@ class Content(NamedTuple):
         return len(self.text) + len(self.metadata) + len(self.rules) + names
 
     def guid(self) -> str:
-        """The MD5 of all its parts."""
+        """Compute the schema's GUID: the MD5 digest of its text, references, metadata and rules."""
         digest = hashlib.md5(self.text.encode(), usedforsecurity=False)
         for name, subject, version in self.references:
             digest.update(name.encode() + subject.encode() + version.to_bytes(4, "big", signed=True))
         if self.metadata or self.rules:
             digest.update(self._annotations().encode())
-        text = digest.hexdigest()  # a load does this for each schema, and `uuid` would take longer than the digest
+        text = digest.hexdigest()  # formatted by hand: `uuid` would be slower than the digest itself
         return f"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}"
 
     def _annotations(self) -> str:
@@ -89,7 +89,7 @@ class Content(NamedTuple):
 
 
 def packed(value: Json) -> str:
-    """One text for equal values."""
+    """Encode JSON canonically, so that equal values give equal strings. An empty value gives the empty string."""
     return json.dumps(value, sort_keys=True, separators=(",", ":")) if value else ""
 
 
@@ -128,7 +128,7 @@ def checked_rules(given: Any) -> Json:
 
 
 def merged_metadata(*layers: Json) -> Json:
-    """Later layers win, for each tag and property."""
+    """Merge several sets of metadata. For each tag and property, the last layer that has it wins."""
     return checked_metadata(
         {
             "tags": {path: tags for layer in layers for path, tags in layer.get("tags", {}).items()},
@@ -139,7 +139,7 @@ def merged_metadata(*layers: Json) -> Json:
 
 
 def merged_rules(*layers: Json) -> Json:
-    """Later layers win, for each rule's name."""
+    """Merge several rule sets. Of rules with the same name, the one in the last layer wins."""
     merged = {name: value for layer in layers for name, value in layer.items()}
     for name in merged.keys() & _RULE_LISTS:
         merged[name] = list({rule["name"]: rule for layer in layers for rule in layer.get(name, ())}.values())
@@ -147,7 +147,7 @@ def merged_rules(*layers: Json) -> Json:
 
 
 def is_number(value: Any, lowest: int = 1) -> bool:
-    """Whether it can be an id or a version."""
+    """Whether a JSON value is a valid schema id or version number."""
     return type(value) is int and lowest <= value <= MAX_NUMBER
 
 
@@ -175,7 +175,7 @@ def _is_texts(value: Any) -> bool:
 
 
 def _texts_by_name(value: Any) -> dict[str, str] | None:
-    """None unless it is an object of plain values. Numbers and booleans become text."""
+    """Convert the values of a flat JSON object to strings. Returns None for anything but such an object."""
     if not isinstance(value, dict) or any(isinstance(each, dict | list) for each in value.values()):
         return None
     return {name: each if isinstance(each, str) else json.dumps(each) for name, each in value.items()}

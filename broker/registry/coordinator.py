@@ -1,4 +1,4 @@
-"""Brings each request to the node that leads ``_schemas``. There it is answered, and its changes are stored."""
+"""Forwards each schema registry request to the leader of ``_schemas``, which answers it and stores its changes."""
 
 from __future__ import annotations
 
@@ -32,17 +32,17 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.registry")
 
-#: How long the leader works on a request, and how long a request waits for a leader that answers.
+#: The time limit for the leader's work on a request, and for the whole request including forwarding and retries.
 ANSWER_TIMEOUT_S = 25.0
 REQUEST_TIMEOUT_S = 28.0
 #: The pauses between the attempts to reach the leader.
 FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.005, 0.1
 FORMER_LEADER_S = 0.5
-"""How long a request still waits for a node that has lost the lead. Its answer may be on the way."""
+"""How long a request still waits for a node that is no longer the leader. Its answer may be on the way."""
 MAX_ANSWER_BYTES = 8 << 20
 MAX_LISTS_AT_ONCE = 4
-"""How many lists are being encoded. Each may grow to the size of an answer."""
-#: The event loop needs about 30 ms for each MiB of bodies and their answers. So long bodies get a tenth of its time.
+"""How many list responses may be encoded at once. Each may grow to `MAX_ANSWER_BYTES`."""
+#: Long bodies are throttled to a tenth of the event loop's time. Each MiB takes about 30 ms, with its response.
 LONG_BODY_BYTES, LONG_BODY_BYTES_PER_S = 16 << 10, 3 << 20
 MAX_BATCH_RECORDS = 200
 SEGMENT_BYTES = 16 << 20
@@ -51,9 +51,11 @@ _RETRIED = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, E
 
 
 class Registry:
-    """Only the leader answers, from acknowledged records and with a valid lease. So no answer lacks a change.
+    """The schema registry on one node.
 
-    One change is decided at a time, and only after the one before has settled.
+    Only the current leader of ``_schemas`` answers, and only from acknowledged records, so no answer is stale.
+
+    Changes are decided one at a time, each after the previous write has succeeded or failed.
     """
 
     def __init__(self, parts: NodeParts, services: Services, ids_before_reset: dict[str, int]) -> None:
@@ -70,7 +72,7 @@ class Registry:
         self._changing = asyncio.Lock()
         self._encoding = asyncio.Semaphore(MAX_LISTS_AT_ONCE)
         self._has_settled = asyncio.Event()
-        """Whether the last write has. Its request may have timed out, while its id may still be stored."""
+        """Set while no write is in flight. A write can outlast its timed-out request, and still use up its id."""
         self._has_settled.set()
         self._is_stopped = False
 
@@ -155,7 +157,7 @@ class Registry:
         return response
 
     def _check_topic(self) -> None:
-        """Somebody else may have created it."""
+        """Raise Refused if the topic's settings are unsuitable, as they can be if a user has created it."""
         topic = self.shards.log.topic
         if topic is None:
             return
@@ -217,7 +219,10 @@ class Registry:
         return shard
 
     def _last_restore(self) -> int:
-        """A restore takes the floor of leader epochs from the clock. Deleted topics raise it too, but not that far."""
+        """Identify the last restore from a backup by its floor of leader epochs, or return 0 if there was none.
+
+        Deleting topics raises the floor too, but only a restore raises it to `EPOCH_STEP`.
+        """
         floor = self._image.first_epochs.floor
         return floor if floor >= EPOCH_STEP else 0
 
@@ -235,7 +240,7 @@ def refusal(code: int, message: str) -> AskRegistryResponse:
 
 
 def _refuse_to_repeat(request: AskRegistryRequest, error: Exception) -> None:
-    """Other requests can be repeated, but deleting the latest version twice would delete two."""
+    """Raise Refused for a DELETE with an unknown outcome: repeated on ``latest``, it would delete two versions."""
     if request.method == "DELETE":
         raise Refused(Code.STORE_FAILED, f"It is unknown whether this was deleted ({error}). Look before you retry.")
 

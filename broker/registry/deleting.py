@@ -1,4 +1,7 @@
-"""Deleting versions and subjects. A soft delete hides them while their ids still resolve. A permanent one follows."""
+"""Deletes the schema registry's versions and subjects.
+
+A soft delete hides them, but their ids still resolve. A permanent delete is allowed only after a soft one.
+"""
 
 from __future__ import annotations
 
@@ -54,7 +57,10 @@ async def delete_version(call: Call, given: str, number: str) -> int:
 
 
 def _refuse_if_referred_to(call: Call, versions: Sequence[Version]) -> None:
-    """A soft-deleted schema is still read by its id, so what it refers to can't be deleted permanently."""
+    """Raise Refused if another schema refers to one of these versions.
+
+    A soft-deleted schema can still be read by its id, so its references prevent a permanent delete.
+    """
     going = set(versions)
     for target in versions:
         referrers = call.shard.referrers.get((target.subject, target.number), ())

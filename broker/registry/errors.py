@@ -48,7 +48,7 @@ class Refused(PicklableError):
 
 
 def no_subject(subject: str) -> Refused:
-    """Clients match the wording of this message and of the next."""
+    """The error for a missing subject. Clients match its wording, and that of `no_version`."""
     return Refused(Code.NO_SUBJECT, f"Subject '{subject}' not found.")
 
 

@@ -1,4 +1,4 @@
-"""Finds the version that has a schema, although the client may spell it differently."""
+"""Finds the registered version that matches a schema, even if the client formats (*spells*) the schema differently."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ from walrusmq.schemas.sources import Sources
 MAX_COMPARED_VERSIONS = 1000
 """How many of a subject's versions are searched for another spelling of a text."""
 VERSION_PROPERTY = "confluent:version"
-"""A property of the metadata that holds the version. It makes an old text a new version."""
+"""The metadata property that holds the version number. With it, an old text can be registered as a new version."""
 
 
 def normalizes(call: Call, subject: str) -> bool:
-    """Whether the request or the subject's configuration asks for that."""
+    """Whether the request or the subject's configuration asks for schemas to be normalized."""
     return call.flag("normalize") or call.shard.config(subject).get("normalize") is True
 
 
 async def canonical(call: Call, subject: str, content: Content, *, is_new: bool = False) -> Content:
-    """The content as it is stored. ``is_new`` adds the checks that a stored schema is spared. Raises Refused."""
+    """Return the content in its stored form. ``is_new`` adds the stricter checks for new schemas. Raises Refused."""
     normalize = normalizes(call, subject)
     if content.schema_type == "AVRO" and call.shard.config(subject).get("validateNewSchemas") is False:
         is_new = False
@@ -35,7 +35,10 @@ async def canonical(call: Call, subject: str, content: Content, *, is_new: bool 
 
 
 async def with_text(call: Call, versions: Sequence[Version], content: Content) -> Version | None:
-    """The last version with exactly this text. Nothing is parsed, so it may be one that only another registry takes."""
+    """Find the latest version with exactly this text.
+
+    Nothing is parsed, so this finds even schemas that we can't parse.
+    """
     found = None
     async for each in call.slicer.each(reversed(versions)):
         if each.content == content:
@@ -46,7 +49,7 @@ async def with_text(call: Call, versions: Sequence[Version], content: Content) -
 
 
 async def in_any_spelling(call: Call, versions: Sequence[Version], content: Content) -> Version | None:
-    """The last of a subject's versions with this canonical content. One with exactly its text wins."""
+    """Find the latest version that is equivalent to this canonical content. An exact match of the text comes first."""
     if found := await with_text(call, versions, content):
         return found
     wanted = None
@@ -65,7 +68,10 @@ async def in_any_spelling(call: Call, versions: Sequence[Version], content: Cont
 
 
 async def as_counterpart(call: Call, subject: str, versions: Sequence[Version], content: Content) -> Version | None:
-    """The version with the ``.proto`` file from which a class was generated, although a message follows a map in it."""
+    """Match the descriptor of a generated Protobuf class to the ``.proto`` file that it was generated from.
+
+    The two can differ if a nested message follows a map field. See `Sources.harmless_counterpart`.
+    """
     if content.schema_type != "PROTOBUF" or not versions:
         return None
     source = source_of(call.shard, split(subject)[0], content)
@@ -74,7 +80,7 @@ async def as_counterpart(call: Call, subject: str, versions: Sequence[Version], 
 
 
 async def _identity(call: Call, context: str, content: Content, normalize: bool) -> bytes:
-    """Empty for a text that can't be parsed, which only `with_text` finds."""
+    """Return a digest that equivalent schemas have in common, or empty bytes if the text can't be parsed."""
     try:
         return await call.parser.run(Sources.identity, source_of(call.shard, context, content), normalize)
     except Refused as refusal:
@@ -84,7 +90,10 @@ async def _identity(call: Call, context: str, content: Content, normalize: bool)
 
 
 def _may_match(asked: Content, version: Version, *, may_be_resolved: bool = False) -> bool:
-    """Compare all but the texts. Absent metadata and rules match any. A resolved text comes without references."""
+    """Compare everything but the texts. If ``asked`` has no metadata or no rules, any stored ones match.
+
+    With ``may_be_resolved``, ``asked`` may also lack the references, because its text has them inlined.
+    """
     stored = version.content
     if asked.schema_type != stored.schema_type or asked.rules not in ("", stored.rules):
         return False

@@ -1,4 +1,7 @@
-"""Subjects and contexts. ``:.name:subject`` is in the context ``.name``, and a plain name is in the default one."""
+"""Parses the schema registry's subject names. A *context* is a namespace with its own subjects and schema ids.
+
+``:.name:subject`` is in the context ``.name``, and a plain name is in the default context.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ def joined(context: str, name: str) -> str:
 
 
 def within(context: str, subject: str) -> str:
-    """The one spelling of a subject, which is in this context unless it names its own."""
+    """Return a subject's full, canonical name. It is in ``context`` unless it has a context prefix of its own."""
     while subject.startswith(":."):
         context, subject = split(subject)
         if context != DEFAULT_CONTEXT:
@@ -38,7 +41,7 @@ def within(context: str, subject: str) -> str:
 
 
 def topic_of(subject: str) -> str:
-    """The topic whose ACLs count for a subject."""
+    """The topic whose ACLs apply to a subject."""
     name = split(subject)[1]
     return name.rpartition("-")[0] if name.endswith(("-key", "-value")) else name
 

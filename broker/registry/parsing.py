@@ -1,4 +1,4 @@
-"""Has schemas parsed, printed and compared off the event loop. Their references come only from the registry."""
+"""Parses, prints and compares schemas off the event loop. References resolve only to schemas in the registry."""
 
 from __future__ import annotations
 
@@ -25,20 +25,20 @@ logger = logging.getLogger("walrusmq.registry")
 MAX_SOURCE_BYTES = 4 << 20
 """The limit on the texts of a schema and all that it refers to."""
 MAX_LINKS = 5000
-"""The limit on the references in all those schemas. The event loop follows each."""
+"""The limit on the references in a schema and in all that it refers to. The event loop has to follow each."""
 MAX_THREAD_BYTES_PER_S = 64 << 10
-"""Up to this rate of texts, a thread hardly delays the event loop, and saves the time and memory of a process."""
+"""Above this rate, schemas are parsed in a process. Below it, a thread is cheaper, and hardly delays the event loop."""
 RESTART_AFTER_S = 10.0
-"""How long the thread stands in for a process that can't be started."""
+"""If the worker process can't be started, the thread does its work for this long before the next attempt."""
 MAX_ATTEMPTS = 2
-"""A process may have ended for a reason of its own, so a fresh one gets the same work."""
+"""How often work is tried if the worker process dies, which may have had nothing to do with that work."""
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
 
 def source_of(shard: RegistryShard, context: str, content: Content, *, is_new: bool = False) -> Source:
-    """Raises Refused for a reference to nothing, and for too many of them."""
+    """Gather a schema with all that it refers to. Raises Refused if a reference is missing, or there are too many."""
     found: dict[Version, Source] = {}
     size = links = 0
 
@@ -67,7 +67,7 @@ def source_of(shard: RegistryShard, context: str, content: Content, *, is_new: b
 
 
 def no_target(subject: str, number: int) -> Refused:
-    """The error for a reference to nothing."""
+    """The error for a reference to a version that doesn't exist."""
     why = f"it refers to version {number} of subject '{subject}', which doesn't exist. Register that first"
     return Refused(Code.INVALID_SCHEMA, f"Invalid schema: {why}.")
 
@@ -78,14 +78,14 @@ class Parser:
     def __init__(self) -> None:
         self._thread = Background("walrusmq-schemas")
         self._is_stopped = False
-        # Only the thread changes the rest.
+        # Only the thread changes the fields below.
         self._sources = Sources()
         self._process: WorkerProcess | None = None
         self._second = self._bytes_in_second = 0
         self._may_start_s = float("-inf")
 
     async def run(self, method: Callable[Concatenate[Sources, P], T], *arguments: P.args, **named: P.kwargs) -> T:
-        """Raises Refused for an invalid schema."""
+        """Call a method of `Sources` off the event loop. Raises Refused for an invalid schema."""
         self._check_running()
         try:
             result: T = await self._thread.run(partial(self._call, partial(method, **named), arguments))
@@ -119,7 +119,7 @@ class Parser:
         return method(self._sources, *arguments)
 
     def _call_process(self, method: Callable[..., Any], arguments: tuple[Any, ...], attempts: int) -> Any:
-        """Work that keeps ending the process is refused. On the thread, it could end the whole node."""
+        """Run work in the process. If it crashes repeatedly, refuse it: on the thread, it could crash the node."""
         try:
             if self._process is None:
                 self._process, self._sources = WorkerProcess(Sources), Sources()

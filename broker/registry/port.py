@@ -1,4 +1,4 @@
-"""The registry's HTTP port. It lets in whom the overview page lets in, and gives every error as JSON."""
+"""The schema registry's HTTP port. It authenticates clients as the overview page does, and reports errors as JSON."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.registry")
 
 MEDIA_TYPE = "application/vnd.schemaregistry.v1+json"
-#: A schema of the largest size, with room for JSON's escapes.
+#: The limit on a request's body. It fits a schema of the largest size, with room for JSON's escapes.
 MAX_BODY_BYTES = 2 << 20
 #: Each producer and consumer has a connection, and all of them may start at once.
 MAX_CONNECTIONS = 512
-#: The limit on the bodies that are being read or answered, and another on the answers that are being sent. A chunked
-#: body counts as the largest.
+#: The limit on the total size of request bodies in progress, and separately of unsent responses. A chunked body counts
+#: as `MAX_BODY_BYTES`.
 MAX_BUFFERED_BYTES = 128 << 20
 #: An answer up to this size is always sent.
 SHORT_ANSWER_BYTES = 64 << 10
-#: Under a low limit on open files, the port may take one for this many of the segments' files.
+#: Under a low limit on open files, the port allows one connection for this many of ``max.open.files``.
 FILES_PER_CONNECTION = 8
 
 
@@ -47,7 +47,7 @@ class RegistryPort:
         self._guard = PageGuard(settings, parts.lifecycle, logins, parts.encryption.user_of) if is_protected else None
         self._buffered_bytes = 0
         self.responses: Counter[int] = Counter()
-        """By status, since startup."""
+        """The number of responses since startup, by HTTP status."""
         connections = max(min(MAX_CONNECTIONS, settings.max_open_files // FILES_PER_CONNECTION), 1)
         self._http = HttpServer(
             (address.host, address.port),
@@ -60,7 +60,7 @@ class RegistryPort:
         )
 
     async def start(self) -> None:
-        """Raises OSError. Call `stop` even then."""
+        """Start listening. Raises OSError, after which `stop` must still be called."""
         with naming_setting("schema.registry.listen", self._address):
             await self._http.start()
 
@@ -69,7 +69,7 @@ class RegistryPort:
 
     @property
     def address(self) -> Address:
-        """With the port that was bound."""
+        """The address that the server is bound to, with its actual port."""
         return Address(*self._http.address)
 
     @property
@@ -94,7 +94,7 @@ class RegistryPort:
         return response
 
     def _check_browser(self, request: HttpRequest) -> None:
-        """Another web site may point its name at this node, or have a browser post to it without asking first."""
+        """Refuse requests that another web site may have made through a browser, by DNS rebinding or a form post."""
         if is_from_browser(request.headers) and not is_own_name(request.host, self._parts.image):
             raise BadHttpRequest(403, f"{request.host} isn't known as a name of this cluster: use an IP address.")
         media_type = request.headers.get("content-type", "").partition(";")[0].strip().lower()

@@ -1,4 +1,4 @@
-"""The requests that read schemas and subjects. Lists leave out what the client may not see."""
+"""The schema registry's requests that read schemas and subjects. Lists leave out what the client may not see."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ async def root(call: Call) -> Json:
 
 
 async def no_associations(call: Call, *_: str) -> list[Json]:
-    """Serializers ask whether a topic is tied to a subject. Nothing here ties them."""
+    """Return no associations between topics and subjects. Serializers ask for them, but they aren't supported."""
     return []
 
 
@@ -143,7 +143,7 @@ async def _with_prefix(call: Call, usual: str) -> list[str]:
 
 
 def _with_id(call: Call, given: str) -> Iterable[Version]:
-    """The versions that have an id. A deserializer names no context, so its subject may pick another one."""
+    """Return the versions with this schema id. Deserializers name no context, so other contexts may be searched too."""
     shard, number = call.shard, integer(given) or 0
     context, name = split(within(call.context, call.parameter("subject")))
     found = shard.by_id.get((context, number), {})
@@ -170,7 +170,7 @@ async def _uses(call: Call, number: str) -> list[Version]:
 
 
 async def _first_seen(call: Call, versions: Iterable[Version]) -> Version:
-    """A schema may be read by whoever may read one of its subjects, or a schema that refers to it."""
+    """Return the first version that the client may read, directly or through a reference. Raises Refused if none."""
     found = next((each for each in versions if call.sees(each.subject)), None)
     found = found or next(iter(await call.imported(versions)), None)
     if found is None:

@@ -13,11 +13,14 @@ from walrusmq.protocol.records.batch import Record
 SCHEMA, CONFIG, MODE = "SCHEMA", "CONFIG", "MODE"
 DELETE_SUBJECT, CLEAR_SUBJECT, NOOP = "DELETE_SUBJECT", "CLEAR_SUBJECT", "NOOP"
 COUNTER = "__walrusmq_highest_id"
-"""The subject of a NOOP record, which other registries skip. It outlasts the schemas that compaction removes."""
+"""The subject of the record that keeps the highest id, even after compaction has removed deleted schemas.
+
+It is a NOOP record, which other registries skip.
+"""
 
 
 class RawRecords(RecordTable):
-    """Hands a shard the bytes of each record: only a tombstone with a key's own bytes removes it."""
+    """Leaves records undecoded. The registry needs each key's exact bytes, because its tombstone must repeat them."""
 
     def decode(self, record: Record) -> StateRecord:
         if record.key is None:
@@ -45,17 +48,17 @@ def schema_record(
 
 
 def subject_record(kind: str, subject: str, fields: Json) -> StateRecord:
-    """A CONFIG, a MODE or a DELETE_SUBJECT."""
+    """Build a record of the kind CONFIG, MODE or DELETE_SUBJECT."""
     return StateRecord(key_of(kind, subject), _encoded({**({"subject": subject} if subject else {}), **fields}))
 
 
 def counter_record(context: str, fields: Json) -> StateRecord:
-    """What is known of the ids that a context has used."""
+    """Build the record that keeps a context's highest schema id."""
     return StateRecord(key_of(NOOP, joined(context, COUNTER)), _encoded(fields))
 
 
 def decoded(data: bytes) -> Json:
-    """A key or a value. Raises UnknownRecord."""
+    """Decode a record's key or value. Raises UnknownRecord."""
     try:
         fields = json.loads(data.decode())
     except (ValueError, RecursionError):

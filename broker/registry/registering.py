@@ -1,4 +1,4 @@
-"""The requests that bring a schema: to register it, to look it up, or to check its compatibility."""
+"""The schema registry's requests that contain a schema: to register it, look it up, or check its compatibility."""
 
 from __future__ import annotations
 
@@ -41,7 +41,8 @@ async def register(call: Call, given: str) -> Json:
     subject = call.resolved(given)
     imported, fields = await _find_imported(call, subject, Operation.WRITE), call.fields()
     if fields.get("schemaType") == "PROTOBUF" and re.fullmatch(r"[A-Za-z0-9+/]+=*", str(fields.get("schema"))):
-        # confluent-kafka caches the answer, and a deserializer with the same client can only read a descriptor.
+        # Answer a Protobuf descriptor with a descriptor. confluent-kafka caches the answer, and its deserializer can't
+        # read the text form.
         call.query.setdefault("format", ["serialized"])
     if imported is not None:
         return await call.described(imported)
@@ -53,7 +54,8 @@ async def register(call: Call, given: str) -> Json:
     sent = await _asked(call, subject, fields)
     known, is_numbered = await _find(call, subject, sent, shard.versions(subject)), wanted_number == LATEST
     if known is None:
-        # A class gets a version of its own, unless that is impossible or would make an old schema the latest.
+        # A generated Protobuf class whose descriptor differs from its .proto file is registered as a new version. The
+        # file's version is used instead if the subject is read-only, or if an old schema would become the latest.
         versions = shard.versions(subject)
         is_writable = shard.mode(subject) == "READWRITE"
         known = await as_counterpart(call, subject, versions[:-1] if is_writable else versions, sent)
@@ -61,7 +63,8 @@ async def register(call: Call, given: str) -> Json:
         if wanted_number in (0, known.number) or (wanted_number == LATEST and known is shard.latest(subject)):
             return await call.described(known)
         is_numbered = True
-    asked = await canonical(call, subject, sent, is_new=True)  # only now, so that an old schema's producer works
+    # Validate strictly only now, so that producers of a schema that is already registered keep working.
+    asked = await canonical(call, subject, sent, is_new=True)
     last = shard.latest(subject, deleted=True)
     number = 1 if last is None else last.number + 1
     content = _completed(call, subject, asked, number, is_numbered=is_numbered)
@@ -100,7 +103,7 @@ async def look_up(call: Call, given: str) -> Json:
 
 
 async def check(call: Call, given: str, number: str | None = None) -> Json:
-    """Against one version, or against those that registering would check."""
+    """Check a schema's compatibility with one version, or with all versions that registering it would check."""
     subject, fields = call.subject(given), call.fields()
     wanted = None if number is None else version_number(number)
     old = call.shard.latest(subject) if wanted in (None, LATEST) else call.shard.version(subject, wanted or 0)
@@ -114,7 +117,7 @@ async def check(call: Call, given: str, number: str | None = None) -> Json:
 
 
 async def _import(call: Call, subject: str, fields: Json, schema_id: int, number: int) -> Json:
-    """The text is kept byte for byte, since records may name it by its GUID."""
+    """Register a schema under a given id. Its text is kept exactly, since records may refer to it by its GUID."""
     shard, content = call.shard, await _asked(call, subject, fields, deleted=True)
     printed = await canonical(call, subject, content)
     is_descriptor = content.schema_type == "PROTOBUF" and not {";", "{"} & set(content.text)
@@ -160,7 +163,7 @@ async def _add(call: Call, new: Version) -> Json:
 
 
 def _number(fields: Json, name: str) -> int:
-    """0 if it isn't given."""
+    """Return the request's ``id`` or ``version``, or 0 if it is missing. Raises Refused."""
     number = fields.get(name) or 0
     if not is_number(number, LATEST):
         raise Refused(Code.INVALID_VERSION if name == "version" else Code.INVALID_SCHEMA, f"The {name} is not valid.")
@@ -168,7 +171,7 @@ def _number(fields: Json, name: str) -> int:
 
 
 async def _asked(call: Call, subject: str, fields: Json, *, deleted: bool = False) -> Content:
-    """What the client has sent. Without a text, it gives the latest version other metadata or rules."""
+    """Return the content in a request. Without a schema text, it is the latest version with new metadata or rules."""
     content = Content.of(fields)
     if not content.text.strip():
         latest = call.shard.latest(subject)
@@ -187,7 +190,7 @@ async def _asked(call: Call, subject: str, fields: Json, *, deleted: bool = Fals
 
 
 async def _find(call: Call, subject: str, sent: Content, versions: Sequence[Version]) -> Version | None:
-    """The one of these versions that has what the client has sent. Raises Refused if it is unknown and invalid."""
+    """Find the version that matches what the client has sent. Raises Refused for an invalid schema without a match."""
     exact = await with_text(call, versions, sent) or await with_text(call, versions, _completed(call, subject, sent, 0))
     if exact and not normalizes(call, subject):  # A client that normalizes may number Protobuf's messages differently.
         return exact
@@ -204,9 +207,10 @@ async def _find(call: Call, subject: str, sent: Content, versions: Sequence[Vers
 
 
 async def _find_imported(call: Call, subject: str, operation: Operation) -> Version | None:
-    """Check a client's right to a subject. Without it, the client may only find a version that its schemas refer to.
+    """Check a client's right to a subject. A client without it may still look up a version that its own schemas import.
 
-    Serializers register or look up each import before their own schema. Returns None if the client has the right.
+    Serializers register or look up each import before their own schema. Returns that version, or None if the client has
+    the right.
     """
     if not call.may(operation, subject) and (versions := await call.imported(call.shard.versions(subject))):
         sent = await _asked(call, subject, fields := call.fields())
@@ -219,7 +223,7 @@ async def _find_imported(call: Call, subject: str, operation: Operation) -> Vers
 
 
 def _completed(call: Call, subject: str, asked: Content, number: int, *, is_numbered: bool = False) -> Content:
-    """Add the latest version's metadata and rules if it has none, and the defaults and overrides of the subject."""
+    """Fill in missing metadata and rules from the latest version, and apply the subject's defaults and overrides."""
     config, latest = call.shard.config(subject), call.shard.latest(subject)
     before = asked if latest is None else latest.content
     metadata = merged_metadata(

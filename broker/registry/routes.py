@@ -1,4 +1,4 @@
-"""Finds the function that answers a request."""
+"""Maps the method and path of a schema registry request to the function that answers it."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from walrusmq.broker.registry.errors import Code, Refused
 from walrusmq.broker.registry.names import DEFAULT_CONTEXT
 
 Answer = Callable[..., Awaitable[Any]]
-"""Gets a `Call`, and the path's parts that stand where its route has a star."""
+"""A handler. It gets a `Call`, and one argument for each ``*`` in its route."""
 
 _CONFIG: dict[str, Answer] = {"GET": configs.config, "PUT": configs.set_config, "DELETE": configs.delete_config}
 _MODE: dict[str, Answer] = {"GET": configs.mode, "PUT": configs.set_mode, "DELETE": configs.delete_mode}
@@ -59,7 +59,7 @@ class Route(NamedTuple):
 
 
 def route_of(method: str, target: str) -> Route:
-    """Raises Refused. The path is split before it is decoded, since subjects may contain slashes."""
+    """Find a request's route, or raise Refused. The path is split before decoding: subjects may contain slashes."""
     path, _, query = target.partition("?")
     try:
         parts = [unquote(part, errors="strict") for part in path.split("/") if part]

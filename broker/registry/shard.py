@@ -1,4 +1,7 @@
-"""All that the registry stores, with an index for each look-up. It has no I/O, and parses no schema."""
+"""The schema registry's state in memory, with an index for each lookup. It has no I/O, and parses no schema.
+
+It implements `Shard` (``coordination/effects.py``) for the only partition of ``_schemas``.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.time_slicer import Steps
 
 RESTORE_GAP = 100_000
-"""The fewest ids that a restore skips. They may have been given out after the backup."""
+"""After a restore from a backup, at least this many ids are skipped. They may have been used since the backup."""
 ENTRY_BYTES = 1024
 """About what a version, a configuration or a mode takes in memory, besides its texts."""
 _NAMES_IN_CONFIGS = ("compatibilityLevel", "compatibilityGroup", "alias")
@@ -37,7 +40,7 @@ class Version:
     content: Content
     is_deleted: bool
     digests: dict[bool, bytes] = field(default_factory=dict)
-    """A cache: the digests that all its spellings share, plain and normalized."""
+    """The cached digests by which equivalent schemas are recognized, without and with normalization."""
 
     @property
     def context(self) -> str:
@@ -56,18 +59,18 @@ Versions = dict[Version, None]
 class RegistryShard:
     """The acknowledged records of ``_schemas``. State changes only in `replay`, so a load gives the same state.
 
-    An id belongs to one content, and `next_id` is above each id that the context has ever had.
+    A schema id never changes its meaning: `next_id` is above every id that the context has ever used.
     """
 
     def __init__(self, index: int = 0, last_restore: Callable[[], int] = lambda: 0) -> None:
-        """``last_restore`` gives a number that each restore raises, even of the same backup. 0 if there was none."""
+        """``last_restore`` returns a number that grows with each restore from a backup, or 0 if there was none."""
         self.index = index
         self.effects: deque[Effect] = deque()
         self.subjects: dict[str, dict[int, Version]] = {}
         """Each subject's versions in their order, soft-deleted ones too."""
         self.by_id: dict[tuple[str, int], Versions] = {}
         self.by_content: dict[tuple[str, Content], Versions] = {}
-        """This index and the one before have the context in their keys."""
+        """``by_id`` and ``by_content`` are keyed by the schema context, together with the id or the content."""
         self.by_guid: dict[str, Versions] = {}
         self.referrers: dict[tuple[str, int], Versions] = {}
         self.configs: dict[str, Json] = {}
@@ -75,18 +78,21 @@ class RegistryShard:
         self.highest_ids = {DEFAULT_CONTEXT: 0}
         self.size_bytes = self.version_count = 0
         self._keys: dict[tuple[str, str, int | None], set[bytes]] = {}
-        """The spellings of each live key. Other registries order its fields differently, or add some."""
+        """The exact bytes of each live record's keys, for tombstones.
+
+        Other registries encode the same key differently.
+        """
         self._last_restore = last_restore
         self._known_restore = 0
         self._floor = 0
         """No context gives out this id or a lower one."""
 
     def version(self, subject: str, number: int) -> Version | None:
-        """Even a soft-deleted one."""
+        """Return a version of a subject, even if it is soft-deleted."""
         return self.subjects.get(subject, {}).get(number)
 
     def versions(self, subject: str, *, deleted: bool = False) -> list[Version]:
-        """The oldest first. With ``deleted``, soft-deleted ones too."""
+        """List a subject's versions, the oldest first. ``deleted`` includes the soft-deleted ones."""
         return [each for each in self.subjects.get(subject, {}).values() if deleted or not each.is_deleted]
 
     def latest(self, subject: str, *, deleted: bool = False) -> Version | None:
@@ -95,7 +101,10 @@ class RegistryShard:
         return next((each for each in newest_first if deleted or not each.is_deleted), None)
 
     def config(self, subject: str) -> Json:
-        """What holds for a subject: its own configuration, over that of its context, over the global one."""
+        """Return a subject's effective configuration.
+
+        Its own overrides its context's, which overrides the global one.
+        """
         config: Json = {"compatibilityLevel": "BACKWARD"}
         for scope in _scopes(subject):
             config.pop("alias", None)
@@ -103,12 +112,12 @@ class RegistryShard:
         return config
 
     def mode(self, subject: str) -> str:
-        """The mode that holds for a subject."""
+        """Return a subject's effective mode."""
         modes = [self.modes[scope]["mode"] for scope in _scopes(subject) if scope in self.modes]
         return "READONLY_OVERRIDE" if "READONLY_OVERRIDE" in modes else str(["READWRITE", *modes][-1])
 
     def next_id(self, context: str) -> int:
-        """Raises Refused if there is none left."""
+        """Return the next unused schema id in a context. Raises Refused if there is none left."""
         highest = max(self.highest_ids.get(context, 0), self._present_floor())
         if highest >= MAX_NUMBER:
             raise Refused(Code.NOT_PERMITTED, f"The context '{context}' has used up its ids.")
@@ -119,7 +128,7 @@ class RegistryShard:
         return [StateRecord(key, None) for key in sorted(self._keys.get((kind, subject, number), ()))]
 
     def removal_of(self, versions: Sequence[Version]) -> list[StateRecord]:
-        """The records that remove versions for good. The highest id is stored first."""
+        """The records that remove versions permanently. The highest id is stored first, so that it is never reused."""
         counters = [self._counter(context) for context in sorted({each.context for each in versions})]
         return counters + [record for each in versions for record in self.removal(SCHEMA, each.subject, each.number)]
 
@@ -137,7 +146,7 @@ class RegistryShard:
         self.effects.append(Write(batch, written))
 
     def replay(self, record: StateRecord, offset: int, producer_id: int) -> None:
-        """Apply a record. Raises UnknownRecord, and changes nothing then but the highest id."""
+        """Apply a record. An invalid one raises UnknownRecord, and changes nothing except perhaps the highest id."""
         key = records.decoded(record.key)
         kind, subject, number = str(key.get("keytype")), key.get("subject") or GLOBAL, key.get("version")
         if not isinstance(subject, str) or (kind == SCHEMA and not is_number(number)):
@@ -171,18 +180,18 @@ class RegistryShard:
         """Do nothing: the registry's clients have no deadlines."""
 
     def tick(self, key: str, now_ms: int) -> None:
-        """It sets no alarms."""
+        """Do nothing: the registry sets no alarms."""
 
     def unload(self) -> Steps[None]:
-        """A request may still be reading it, so its memory goes with the last reference."""
+        """Do nothing. A request may still be reading the state, so it is left to the garbage collector."""
         yield
 
     def _present_floor(self) -> int:
-        """After a restore, it is higher than the stored one until the next write."""
+        """Return the id above which new ids must lie. A restore raises it, and the next write stores that."""
         if self._last_restore() <= self._known_restore:
             return self._floor
         restore, beyond = self._last_restore(), RESTORE_GAP + max(self._floor, *self.highest_ids.values())
-        elapsed = restore - self._known_restore  # it sets two restores of one backup apart
+        elapsed = restore - self._known_restore  # two restores of the same backup get different floors
         return restore if restore >= beyond else beyond + elapsed
 
     def _counter(self, context: str) -> StateRecord:
@@ -196,7 +205,11 @@ class RegistryShard:
         self.highest_ids[context] = max(self.highest_ids.get(context, 0), schema_id)
 
     def _replay_schema(self, subject: str, number: int, value: Json | None, *, is_in_turn: bool) -> None:
-        """Redpanda's nodes race to write. A record whose ``seq`` isn't its offset has lost, or has been copied."""
+        """Apply a SCHEMA record.
+
+        ``is_in_turn`` is false for a record from Redpanda whose ``seq`` differs from its offset. It has either lost a
+        race between Redpanda's nodes, or was copied to another offset, so it applies only if it conflicts with nothing.
+        """
         old, context = self.version(subject, number), split(subject)[0]
         if value is None:
             self._remove([old] if old else [])
@@ -275,7 +288,7 @@ class RegistryShard:
 
 
 def _scopes(subject: str) -> list[str]:
-    """The names whose settings count for a subject, the widest first."""
+    """List the names whose settings apply to a subject, from the global ones to the subject itself."""
     return list(dict.fromkeys((":.__GLOBAL:", GLOBAL, joined(split(subject)[0], ""), subject)))
 
 

@@ -1,9 +1,9 @@
-"""What clients may do, and how much of it. The rules and quotas themselves are in the cluster image.
+"""Authorization and quotas. The ACLs (*rules*) and quotas themselves are stored in the cluster's metadata.
 
 - ``authorizer`` decides what a principal may do, and ``denials`` counts and logs what it refuses.
 - ``acl_changes`` checks, adds and removes rules.
-- ``dead_letter_rights`` keeps dead letters from being a way round the rules.
-- ``gateway_tokens`` tells a node for whom a gateway acts.
+- ``dead_letter_rights`` keeps dead letters from bypassing the rules.
+- ``gateway_tokens`` tells a node which client a gateway's connection belongs to.
 - ``meters`` finds a client's quota, and how long it must pause.
 - On the HTTP ports, ``host_guard`` keeps other web sites out, ``page_guard`` requires a client certificate, and
   ``page_logins`` requires a password or a token.

@@ -13,7 +13,7 @@ from walrusmq.runtime.time_slicer import batches
 
 #: The limit on rules that one request adds or removes, as in Kafka.
 MAX_CHANGED_ACLS = 10_000
-#: Applying this many takes about 2 ms.
+#: How many rules go into one metadata command. Applying them takes about 2 ms.
 ACLS_PER_COMMAND = 200
 #: The limit on the length of a rule's name, principal and host together.
 MAX_ACL_LENGTH = 2000
@@ -40,7 +40,7 @@ def check_acl(rule: Acl) -> None:
 async def add_acls(proposer: Proposer, rules: Sequence[Acl]) -> None:
     """Add rules, and wait until the live nodes enforce them. Raises a KafkaError, perhaps after some were added.
 
-    Rules that deny go first, so that nothing is allowed in between that all of them together would deny.
+    DENY rules are added first, so that a half-applied change never allows what the whole change denies.
     """
     for batch in batches(sorted(rules, key=lambda rule: rule.permission), ACLS_PER_COMMAND):
         for rule in batch:

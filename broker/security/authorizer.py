@@ -1,7 +1,7 @@
 """Decides what a principal may do, with the meaning of Kafka's StandardAuthorizer (KIP-801). It has no I/O.
 
-A super user may do everything. For others, a rule that denies wins over any that allows. If no rule is about a resource
-at all, ``allow.everyone.if.no.acl.found`` decides.
+A super user may do everything. For other principals, a rule (an ACL) that denies wins over any that allows. If no rule
+matches a resource at all, ``allow.everyone.if.no.acl.found`` decides.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ _IMPLIED_BY = {
     Operation.DESCRIBE: (Operation.READ, Operation.WRITE, Operation.DELETE, Operation.ALTER),
     Operation.DESCRIBE_CONFIGS: (Operation.ALTER_CONFIGS,),
 }
-"""A rule that allows one of these also allows the key. A rule that denies implies nothing."""
+"""Each operation, and the operations whose ALLOW rules also grant it. A DENY rule implies nothing."""
 
 _CONFIGS = Operation.DESCRIBE_CONFIGS, Operation.ALTER_CONFIGS
 OPERATIONS: dict[ResourceType, tuple[Operation, ...]] = {
@@ -68,7 +68,7 @@ _ERRORS: dict[ResourceType, tuple[type[KafkaError], str]] = {
 }
 
 Denied = Callable[[str, str, Operation, ResourceType, str], None]
-"""Is told the principal, the host, the operation and the resource of a request that is refused."""
+"""The callback for a denied request. It gets the principal, host, operation, resource type and resource name."""
 
 
 class Access:
@@ -77,18 +77,18 @@ class Access:
     __slots__ = ()
 
     identity: tuple[str, str] | None = None
-    """The principal and its host. None if nothing depends on them."""
+    """The client's principal and host, or None if the client is unrestricted."""
 
     def allows(self, operation: Operation, resource_type: ResourceType, name: str = CLUSTER_NAME) -> bool:
-        """Whether the client may do this. Use it to leave out what the client hasn't asked for by name."""
+        """Whether the operation is allowed. Unlike `refusal`, this logs nothing, so use it to filter listings."""
         return True
 
     def allows_any(self, operation: Operation, resource_type: ResourceType) -> bool:
-        """Whether the client may do this with any resource of a type, existing or not."""
+        """Whether the operation is allowed on at least one resource of this type, which needn't exist."""
         return True
 
     def refusal(self, operation: Operation, resource_type: ResourceType, name: str = CLUSTER_NAME) -> KafkaError | None:
-        """Kafka's error if the client may not do this. It is counted and logged, and doesn't reveal the name."""
+        """Return Kafka's error if the operation is denied, and count and log the denial. The error omits ``name``."""
         return None
 
     def require(self, operation: Operation, resource_type: ResourceType, name: str = CLUSTER_NAME) -> None:
@@ -113,7 +113,7 @@ UNRESTRICTED = Access()
 
 
 class Authorizer:
-    """Applies the image's rules. A change of them counts from the next decision on."""
+    """Applies the ACLs in the cluster's metadata. A change of the ACLs takes effect with the next decision."""
 
     def __init__(
         self, image: ImageState, super_users: Collection[str], allows_without_acl: bool, denied: Denied
@@ -130,7 +130,7 @@ class Authorizer:
         return UNRESTRICTED if principal in self._super_users else _Restricted(self, principal, host)
 
     def allows(self, principal: str, host: str, operation: Operation, kind: ResourceType, name: str | None) -> bool:
-        """Decide for a principal that isn't a super user. Without a name: for any resource of the type."""
+        """Decide for a principal that isn't a super user. If ``name`` is None, any resource of the type will do."""
         if self._version is not self._image.acls.version or len(self._decisions) >= MAX_DECISIONS:
             self._version = self._image.acls.version
             self._decisions.clear()
@@ -155,7 +155,7 @@ class Authorizer:
         return is_allowed if has_rules else self._allows_without_acl
 
     def _decide_any(self, principal: str, host: str, operation: Operation, kind: ResourceType) -> bool:
-        """Look for a rule that allows it, and that isn't entirely covered by one that denies it."""
+        """Whether some ALLOW rule for the operation isn't entirely covered by a DENY rule."""
 
         def rules_among(rules: ByPrincipal, permission: Permission) -> Iterator[Acl]:
             for rule in _rules_for(principal, host, rules):
@@ -207,7 +207,7 @@ def _rules_for(principal: str, host: str, rules: ByPrincipal) -> Iterator[Acl]:
 
 
 def _is_within(host: str, pattern: str) -> bool:
-    """Compare addresses, and not their texts: Java spells ``::1`` as ``0:0:0:0:0:0:0:1``."""
+    """Whether ``host`` matches a rule's address or range. Both are parsed, since Java spells ``::1`` in full."""
     address, network = _address(host), network_of(pattern)
     return address is not None and network is not None and address in network
 

@@ -1,4 +1,8 @@
-"""A node writes dead letters with its own rights. These checks keep that from being a way round those of a user."""
+"""Keeps users from bypassing ACLs through a share group's dead-letter topic.
+
+The broker copies records that a share group can't process (*dead letters*) to a topic that the group's configs name. No
+ACL restricts the broker, so a user could otherwise have it write or reveal records on their behalf.
+"""
 
 from __future__ import annotations
 
@@ -16,16 +20,18 @@ ANY_OTHER = ("User:", "")
 
 
 def refusal_of_topic(access: Access, topic: str) -> KafkaError | None:
-    """The error if a client may not send a group's dead letters there: the topic is none of its business."""
+    """Return an error unless the client may choose this dead-letter topic. It needs READ, WRITE or ALTER_CONFIGS."""
     if any(access.allows(each, ResourceType.TOPIC, topic) for each in (Operation.READ, Operation.ALTER_CONFIGS)):
         return None
     return access.refusal(Operation.WRITE, ResourceType.TOPIC, topic)
 
 
 def would_gain_copies(authorizer: Authorizer, acls: Acls, group: str, source: str, target: str) -> Steps[str | None]:
-    """A principal who could have asked for copies in dead letters, and may read them but not their source.
+    """Find a principal who could use dead letters to read ``source`` without permission, or return None.
 
-    This is asked when the letters are written, since a group may get new topics after its configs were set.
+    Such a principal may configure the group, and may read the dead-letter topic ``target``.
+
+    This is checked when dead letters are written, since a group may get new topics after its configs were set.
     """
     patterns = [
         *acls.covering(ResourceType.GROUP, group),

@@ -17,7 +17,7 @@ logger = logging.getLogger("walrusmq.authorizer")
 LINES_PER_S = 5
 #: Clients retry, so the same denial is logged only this often.
 REPEAT_S = 60.0
-#: The limit on denials that are remembered for that. Beyond it, they are all forgotten.
+#: The limit on denials that are remembered to suppress repeats. When it is reached, all are forgotten.
 MAX_REMEMBERED = 1000
 MAX_LOGGED_NAME_LENGTH = 255
 
@@ -31,7 +31,7 @@ def new_authorizer(settings: Settings, image: ImageState, metrics: Metrics, cloc
 
 
 class Denials:
-    """Called with each denial."""
+    """The callback through which the authorizer counts and logs each denial."""
 
     def __init__(self, metrics: Metrics, clock: Clock) -> None:
         self._metrics = metrics

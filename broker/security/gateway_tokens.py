@@ -1,8 +1,9 @@
-"""How a node learns for whom a gateway connects to it.
+"""Tells a node which client a gateway's connection belongs to, so that the client's ACLs apply.
 
-The gateway begins each link with a random token. The node asks the gateway about it on their internal connection, which
-only members can use. A token works once, and only for the node that it was made for. So no client can pose as a
-gateway, and a gateway has no rights of its own.
+The gateway begins each *link* (its connection to a node, on behalf of one client) with a random token. The node asks
+the gateway who the token stands for, on their internal connection, which only the cluster's nodes can use. A token
+works once, and only for the node that it was made for. So no client can pose as a gateway, and a gateway has no rights
+of its own.
 """
 
 from __future__ import annotations
@@ -19,9 +20,10 @@ if TYPE_CHECKING:
     from walrusmq.consensus.transport.hello import Peer
 
 TOKEN_BYTES = 16
-#: For a connection whose node isn't known yet.
+#: Used in place of a node id if the node at the other end of the link isn't known yet.
 ANY_NODE = -1
-#: Anybody can present a token. So few are checked at once, lest that delay the other traffic between nodes.
+#: The limit on concurrent token checks. Anybody can present a token, and the checks mustn't crowd out other traffic
+#: between nodes.
 MAX_CHECKS = 32
 
 
@@ -38,10 +40,13 @@ class GatewayTokens:
     def __init__(self) -> None:
         self._issued: dict[bytes, tuple[int, bytes, Client]] = {}
         self.checks = asyncio.Semaphore(MAX_CHECKS)
-        """Held while this node asks another one's gateway about a token."""
+        """Held while this node asks another node's gateway about a token."""
 
     def issue(self, node_id: int, binding: bytes, client: Client) -> bytes:
-        """A token for a link to that node. The link's TLS channel ``binding`` keeps anybody from relaying it."""
+        """Issue a token for a link to ``node_id``.
+
+        The TLS channel ``binding`` makes it useless on other connections.
+        """
         token = os.urandom(TOKEN_BYTES)
         self._issued[token] = node_id, binding, client
         return token
@@ -51,7 +56,7 @@ class GatewayTokens:
         return self._issued.pop(token, None) is not None
 
     def redeem(self, token: bytes, node_id: int, binding: bytes) -> Client | None:
-        """The client for whom a token was issued, if it is for that node."""
+        """Use up a token and return its client. None if the token wasn't issued for this node and connection."""
         for_node, for_binding, client = self._issued.get(token, (None, None, None))
         return client if for_node in (node_id, ANY_NODE) and for_binding == binding and self.withdraw(token) else None
 

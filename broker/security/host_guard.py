@@ -17,7 +17,7 @@ FOR_PROGRAMS = ("/metrics", "/metrics/kafka", "/healthz", "/readyz")
 
 
 def refuse_foreign_name(image: ClusterImage, request: HttpRequest) -> HttpResponse | None:
-    """403 for a request that another web site may have made, else None."""
+    """Return a 403 response if another web site may have made the request, or else None."""
     if (request.path in FOR_PROGRAMS and not is_from_browser(request.headers)) or is_own_name(request.host, image):
         return None
     why = (
@@ -28,7 +28,7 @@ def refuse_foreign_name(image: ClusterImage, request: HttpRequest) -> HttpRespon
 
 
 def is_from_browser(headers: Mapping[str, str]) -> bool:
-    """Whether a request has any sign of a browser. No single one is enough, since a script can change some headers."""
+    """Whether a request has any sign of a browser. Several are checked, since scripts can change some headers."""
     if any(name in headers for name in ("sec-fetch-site", "origin", "referer")):
         return True
     # Node.js sends Accept-Language too, but with Sec-Fetch-Mode, which a browser never sends without Sec-Fetch-Site.

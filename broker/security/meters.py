@@ -11,7 +11,7 @@ PRODUCER_BYTE_RATE = "producer_byte_rate"
 CONSUMER_BYTE_RATE = "consumer_byte_rate"
 #: A client that has been idle may use this many seconds of its quota at once.
 BURST_S = 1.0
-#: The limit on meters, each of about 150 bytes. The one that was used longest ago makes room.
+#: The limit on meters, each of about 150 bytes. The least recently used meter is evicted first.
 MAX_METERS = 50_000
 
 
@@ -20,22 +20,25 @@ class Quota(NamedTuple):
 
     bytes_per_s: float
     meter: int
-    """The same for all clients that share the limit. It is a hash, since a client id may have 32 KB."""
+    """The key of the meter, the same for all clients under one limit. It is a hash, since a client id can be 32 KB."""
 
 
 def find_quota(quotas: Quotas, key: str, user: str, client_id: str) -> Quota | None:
-    """The most specific quota for a client, in Kafka's order. A default is for each user or client id by itself."""
+    """Return the most specific quota for a client, in Kafka's order of precedence.
+
+    A default quota applies to each user or client id separately.
+    """
     for for_user in (user, DEFAULT, None):
         for for_client in (client_id, DEFAULT, None):
             limit = quotas.get(Entity(for_user, for_client), {}).get(key)
             if limit is not None:
                 shared_by = None if for_user is None else user, None if for_client is None else client_id
-                return Quota(limit, hash((key, *shared_by, limit)))  # a new limit forgives the old debt
+                return Quota(limit, hash((key, *shared_by, limit)))  # a changed limit starts a fresh meter
     return None
 
 
 class Meters:
-    """One node's meters. Each is the time at which the bytes so far are paid for."""
+    """One node's meters. A meter is the time at which a client would have transferred its bytes at the allowed rate."""
 
     def __init__(self) -> None:
         self._paid_at_s: OrderedDict[int, float] = OrderedDict()

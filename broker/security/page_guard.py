@@ -1,4 +1,4 @@
-"""Holds the HTTP port of a protected node to the level of its ports for clients. Probes don't pass through here."""
+"""Makes the HTTP pages require the same authentication as the node's Kafka ports. Health probes are exempt."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ NEEDS_TLS = (
 
 
 class PageGuard:
-    """No page is shown by outdated users or rules, or to a viewer who has less than a client needs."""
+    """Serves a page only to an authenticated viewer, and only while the node's users and ACLs are up to date."""
 
     def __init__(
         self, settings: Settings, lifecycle: Lifecycle, logins: Logins | None, user_of: Callable[[bytes], str]
@@ -37,8 +37,8 @@ class PageGuard:
         self._is_opened_on_purpose = settings.is_chosen("http.listen")
 
     async def answer(self, page: Page, request: HttpRequest) -> HttpResponse:
-        """The page, or the reason why not."""
-        if not self._lifecycle.is_serving:  # its image may be an old snapshot, or may no longer get changes
+        """Serve the page, or return an error response that says why the viewer is refused."""
+        if not self._lifecycle.is_serving:  # the node's users and ACLs may be outdated
             return HttpResponse(503, b"The node is starting or stopping.\n", headers={"Retry-After": "1"})
         if self._needs_certificate and not self._accepts_certificate(request):
             if request.path != "/metrics" or not self._is_opened_on_purpose:

@@ -1,4 +1,4 @@
-"""Makes pages ask for a login: a password (RFC 7617), or a token (RFC 6750). ``page_guard`` calls it."""
+"""Authenticates HTTP requests for ``page_guard``, by password (RFC 7617) or by bearer token (RFC 6750)."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ BEARER = 'Bearer realm="WalrusMQ"'
 
 
 async def after_login(logins: Logins, page: Page, request: HttpRequest, *, accepts_passwords: bool) -> HttpResponse:
-    """The page, for the principal that the request logs in as."""
+    """Authenticate the request, then serve the page as that principal. Wrong credentials get status 401."""
     request.is_logging_in = True
     try:
         if not accepts_passwords and request.headers.get("authorization", "").lower().startswith("basic"):
@@ -53,7 +53,7 @@ async def _principal(logins: Logins, request: HttpRequest) -> str:
 async def _while_logged_in(
     logins: Logins, request: HttpRequest, stream: AsyncGenerator[bytes, None]
 ) -> AsyncGenerator[bytes, None]:
-    """End a stream once its password is gone, or its token has expired. The browser then asks again."""
+    """End a stream once the viewer's password or token is no longer valid. The browser then reconnects."""
     async with aclosing(stream):
         async for chunk in stream:
             try:

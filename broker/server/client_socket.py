@@ -20,7 +20,7 @@ logger = logging.getLogger("walrusmq.connection")
 
 
 class ClientSocket(asyncio.BufferedProtocol):
-    """The part of `Connection` that knows no frames. It is a base class, so that no request pays for a detour."""
+    """The part of `Connection` that doesn't deal with frames. A base class saves an indirection on each request."""
 
     __slots__ = (
         "_clock",
@@ -51,13 +51,14 @@ class ClientSocket(asyncio.BufferedProtocol):
         self._transport: asyncio.Transport | None = None
         self.peer = ""
         self.peer_host = ""
-        #: The address that rights and shares of memory depend on. For a gateway's link, it is that of its client.
+        #: The address that ACLs and memory limits apply to. If a gateway has connected, it is the gateway's client's
+        #: address.
         self.client_host = ""
         self.is_from_gateway = False
         self.is_librdkafka = False
-        #: Whether it is a release of librdkafka whose consumer sleeps for up to a second after it has changed leaders.
+        #: Whether the client is a librdkafka release whose consumer pauses for up to a second after a leader change.
         self.stalls_at_new_leader = False
-        #: The name that the client has given in ApiVersions, cut short.
+        #: The client's software name from ApiVersions, truncated.
         self.software = ""
         self._is_on_this_machine: bool | None = None
         #: Identifies this client where clients share a limited amount of memory.
@@ -98,7 +99,7 @@ class ClientSocket(asyncio.BufferedProtocol):
 
     @property
     def channel_binding(self) -> bytes:
-        """The same on both ends, unless somebody in between decrypts."""
+        """The TLS channel binding. Both ends see the same value, unless a proxy between them terminates TLS."""
         return b"" if self._transport is None else channel_binding(self._transport)
 
     @property
@@ -109,9 +110,9 @@ class ClientSocket(asyncio.BufferedProtocol):
         return has_hung_up(self._transport.get_extra_info("socket"))
 
     def hang_up(self) -> None:
-        """On any thread: end the connection for the client. The event loop closes it when it runs again."""
+        """Shut the socket down, so that the client sees a disconnect. Any thread may call this."""
         if (transport := self._transport) is not None and (own := transport.get_extra_info("socket")) is not None:
-            with contextlib.suppress(OSError):  # it has ended already
+            with contextlib.suppress(OSError):  # the socket is already closed
                 own.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:

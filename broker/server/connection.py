@@ -1,7 +1,18 @@
-"""One client's connection: it reads frames and has each request handled, within the limits of the listener.
+"""One client's connection: splits the received bytes into frames, and passes each frame to the dispatcher.
 
-Frames are handled in place in the receive buffer. Only one that arrives in pieces gets its own buffer. Reading pauses
-while responses can't be sent or too many are pending, so TCP slows the client down.
+A *frame* is a request with a four-byte size before it. Received bytes are in one of three places:
+
+- The *receive buffer*, which all connections of a listener share. Whole frames are handled there without a copy. The
+  next read of any connection overwrites it, so all other bytes must be moved out before `buffer_updated` returns.
+- The *partial frame*: a borrowed buffer for a frame that hasn't arrived whole. The socket is read directly into it.
+- The *backlog*: requests that have arrived, but may not begin yet. Reading pauses meanwhile, so TCP slows the client.
+
+Requests begin in the order of their arrival, and `ResponseWriter` sends the responses in the same order. As in Kafka, a
+request begins only when the previous one has its response, so it sees that request's effects. Produce is the exception:
+it may follow unanswered Produce requests once their batches are appended or queued, so that one sync covers many.
+
+A request also waits while the client doesn't read its responses, is over its quota, or has used up its *turn*: the time
+for which one connection may keep the event loop.
 """
 
 from __future__ import annotations
@@ -42,7 +53,7 @@ PREFIX_BYTES = 4
 MIN_FRAME_BYTES = 10
 #: Answers that are ready are sent together. They are flushed once they have this many pieces.
 FLUSH_AT_PARTS = 256
-#: This much usually arrives in one piece.
+#: About this much arrives with one wake-up. If less of a frame is missing, a low-water mark saves nothing.
 PACKET_BYTES = 1 << 16
 _ADVICE = {
     "an HTTP request": "this port speaks Kafka's protocol (see http.listen for /metrics)",
@@ -76,7 +87,11 @@ class Listening(Protocol):
 
 
 class Connection(ClientSocket):
-    """The server side of one Kafka connection. Runs on the event loop."""
+    """The server side of one Kafka connection. Runs on the event loop.
+
+    ``listener`` supplies the limits, the memory and the scheduling. ``dispatcher`` serves each request. ``port`` is
+    where the client connected, and decides on TLS and SASL.
+    """
 
     __slots__ = (
         "_backlog",
@@ -112,14 +127,17 @@ class Connection(ClientSocket):
         self.dispatcher = dispatcher
         self.memory = listener.memory
         self.outgoing = ResponseWriter(self, listener.metrics)
-        #: None on a port without logins. Until it succeeds, it sets other limits on frames.
+        #: The SASL state, or None on a port without SASL. Until the login succeeds, it sets the two frame limits below.
         self.login: Login | None = None
         self.min_frame_bytes = MIN_FRAME_BYTES
         self.max_frame_bytes: int = listener.max_frame_bytes
-        #: The context of the last request. The next one usually has the same.
+        #: The last request's context, reused while the client id and API version stay the same. It is None without a
+        #: valid SASL session, which makes the dispatcher check each request against the login.
         self.context: RequestContext | None = None
+        #: The client id of `context` as it is on the wire, so that a header can be compared without decoding it.
         self.client_id_bytes = b""
-        #: Serves the next request if it begins with the same bytes as the last one.
+        #: The fast path, which gets each request before it is decoded. It skips the checks of ACLs and quotas, so it
+        #: must be dropped when those or the principal change.
         self.repeated: FastPath | None = None
         #: When the last whole request came, or the connection was made, in monotonic seconds.
         self.last_request_at = 0.0
@@ -131,13 +149,20 @@ class Connection(ClientSocket):
         self.when_lost: Callable[[], None] | None = None
         self._on_closed: Callable[[], None] | None = None
         self._on_next_request: Callable[[], None] | None = None
+        #: The partial frame, beginning with its size. It is borrowed from the pool, and must be given back once.
         self._frame: Buffer | None = None
+        #: How much of the partial frame has arrived. Between reads, this is less than `_frame_need` and than the
+        #: buffer's length, so `get_buffer` always has room to offer.
         self._frame_have = 0
+        #: The partial frame's full length, or `PREFIX_BYTES` until its size has arrived. No read goes beyond it.
         self._frame_need = 0
+        #: The socket's SO_RCVLOWAT. It must never exceed what the frame still lacks, or the read would never wake up.
         self._low_water = 1
+        #: The backlog. It begins with a whole frame, and its length counts towards ``memory.kept_bytes``.
         self._backlog: memoryview | None = None
+        #: Set during `_handle_frames`. A response that becomes ready meanwhile must not start a second, nested pass.
         self._is_parsing = False
-        #: Ends the pause of a client that has exceeded its quota.
+        #: The timer that ends the pause of a client over its quota. None unless the connection is muted.
         self._mute: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -162,6 +187,8 @@ class Connection(ClientSocket):
             self.login.mark_logged_in()
 
     def connection_lost(self, error: Exception | None) -> None:
+        # The flags come first, so that no step below resumes reading. The buffers are released before the listener is
+        # told, because it then resumes the connections that wait for memory.
         self.is_closing = self._is_ending = True
         self._transport = None
         self._drop_frame()
@@ -173,7 +200,7 @@ class Connection(ClientSocket):
             self.when_lost()
         if self._on_closed is not None:
             self._on_closed()
-        self.context = self.repeated = self._on_closed = self._on_next_request = None  # they refer to the connection
+        self.context = self.repeated = self._on_closed = self._on_next_request = None  # break reference cycles
 
     def when_closed(self, callback: Callable[[], None]) -> None:
         """Call back when the connection is gone, or now if it is. This replaces an earlier callback."""
@@ -201,7 +228,7 @@ class Connection(ClientSocket):
             if not is_one_frame or outgoing.slots or outgoing.parts or outgoing.is_paused or outgoing.is_turn_due:
                 self._handle_frames(view, count)
                 return
-            self.dispatcher.handle(self, view, PREFIX_BYTES, count)  # the usual case: nothing before or after it
+            self.dispatcher.handle(self, view, PREFIX_BYTES, count)  # the usual case: one frame, and nothing pending
             if outgoing.parts:
                 self._listener.send_soon(self)
         except MemoryError:
@@ -220,9 +247,10 @@ class Connection(ClientSocket):
         self.resume()
 
     def _handle_frames(self, view: memoryview, end: int, *, has_turn: bool = False) -> None:
-        """Handle each whole frame in ``view[:end]``, and keep the rest.
+        """Handle each whole frame in ``view[:end]``. Move what is left to the backlog or the partial frame.
 
-        If other connections wait for their turn, one that has sent several requests at once waits behind them.
+        While other connections wait for their turn, a connection that has sent several requests at once queues behind
+        them. ``has_turn`` says that it has already queued.
         """
         outgoing = self.outgoing
         parts = outgoing.parts
@@ -238,7 +266,7 @@ class Connection(ClientSocket):
             frame_end = position + PREFIX_BYTES + size
             if frame_end > end:
                 break
-            if position:
+            if position:  # the dispatcher has just set last_request_at, so timing the turn needs no call of the clock
                 began_s = began_s or self.last_request_at
                 if self.last_request_at - began_s > self._listener.turn_s:
                     outgoing.resume_later()
@@ -262,7 +290,7 @@ class Connection(ClientSocket):
             self._listener.send_soon(self)
 
     def _refuse_frame(self, start: memoryview) -> None:
-        """Close the connection: no request has a frame of this size."""
+        """Close the connection, because the frame at ``start`` announces an invalid size."""
         limit = "the limit before a login" if self._lacks_login else "socket.request.max.bytes"
         self.refuse(describe_first_bytes(bytes(start[:64]), self.max_frame_bytes, limit, is_first=self.context is None))
 
@@ -272,7 +300,7 @@ class Connection(ClientSocket):
 
     @property
     def is_producing(self) -> bool:
-        """Whether batches wait, or hold up the next request. With ``acks=0``, their client may have left by now."""
+        """Whether a Produce request is pending or next. It must be served even if the client has left (``acks=0``)."""
         backlog = self._backlog
         is_next = backlog is not None and len(backlog) >= PREFIX_BYTES + 2 and _is_produce(backlog, PREFIX_BYTES)
         return is_next or (bool(self.outgoing.slots) and self.outgoing.is_produce_only)
@@ -301,6 +329,7 @@ class Connection(ClientSocket):
         self._pause_if_memory_is_short()
 
     def _frame_grew(self) -> None:
+        """After a read into the partial frame: handle the frame if it is whole, or else make room for more of it."""
         frame = self._frame
         assert frame is not None
         if self._frame_have < self._frame_need:
@@ -315,12 +344,12 @@ class Connection(ClientSocket):
             self._size_is_known(frame, view)
             return
         if len(frame) > LARGEST_POOLED_BYTES:
-            self.repeated = None  # a large batch is served in several turns
+            self.repeated = None  # skip the fast path: the handler serves a large batch in several turns
         have, self._frame = self._frame_have, None
         self._frame_have = self._frame_need = 0
         self._handle_frames(view, have)
         view.release()
-        self.memory.end_frame(frame)
+        self.memory.end_frame(frame)  # only now: the handler has used views of this buffer
 
     def _size_is_known(self, frame: Buffer, view: memoryview) -> None:
         (size,) = _unpack_size(frame)
@@ -334,6 +363,7 @@ class Connection(ClientSocket):
     def _enlarge_frame(self, size_bytes: int) -> None:
         old = self._frame
         assert old is not None
+        assert self._frame_have < size_bytes <= self._frame_need, "the buffer grows, but not beyond the frame"
         self._frame = self.memory.pool.borrow(size_bytes)
         memoryview(self._frame)[: self._frame_have] = memoryview(old)[: self._frame_have]
         self.memory.pool.give_back(old)
@@ -342,7 +372,7 @@ class Connection(ClientSocket):
     def _wait_for_rest(self) -> None:
         """Ask the kernel to wake the loop once for the rest of a large frame, instead of once for each packet."""
         missing = self._frame_need - self._frame_have
-        if self.outgoing.is_encrypted:  # the TLS layer may already hold a part of it
+        if self.outgoing.is_encrypted:  # no low-water mark: the TLS layer may already hold some of the bytes
             if self._transport is not None:
                 cast("TlsConnection", self._transport).expected_bytes = min(missing, FIRST_BUFFER_BYTES)
             return
@@ -357,7 +387,7 @@ class Connection(ClientSocket):
             self._frame = None
 
     def _stash(self, rest: memoryview) -> None:
-        """Keep bytes that can't be handled yet, and stop reading until they can."""
+        """Add bytes to the backlog, and stop reading until they are handled."""
         if len(rest) > 2 * self.max_frame_bytes and self._lacks_login:
             self.cut_off(f"it sent more than {2 * self.max_frame_bytes} bytes before a login")
             return
@@ -405,13 +435,13 @@ class Connection(ClientSocket):
         view = self._backlog
         if len(view) >= PREFIX_BYTES + 2 and not self._may_handle(view, PREFIX_BYTES):
             return
-        self._forget_backlog()
+        self._forget_backlog()  # first, because the requests that still can't begin become the new backlog
         self._handle_frames(view, len(view), has_turn=True)
         if self._backlog is None:
             self._resume_reading()
 
     def mute(self, pause_s: float) -> None:
-        """Read and begin no request for this long. Responses still go out."""
+        """Throttle the client: neither read nor begin a request for ``pause_s``. Responses are still sent."""
         if self._mute is not None:
             self._mute.cancel()
         if not self._is_ending:
@@ -420,11 +450,11 @@ class Connection(ClientSocket):
 
     @property
     def muted_for_s(self) -> float:
-        """What is left of the pause."""
+        """How much longer the client is throttled."""
         return 0.0 if self._mute is None else max(0.0, self._mute.when() - self._listener.loop.time())
 
     def unmute(self) -> None:
-        """End the pause, if there is one."""
+        """Stop throttling the client, and continue with its backlog."""
         if self._mute is not None:
             self._mute.cancel()
             self._mute, self.last_waited_at = None, self._listener.clock.monotonic()
@@ -432,7 +462,7 @@ class Connection(ClientSocket):
             self.schedule(self.resume)
 
     def answered(self) -> None:
-        """Send the responses that were blocking others, and handle the next requests."""
+        """Send the responses that have become ready, and continue with the backlog. `ResponseWriter` calls this."""
         if self._is_parsing:
             return
         if self.outgoing.parts:
@@ -441,7 +471,7 @@ class Connection(ClientSocket):
             self.schedule(self.resume)
 
     def schedule(self, resume: Callable[[], None]) -> None:
-        """Call this back after others have had their turn."""
+        """Call ``resume`` after the other connections have had their turn."""
         self._listener.schedule(resume)
 
     def close_in_turn(self, slot: Slot | None) -> None:
@@ -469,7 +499,7 @@ class Connection(ClientSocket):
         self.close_in_turn(slot)
 
     def cut_off(self, why: str) -> None:
-        """Close the connection at once, to protect others, and log ``why``."""
+        """Close the connection at once, to protect other clients, and log ``why``."""
         self._log_close(logging.WARNING, "closed", why)
         self.abort()
 
@@ -482,7 +512,7 @@ class Connection(ClientSocket):
             transport.abort()
 
     def drop(self, why: str) -> None:
-        """Close the connection at once, because something failed here, and log ``why``."""
+        """Close the connection at once, because something failed on this node, and log ``why``."""
         if self._transport is None:
             return
         self._log_close(logging.INFO, "dropped", why)

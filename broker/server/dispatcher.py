@@ -1,6 +1,7 @@
 """Serves requests: decodes a frame, calls the handler, and encodes the answer.
 
-So handlers know nothing of bytes, and connections nothing of requests.
+So handlers never deal with bytes, and connections never deal with decoded requests. A *long* request or response, one
+with many elements, is decoded or encoded over several turns of the event loop.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ NewRoute = Callable[[str, int, int], Route]
 
 
 class Dispatcher:
-    """Serves requests with the handlers of a table."""
+    """Serves the requests of a listener's connections. Each handler is imported when its API is first used."""
 
     __slots__ = (
         "_metrics",
@@ -155,7 +156,7 @@ class Dispatcher:
         request_bytes: int,
         outcome: FramedOutcome,
     ) -> None:
-        """Respond with a handler's outcome. If that takes longer, reserve a slot, and come back here with it."""
+        """Send a handler's outcome. If it isn't ready, reserve the response's ``slot``, and run again when it is."""
         outgoing = connection.outgoing
         if type(outcome) is bytes:  # a whole frame
             outgoing.add([outcome], slot)
@@ -170,7 +171,8 @@ class Dispatcher:
         elif outcome is CLOSE_CONNECTION:
             connection.close_in_turn(slot)
         elif type(outcome) is CoroutineType:
-            slot = slot or outgoing.reserve(request_bytes, False)  # no Produce may follow before it has appended
+            # Block even Produce requests, whose batches could otherwise overtake this request's.
+            slot = slot or outgoing.reserve(request_bytes, False)
             self._run(connection, slot, route, correlation_id, outcome)
         else:
             try:
@@ -282,7 +284,8 @@ class Dispatcher:
                 outcome = route.long_function(request, context)
                 if asyncio.iscoroutine(outcome):
                     outcome = await outcome
-                if elements.count and type(outcome) is route.response:  # it counts until the response is encoded
+                # hold the elements until the response is encoded
+                if elements.count and type(outcome) is route.response:
                     return await self._encode_in_turns(route, correlation_id, outcome)
                 return outcome
             finally:
@@ -331,7 +334,7 @@ class Dispatcher:
         connection.close_in_turn(slot)
 
     def forget_routes(self) -> None:
-        """Make each route anew when it is next needed."""
+        """Drop the cached routes, so that they are rebuilt with the current ACLs and quotas."""
         self._routes.clear()
 
     async def finish(self, grace_s: float) -> None:

@@ -24,20 +24,20 @@ logger = logging.getLogger("walrusmq.tls")
 CHECK_S = 1.0
 #: Changed files must stay the same for this long. A certificate and its key aren't replaced at the same moment.
 SETTLE_S = 0.2
-#: The log warns once a day about a certificate that ends within this time.
+#: The log warns once a day about a certificate that expires within this time.
 EXPIRY_WARNING_S = 14 * 86_400
 DAY_S = 86_400
 VERSIONS = ("TLSv1.2", "TLSv1.3")
 
 
 class Encryption:
-    """Gives each port its TLS files, and reloads them. Without a port that uses TLS, it does and imports nothing."""
+    """Gives each port its TLS files, and reloads them. The TLS modules are imported only if a port uses TLS."""
 
     def __init__(self, settings: Settings) -> None:
-        #: Each is None if that port doesn't use TLS.
+        #: The TLS files of the internal port and of the HTTP port. Each is None if its port doesn't use TLS.
         self.between_nodes: Credentials | None = None
         self.http: Credentials | None = None
-        #: By the name of the listener.
+        #: The TLS files of the client ports, by listener name.
         self.for_clients: dict[str, Credentials] = {}
         self._settings = settings
         self._user_of: Callable[[str], str] = str
@@ -86,7 +86,7 @@ class Encryption:
         return self._user_of(read_certificate(certificate).subject)
 
     def dialer(self, listeners: Iterable[str]) -> TlsDialer | None:
-        """Opens connections with the files of the first of these listeners that has any, or else of another port."""
+        """Return a dialer with the TLS files of the first encrypted listener given, or else of any encrypted port."""
         found = [self.for_clients[name] for name in listeners if name in self.for_clients] + [*self._all.values()]
         if not found:
             return None
@@ -101,18 +101,22 @@ class Encryption:
 
     @property
     def expiries_s(self) -> dict[str, float]:
-        """When the certificates in use end, in seconds since 1970, by file."""
+        """The expiry time of each certificate in use, in seconds since 1970, by file."""
         return {path: at_s for each in self._all.values() for path, at_s in each.loaded.expiries_s.items()}
 
     def _load_for_http(self) -> Credentials:
-        """A certificate is only requested, since probes have none. The pages refuse whoever lacks it."""
+        """Load the HTTP port's files.
+
+        A client certificate is optional in the handshake, since health probes have none. `PageGuard` requires it for
+        the other pages.
+        """
         followed = self._settings.protection.certificates_for_http
         if followed is None:
             return self._load("", "SSL", "none")
         return self._load("", "SSL", "requested", trusted=self.for_clients[followed].options.ca)
 
     def _refuse_useless_gateway(self) -> None:
-        """The gateway forwards to a listener with its own protocol, and presents that listener's certificate."""
+        """Raise SettingError if the listener that the gateway forwards to would reject the gateway's certificate."""
         settings = self._settings
         used = next((each.name for each in settings.client_listeners if each.protocol == settings.gateway_protocol), "")
         if settings.gateway_listen is None or used not in self.for_clients:

@@ -27,8 +27,8 @@ SHARE_FETCH_KEY = 78
 HEADER_START_BYTES = 10
 _PLAIN_HEADER = Struct(">ii")
 _FLEXIBLE_HEADER = Struct(">iix")
-#: Longer requests and answers are decoded and encoded in several turns of the event loop. For Produce the limit is
-#: lower, since each partition may have to create its files, which takes 0.1 ms.
+#: A message with more elements than this is *long*, and is decoded and encoded in several turns of the event loop. For
+#: Produce the limit is lower, since each partition may have to create its files, which takes 0.1 ms.
 SHORT_ELEMENTS = 1000
 SHORT_PRODUCE_ELEMENTS = 128
 ERROR_CODE = "error_code"
@@ -87,8 +87,8 @@ class RequestContext(Protocol):
 def handles(request: type, *, needs: Any = None) -> Callable[[FunctionType], FunctionType]:
     """Register a function as the handler of a request class.
 
-    The handler gets the request and a Context, and returns an `Outcome`. Views into the request's bytes, such as
-    ``records``, are valid only during that call: the next read overwrites them, possibly before a coroutine starts.
+    The handler gets the request and a Context, and returns an `Outcome`. Views into the request's bytes (``records``)
+    are valid only during that call: the next read overwrites them, possibly before a coroutine starts.
 
     A request may have 100,000 elements: a coroutine function goes through them with `TimeSlicer.each`, so that nothing
     holds up the event loop.
@@ -127,7 +127,7 @@ def fast_path(request: type) -> Callable[[Remember], Remember]:
 
 
 def when_ready(outcome: Outcome, change: Callable[[Any], Outcome]) -> Outcome:
-    """A handler's outcome, with its response passed through ``change`` as soon as there is one."""
+    """Return an outcome whose response is passed through ``change`` as soon as it is ready."""
     if type(outcome) is Deferred:
         changed = Deferred()
         outcome.when_done(lambda response: changed.resolve(when_ready(response, change)))
@@ -207,7 +207,7 @@ class Places(NamedTuple):
 
     has_own: bool
     lists: tuple[tuple[str, Places], ...]
-    """Its lists of structs that have error codes, at any depth."""
+    """The name and the `Places` of each list field whose structs contain error codes, at any depth."""
 
 
 def count_errors(response: Any, api_key: int, metrics: Metrics) -> None:
@@ -232,7 +232,7 @@ def _count(structure: Any, places: Places, api_key: int, metrics: Metrics) -> St
 
 @cache
 def _places(schema: Schema) -> Places:
-    """Cached for each class, since a response may have one struct for each partition."""
+    """Find a schema's error codes. The result is cached, since a response may have a struct for each partition."""
     lists = [
         (field.name, _places(schema_of(field.type.element)))
         for field in schema.fields

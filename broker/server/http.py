@@ -32,21 +32,24 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.http")
 
-#: A request's line and headers. Prometheus sends about 300 bytes; proxies add a few hundred.
+#: The size limit for a request's *head*: its request line and headers. Prometheus sends about 300 bytes; proxies add a
+#: few hundred.
 MAX_HEAD_BYTES = 8 << 10
 #: The limit on open connections. Scrapers and probes need a handful. Beyond it, an idle one is closed, or else the one
 #: that has had the most responses. So a flood of connections can't lock probes out.
 MAX_CONNECTIONS = 64
-#: Connections whose login is being checked don't count for that, since a wrong password is answered late. They have
-#: this limit, beyond which the address that has the most loses its newest.
+#: A separate limit for connections whose login is being checked, since a wrong password is answered late. Beyond it,
+#: the newest such connection of the address with the most is closed.
 MAX_LOGGING_IN = 256
-#: So few are accepted in one turn of the event loop that a probe's request is read before newer ones can evict it.
+#: How many connections are accepted in one turn of the event loop. The number is small, so that a probe's request is
+#: read before newer connections can evict it.
 ACCEPTS_PER_TURN = 8
 #: The limit on log lines per second about refusals.
 REFUSAL_LINES_PER_S = 1
 #: The time allowed from connecting to the end of the first request's head.
 HEAD_TIMEOUT_S = 10.0
-#: From an answer to the end of the next request's head: longer than the usual scrape interval of 60 s.
+#: The time allowed from a response to the end of the next request's head: longer than the usual scrape interval of 60
+#: s.
 IDLE_TIMEOUT_S = 90.0
 #: How long a refused client may still send before it is cut off: closing at once could discard the response.
 DRAIN_TIMEOUT_S = 1.0
@@ -93,7 +96,7 @@ class HttpRequest:
     """Whether the response may name topics and groups at all."""
     minor_version: str = field(default="1", compare=False)
     read_body: Callable[[int], Awaitable[bytes]] | None = field(default=None, compare=False, repr=False)
-    """Reads the body, of at most so many bytes, and is None from then on. Raises ``BadHttpRequest``."""
+    """Reads the body, given a size limit in bytes. None once it has been called. Raises ``BadHttpRequest``."""
 
 
 @dataclass(slots=True)
@@ -122,7 +125,7 @@ Guard = Callable[[HttpRequest], HttpResponse | None]
 
 def pop_request(received: bytearray, max_bytes: int = MAX_HEAD_BYTES) -> HttpRequest | None:
     """Remove the first request from ``received``. None if it is incomplete. Raises ``BadHttpRequest``."""
-    empty_lines = _EMPTY_LINES.match(received, 0, max_bytes)  # RFC 9112, 2.2: they are ignored
+    empty_lines = _EMPTY_LINES.match(received, 0, max_bytes)  # RFC 9112, 2.2: leading empty lines are ignored
     start = empty_lines.end() if empty_lines else 0
     head, end, _ = bytes(received[start:max_bytes]).partition(b"\r\n\r\n")
     if end:
@@ -157,9 +160,9 @@ def parse_head(head: bytes) -> HttpRequest:
         headers[name] = f"{headers[name]}, {value}" if name in headers else value
     if minor != "0" and "host" not in headers:
         raise BadHttpRequest(400, "no Host header")
-    host = _host_name(headers.get("host", ""))  # two Host headers were joined with a blank, which no host has
+    host = _host_name(headers.get("host", ""))  # this also refuses two Host headers, joined above by ", "
     _check_framing(minor, headers)
-    if absolute := _ABSOLUTE_TARGET.match(target):  # RFC 9112, 3.2.2: its host counts, and not the header's
+    if absolute := _ABSOLUTE_TARGET.match(target):  # RFC 9112, 3.2.2: the URL's host overrides the Host header
         host, target = _host_name(absolute[1]), target[absolute.end() :]
     elif not target.startswith("/") and (method, target) != ("OPTIONS", "*"):
         raise BadHttpRequest(400, "the target must be a path or an http URL")
@@ -243,12 +246,12 @@ class HttpConnection:
         self.is_answering = False
         """Whether a request is waiting for its response."""
         self.request: HttpRequest | None = None
-        """The latest one."""
+        """The most recent request."""
         self.task: asyncio.Task[None] | None = None
         writer.transport.set_write_buffer_limits(high=0)
 
     async def serve(self, *, is_admitted: bool) -> None:
-        """Answer requests until one side has had enough."""
+        """Answer requests until the client or the server closes the connection."""
         self.task = asyncio.current_task()
         try:
             await self._answer_all(is_admitted=is_admitted)
@@ -356,7 +359,7 @@ class HttpConnection:
         """Send the response. Returns whether the connection can be reused."""
         self.is_answering = True
         response = await self._server.respond(request)
-        request.read_body = None  # it refers to the request, which would be left to the garbage collector
+        request.read_body = None  # break the reference cycle with the request
         has_body, keeps_alive = request.method != "HEAD", request.keeps_alive and response.stream is None
         self.is_answering = response.stream is not None  # a client that doesn't read may be evicted
         self._server.has_answered(self)
@@ -414,7 +417,9 @@ class HttpServer:
     ) -> None:
         """``address`` is host and port; port 0 takes a free one. With ``credentials``, it speaks HTTPS.
 
-        Pages take GET and HEAD. ``api`` answers all other paths, whatever the method.
+        ``pages`` answer GET and HEAD. ``api`` answers all other paths, whatever the method. ``guard`` may refuse a
+        request before either sees it. ``max_token_bytes`` is extra room in the headers for a bearer token.
+        ``max_connections`` and ``max_logging_in`` override the constants of the same names.
         """
         self._api = api
         self._max_connections = max_connections
@@ -429,7 +434,7 @@ class HttpServer:
         self._tasks = Tasks(logger)
         #: Ordered by activity, most recent last.
         self.connections: dict[HttpConnection, None] = {}
-        #: The bodies of the responses that clients haven't read to the end.
+        #: The total size of the response bodies that clients haven't finished reading.
         self.unsent_bytes = 0
         self._refusal_lines = LogBudget(REFUSAL_LINES_PER_S)
 
@@ -541,7 +546,7 @@ class HttpServer:
             logger.info("refused %s on the HTTP port: %s%s", peer, why, more)
 
     async def respond(self, request: HttpRequest) -> HttpResponse:
-        """The page that is asked for, or the reason why not."""
+        """Serve the requested page, or return an error response."""
         if self._guard is not None and (refusal := self._guard(request)):
             return refusal
         page = self._pages.get(request.path, self._api)

@@ -34,7 +34,8 @@ ABORT_TURNS = 10
 SOCKET_BUFFER_BYTES = 1 << 22
 #: How often idle connections are closed.
 IDLE_CHECK_S = 1.0
-#: Between those checks, unread responses may exceed max.buffered.bytes by this much. A faster check enforces it.
+#: Between the idle checks, unread responses may exceed max.buffered.bytes by this much. That limit is checked
+#: `UNREAD_CHECK_S` after a client's socket has filled up.
 UNREAD_BURST_BYTES = 1 << 27
 UNREAD_CHECK_S = 0.1
 #: After this time, a waiting request is dropped if its client has left.
@@ -49,7 +50,7 @@ CLOSING_LINES_PER_S = 20
 
 
 class Listener:
-    """Ports that share their limits: ``bind`` each, then ``accept``; ``stop`` closes them and every connection."""
+    """A set of ports with common limits. Call ``bind`` for each port, then ``accept``, and finally ``stop``."""
 
     def __init__(
         self,
@@ -101,7 +102,7 @@ class Listener:
         self.memory.max_bytes = limits.buffered_bytes
 
     def bind(self, port: Port, address: tuple[str, int]) -> tuple[str, int]:
-        """Add a port, and return its address with the real number. Raises OSError."""
+        """Add a port, and return the address that it was bound to. Raises OSError."""
         port.bind(address, SOCKET_BUFFER_BYTES)
         self.ports.append(port)
         return port.address
@@ -119,7 +120,7 @@ class Listener:
         self._idle_task = asyncio.create_task(self._close_idle_connections(), name="idle connections")
 
     def _new_connection(self, port: Port) -> Connection:
-        """It has its login from the start, so that no failure can leave it without one."""
+        """Create a connection with its `Login`, so that no later failure can leave it open without authentication."""
         connection = Connection(self, self.dispatcher, port)
         if port.needs_login:
             from walrusmq.broker.server.login import Login
@@ -140,13 +141,13 @@ class Listener:
             port.stop_accepting()
 
     def turn_all_away(self, is_on: bool) -> None:
-        """While this is on, close all connections, and each new one at once. Their clients then try other nodes."""
+        """Close all connections, and refuse new ones for as long as ``is_on``. The clients then try other nodes."""
         self._turns_all_away = is_on
         for connection in list(self.connections) if is_on else ():
             connection.abort()
 
     def hang_up_all(self) -> None:
-        """Like `turn_all_away`, once, from another thread while the event loop is blocked."""
+        """Disconnect all current clients. Another thread calls this while the event loop is blocked."""
         for connection in self.connections.copy():
             connection.hang_up()
         for port in self.ports:
@@ -197,7 +198,7 @@ class Listener:
             self._make_room(connection, "open files", reported)
 
     def closed(self, connection: Connection) -> None:
-        """A connection has been closed, by whichever side."""
+        """Forget a connection that either side has closed."""
         self.connections.discard(connection)
         self._silent.pop(connection, None)
         if connection.login is not None:
@@ -263,7 +264,7 @@ class Listener:
             logger.warning(
                 "closed the idle connection from %s to make room for a new one: %s%s", idle.peer, reported, more
             )
-        self.connections.discard(idle)  # it is closed in the next turn, and more may come in this one
+        self.connections.discard(idle)  # stop counting it now: more clients may connect before it closes
         idle.abort()
 
     def _next_idle(self, newcomer: Connection) -> Connection | None:
@@ -300,7 +301,7 @@ class Listener:
             await asyncio.sleep(in_step(min(IDLE_CHECK_S, idle_s / 4)))
             now_s, paused_before_s, paused_s = self.clock.monotonic(), paused_s, self._awake.paused_s()
             for connection in list(self.connections):
-                if paused_s > paused_before_s:  # the time in which this process didn't run isn't the client's silence
+                if paused_s > paused_before_s:  # time in which this process was frozen doesn't count as idle
                     active_s = max(connection.last_request_at, connection.last_waited_at)
                     connection.last_waited_at = min(now_s, active_s + paused_s - paused_before_s)
                 quiet_s = now_s - connection.last_request_at
@@ -338,7 +339,7 @@ class Listener:
         self._drop_unread(self.limits.buffered_bytes + UNREAD_BURST_BYTES)
 
     def _drop_unread(self, max_bytes: int) -> None:
-        """Disconnect clients that don't read their responses, until those take at most this much memory."""
+        """Disconnect clients that don't read their responses, until unread responses fit into ``max_bytes``."""
         unread = [connection for connection in self.connections if connection.outgoing.is_sending]
         excess = sum(connection.outgoing.unsent_bytes for connection in unread) - max_bytes
         for connection in sorted(unread, key=lambda each: each.last_request_at):

@@ -1,4 +1,4 @@
-"""One connection's login: what it may send before it, the steps of SASL, and the session's end (KIP-368).
+"""SASL authentication for one connection: the requests allowed before it, its steps, and session expiry (KIP-368).
 
 While a connection has no valid session, it keeps no context and no fast path. So the dispatcher reads each header
 afresh and asks `Login.lets_through`, and a connection with a session pays nothing for that check.
@@ -43,11 +43,11 @@ SASL_AUTHENTICATE_KEY = 36
 BEFORE_LOGIN = frozenset({API_VERSIONS_KEY, SASL_HANDSHAKE_KEY, SASL_AUTHENTICATE_KEY})
 #: A login takes five requests at most.
 MAX_REQUESTS_BEFORE_LOGIN = 8
-#: Only a token may be longer. With its prefix, such a frame fits the smallest buffer.
+#: The frame limit before a login, unless the mechanism is OAUTHBEARER. Such a frame fits into the smallest buffer.
 SMALL_FRAME_BYTES = MIN_BUFFER_BYTES - 4
-#: A session with a token that lasts longer ends after this time. Clients overflow on very large numbers.
+#: The longest session, even if its token is valid for longer. Clients overflow on very large lifetimes.
 MAX_SESSION_MS = 30 * 86_400_000
-#: Stands in the metrics for all mechanisms that aren't enabled, and for clients that chose none.
+#: The metrics label for all mechanisms that aren't enabled, and for clients that chose none.
 NO_MECHANISM = "none"
 
 
@@ -98,7 +98,8 @@ class Login:
         self.is_valid = False
         #: Whether a handshake has begun an exchange that hasn't ended.
         self.is_under_way = False
-        #: Whether the request in progress changes the connection's own user. It is answered even if it removes it.
+        #: Whether the request in progress changes the connection's own user. That request is answered even if it
+        #: deletes the user.
         self.is_altering_own_user = False
         self.grant: Grant | None = None
         self._mechanism = NO_MECHANISM
@@ -109,7 +110,7 @@ class Login:
         connection.max_frame_bytes = min(connection.max_frame_bytes, logins.rules.max_frame_bytes, SMALL_FRAME_BYTES)
 
     def begin(self) -> None:
-        """Start the time for the login: the client has connected."""
+        """Start the login timeout, now that the client has connected."""
         self.host = self._connection.peer_host
         self._set_timer(self._logins.rules.timeout_ms)
         self._logins.begin_waiting(self)
@@ -120,7 +121,7 @@ class Login:
         return self._logins.rules.mechanisms
 
     def limited_ms(self, wait_ms: int) -> int:
-        """How much of a wait falls within the session."""
+        """Shorten a wait so that it ends no later than the session."""
         if self._timer is None:
             return wait_ms
         return max(0, min(wait_ms, int((self._timer.when() - asyncio.get_running_loop().time()) * 1000)))
@@ -142,7 +143,7 @@ class Login:
         return False
 
     def handshake(self, mechanism: str, *, is_bare: bool) -> None:
-        """Begin a login, or a later one that renews the session. Raises a KafkaError, which ends the connection.
+        """Begin a login or a re-authentication. Raises a KafkaError, after which the connection must be closed.
 
         ``is_bare``: SASL's messages follow without Kafka's headers, as after version 0 of SaslHandshake.
         """
@@ -161,7 +162,7 @@ class Login:
             self._connection.min_frame_bytes = 1
 
     async def authenticate(self, message: bytes) -> tuple[bytes, int]:
-        """Take the client's next message. Returns the answer, and the session's lifetime in ms: 0 if it has no end.
+        """Process the client's next SASL message. Returns the reply, and the session's lifetime in ms (0: unlimited).
 
         Raises a KafkaError or TooManyLogins.
         """
@@ -203,7 +204,7 @@ class Login:
         return lifetime_ms
 
     def mark_logged_in(self) -> None:
-        """Lift the limits: the connection has a principal."""
+        """Record that the connection is authenticated, and cancel the login timeout."""
         self.has_logged_in = self.is_valid = True
         self._requests_left = MAX_REQUESTS_BEFORE_LOGIN
         self._set_timer(0)
@@ -215,7 +216,10 @@ class Login:
         self._timer = asyncio.get_running_loop().call_later(after_ms / 1000, self._time_is_up) if after_ms else None
 
     def _time_is_up(self) -> None:
-        """A connection whose session has expired stays open, since clients renew it only before their next request."""
+        """Close a connection that hasn't logged in in time, or mark its session as expired.
+
+        An expired connection stays open, since clients re-authenticate only before their next request.
+        """
         connection = self._connection
         if self.has_logged_in:
             self.is_valid = False
@@ -230,9 +234,9 @@ class Login:
         self._connection.abort()
 
     def revoke(self, successor: Credential | None) -> None:
-        """Close the connection, because its password is gone. A fetch that waits gets nothing more.
+        """Close the connection, because its credential was deleted or replaced by ``successor``.
 
-        A connection that changes its own password stays, since a change of both credentials takes two requests.
+        A connection that changes its own password stays open, since changing both SCRAM credentials takes two requests.
         """
         assert self.grant is not None
         if not self.is_altering_own_user:
@@ -255,7 +259,7 @@ class Login:
 
 
 class BareMessages:
-    """Takes each frame as a SASL message, after version 0 of SaslHandshake. It can refuse only by closing."""
+    """Treats each frame as a raw SASL message, as SaslHandshake v0 requires. A failed login closes the connection."""
 
     correlation_id = 0
 

@@ -29,7 +29,7 @@ class LoginRules:
     timeout_ms: int
     failure_delay_ms: int
     session_ms: int
-    """0 or less: a session has no end, except that of its token."""
+    """The lifetime of a session. With 0 or less, a session ends only when its token expires."""
     tokens: TokenRules | None
 
 
@@ -43,4 +43,4 @@ class KnownUsers(Protocol):
         """The user's credentials, the newest last."""
 
     def decoy(self, name: str, mechanism: ScramMechanism) -> Credential:
-        """Stands in for a missing credential. It looks like a real one, and no password fits it."""
+        """Return a fake credential that no password matches, so that an unknown user looks like a known one."""

@@ -38,23 +38,26 @@ logger = logging.getLogger("walrusmq.logins")
 
 T = TypeVar("T")
 
-#: Connections that haven't logged in yet. Beyond this, the address that has the most loses its oldest.
+#: The limit on connections that haven't logged in yet. Beyond it, the oldest such connection of the address with the
+#: most is closed.
 MAX_WAITING = 1000
-#: Passwords and tokens that wait for the thread. One address gets half of that: a few seconds of work.
+#: The limit on passwords and tokens that wait to be checked. One address may use half, which is a few seconds of work.
 MAX_QUEUED = 1024
-#: An address may fail this often in a row, and this often each second. Beyond that, all its logins are held back.
+#: The burst and the rate of failed logins that an address is allowed. Beyond them, all its logins are delayed.
 FAILURES_AT_ONCE = 20
 FAILURES_PER_S = 10
-#: How long they are held back, as a multiple of connection.failed.authentication.delay.ms.
+#: The length of that delay, as a multiple of connection.failed.authentication.delay.ms.
 HELD_BACK_DELAYS = 10
-#: But at most this share of login.timeout.ms, so that a right password still gets in. SCRAM is held back twice.
+#: The delay is at most this fraction of login.timeout.ms, so that a correct password still succeeds. A SCRAM login has
+#: two steps, and is delayed twice.
 HELD_BACK_FRACTION = 0.25
 #: The limit on the addresses whose failures are remembered, and on the passwords that needn't be hashed again.
 MAX_REMEMBERED = 10_000
 LINES_PER_S = 2
-#: A request changes one of a user's two credentials. If the other isn't changed within this time, the log says so.
+#: A user can have two credentials, for SCRAM-SHA-256 and -512, and a request changes only one. If the other isn't
+#: changed within this time, the node logs a warning.
 OTHER_HALF_S = 10.0
-#: Kafka's words: scripts look for them.
+#: Kafka's exact text, because scripts search for it.
 WRONG_PASSWORD = "Invalid username or password"
 
 
@@ -63,7 +66,7 @@ class TooManyLogins(Exception):
 
 
 class Grant(NamedTuple):
-    """The outcome of a login. It holds while its credential or token would let the user in again."""
+    """A successful login. It stays valid until its credential changes, or its token expires after ``left_s``."""
 
     name: str
     credential: Credential | None
@@ -107,7 +110,8 @@ class Logins:
         self._recognized: dict[str, tuple[Credential, bytes]] = {}
         self._recognizing_key = secrets.token_bytes(32)
         self._lines = LogBudget(LINES_PER_S)
-        #: By user: the one kind of credential that has just been changed, and when to look at the other.
+        #: By user: the one kind of credential that has just been changed, and the timer that warns about the other
+        #: kind.
         self._half_changed: dict[str, tuple[int, asyncio.TimerHandle]] = {}
         for mechanism in rules.mechanisms:  # Prometheus misses the first event of a series that begins at 1
             metrics.failed_logins[mechanism,] = 0
@@ -125,7 +129,7 @@ class Logins:
             self._keys.load()
 
     async def stop(self) -> None:
-        """End the thread. Nobody may log in any more."""
+        """Finish the queued checks, and stop the thread. No login may begin after this call."""
         while self._half_changed:
             self._half_changed.popitem()[1][1].cancel()
         while self._queued.used:
@@ -157,8 +161,8 @@ class Logins:
     async def attempt(self, mechanism: str, host: str) -> AsyncIterator[None]:
         """Wrap a check: count and log a refusal, and raise it as SaslAuthenticationFailed after the delay.
 
-        A guesser needn't wait for a refusal, since a late answer already tells. So after many failures from an
-        address, its right passwords have to wait too.
+        An attacker needn't wait for the delayed refusal: the lack of a prompt answer shows that a guess was wrong. So
+        after many failures from an address, its correct passwords are delayed too.
         """
         delay_s = self.rules.failure_delay_ms / 1000
         if (self._forgiven_at.get(host, 0.0) - perf_counter()) * FAILURES_PER_S > FAILURES_AT_ONCE:
@@ -205,32 +209,35 @@ class Logins:
             return known[0] if known and hmac.compare_digest(known[1], mark) and known[0] == newest else None
 
         def hashed() -> Credential | None:
-            """After a restart, many connections of one user wait here. Only the first need hash."""
+            """Hash the password, unless an earlier login in the queue has verified it, as is common after a restart."""
             if recognized():
                 return newest
             # a wrong password is hashed for each mechanism, so that the time doesn't tell which credentials there are
             return next((each for each in credentials if each.has_password(password) and each == newest), None)
 
         matched = recognized() or await self._off_the_loop(host, hashed)
-        if matched is None or matched != self.newest_credential(name):  # it may have been changed meanwhile
+        if matched is None or matched != self.newest_credential(name):  # the password may have changed meanwhile
             raise self._wrong_password(name, *self._usable_kinds)
         _remember(self._recognized, name, (matched, mark))
         return Grant(name, matched, is_by_password=True)
 
     @property
     def _usable_kinds(self) -> list[ScramMechanism]:
-        """The enabled kinds of SCRAM. With PLAIN alone, credentials are only a way to keep passwords, so all count."""
+        """The SCRAM mechanisms whose credentials can verify a password: the enabled ones, or all if none is enabled."""
         return [each for each in ScramMechanism if each.sasl_name in self.rules.mechanisms] or list(ScramMechanism)
 
     def newest_credential(self, name: str) -> Credential | None:
-        """What a password is checked against. Kafka's tools change one credential, and leave the old one beside it."""
+        """Return the credential that plain passwords are checked against.
+
+        It is the newest, because Kafka's tools change one credential, and leave the old password in the other.
+        """
         usable = self._usable_kinds
         return next((each for each in reversed(self._users().credentials(name)) if each.mechanism in usable), None)
 
     def credential_or_decoy(self, name: str, mechanism: ScramMechanism) -> Credential:
-        """What a login of this name is checked against."""
+        """Return the user's credential, or a fake one if there is none, which hides whether the user exists."""
         users = self._users()
-        decoy = users.decoy(name, mechanism)  # for every name, so that the time tells nothing
+        decoy = users.decoy(name, mechanism)  # computed for known users too, so that timing reveals nothing
         return users.credential(name, mechanism) or decoy
 
     def scram_grant(self, exchange: ScramExchange, final_message: bytes) -> tuple[Grant, bytes]:
@@ -263,7 +270,7 @@ class Logins:
         return self._users().credential(name, credential.mechanism) == credential
 
     def _wrong_password(self, name: str, *tried: ScramMechanism) -> Refused:
-        """An unknown name isn't logged: it may be a password that was typed into the wrong field."""
+        """Build the refusal. An unknown name isn't logged, since it may be a password typed into the wrong field."""
         owned = {mechanism for mechanism in ScramMechanism if self._users().credential(name, mechanism) is not None}
         if not owned:
             return Refused(WRONG_PASSWORD, "there is no such user")
@@ -272,7 +279,7 @@ class Logins:
         return Refused(WRONG_PASSWORD, f"wrong password for the user {name!r}")
 
     async def _off_the_loop(self, host: str, work: Callable[[], T]) -> T:
-        """Do work on the thread, where addresses take turns. It is skipped if the caller has left by then."""
+        """Run ``work`` on the login thread, where addresses take turns. It is skipped if the caller was cancelled."""
         if not self._queued.has_room(host, 1):
             self.metrics.count_refusal("too_many_logins")
             self.log(f"a login from {host} wasn't checked: {self._queued.held_by(host)} others from there are waiting")
@@ -290,7 +297,7 @@ class Logins:
         return await outcome
 
     def begin_waiting(self, session: LoginSession) -> None:
-        """Note a new connection, and close another one if too many haven't logged in."""
+        """Count a connection that has yet to log in, and close an older one if there are too many."""
         self._waiting.setdefault(session.host, {})[session] = None
         self._waiting_counts[session.host] += 1
         self._waiting_total += 1
@@ -302,7 +309,7 @@ class Logins:
             oldest.cut_off(f"more than {MAX_WAITING} connections haven't logged in")
 
     def end_waiting(self, session: LoginSession) -> None:
-        """Note that a connection has logged in, or is closed."""
+        """Stop counting a connection, because it has logged in or closed."""
         waiting = self._waiting.get(session.host, {})
         if session in waiting:
             del waiting[session]
@@ -323,7 +330,7 @@ class Logins:
             self._sessions.pop(name, None)
 
     def credentials_changed(self, name: str, kinds: set[int]) -> None:
-        """These kinds of the user's credentials have been set or deleted. Warn soon if the other one stays."""
+        """Record which ``kinds`` of a user's credentials have changed. Warn later if only one of the two has."""
         if earlier := self._half_changed.pop(name, None):
             earlier[1].cancel()
             kinds = kinds | {earlier[0]}

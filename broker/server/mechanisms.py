@@ -18,7 +18,7 @@ MAX_PASSWORD_MESSAGE_BYTES = 1 << 13
 
 _NAME = rb"(?:[^\0=,]++|=2C|=3D)++"
 _NONCE = rb"[\x21-\x2b\x2d-\x7e]++"
-#: No channel binding, and perhaps the identity to act as.
+#: The GS2 header that begins a message. It declines channel binding, and may name a user to act as.
 _GS2_HEADER = rb"(?P<header>[ny],(?:a=(?P<acts_as>%s))?,)" % _NAME
 _CLIENT_FIRST = re.compile(
     rb"%s(?P<bare>n=(?P<name>%s),r=(?P<nonce>%s)(?P<extensions>(?:,[A-Za-z]++=[^\0,]*+)*+))"
@@ -69,7 +69,7 @@ class ScramExchange:
     """One SCRAM login: the client's first message, our `challenge`, and the client's proof for `finish`."""
 
     def __init__(self, first_message: bytes) -> None:
-        """Raises Refused."""
+        """Parse the client's first message. Raises Refused."""
         _check_size(first_message)
         if first_message.startswith(b"p="):
             raise Refused("SCRAM's channel binding isn't supported")
@@ -81,7 +81,7 @@ class ScramExchange:
         self.name = _name(parts["name"])
         check_identity(_name(parts["acts_as"] or b""), self.name)
         self.credential: Credential
-        """What `challenge` was given."""
+        """The credential that the client's proof is checked against. `challenge` sets it."""
         self._header: bytes = parts["header"]
         self._transcript: bytes = parts["bare"]
         self._client_nonce: bytes = parts["nonce"]

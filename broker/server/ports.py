@@ -1,4 +1,4 @@
-"""One address of a listener: its protocol, its socket, and who a client is by its certificate."""
+"""A port on which a `Listener` accepts Kafka clients: its sockets, its security protocol and its TLS handshakes."""
 
 from __future__ import annotations
 
@@ -18,9 +18,10 @@ if TYPE_CHECKING:
 ANONYMOUS = "User:ANONYMOUS"
 #: How many connections the kernel queues before they are accepted.
 ACCEPT_BACKLOG = 1024
-#: How many connections are accepted in one turn of the event loop. Each takes a file, even one beyond the limit.
+#: How many connections are accepted in one turn of the event loop. Each uses a file descriptor, even if it is then
+#: refused.
 ACCEPTS_PER_TURN = 32
-#: Under a low limit on open files, handshakes may take this share of what connections may.
+#: Under a low limit on open files, one TLS handshake may be in progress for this many allowed connections.
 FILES_PER_HANDSHAKE = 8
 
 
@@ -35,28 +36,33 @@ class Port:
         credentials: Credentials | None = None,
         user_of: Callable[[str], str] = str,
     ) -> None:
-        """``key`` names the same listener on all nodes. ``user_of`` maps a certificate's subject to a user's name."""
+        """Describe the port, without binding it.
+
+        ``name`` is the listener's name, and ``key`` identifies the same listener on all nodes. ``protocol`` is a
+        security protocol, such as SASL_SSL. An encrypted port needs ``credentials``, its TLS files. ``user_of`` maps
+        the subject of a client certificate to a user name.
+        """
         self.name = name
         self.protocol = protocol
         self.key = key
         self.needs_login = protocol.startswith("SASL")
         self.is_encrypted = protocol.endswith("SSL")
         assert self.is_encrypted == (credentials is not None)
-        #: With its real port, once it is bound.
+        #: The bound address. If port 0 was requested, it has the number that the system chose.
         self.address: HostPort = ("", 0)
         #: The principal of a client without a certificate or a login.
         self.anonymous = ANONYMOUS
-        #: Whether it also listens on ::1 if its address is on loopback.
+        #: Whether a port on the IPv4 loopback address also listens on its IPv6 twin, ::1.
         self.wants_twin = True
         self._credentials = credentials
         self._user_of = user_of
         self._sockets: list[socket.socket] = []
-        #: One for each of the sockets, as far as they accept connections yet.
+        #: A server for each socket that accepts connections so far, in the order of the sockets.
         self._servers: list[asyncio.Server] = []
         self._tls: TlsAcceptor | None = None
 
     def bind(self, address: HostPort, buffer_bytes: int) -> None:
-        """Raises OSError."""
+        """Bind the sockets, with kernel buffers of ``buffer_bytes``. Raises OSError."""
         if self.wants_twin:
             self._sockets = bound_sockets(*address, buffer_bytes=buffer_bytes)
         else:
@@ -92,14 +98,14 @@ class Port:
             listening.listen(ACCEPT_BACKLOG)
 
     def drop_waiting(self) -> None:
-        """On any thread: close the connections that the kernel has queued."""
+        """Close the connections that wait in the kernel's accept queue. Any thread may call this."""
         for listening in self._sockets[: len(self._servers)]:
-            with contextlib.suppress(OSError):  # none is left, or the port is closed
+            with contextlib.suppress(OSError):  # the queue is empty, or the port is closed
                 for _ in range(ACCEPT_BACKLOG):
                     listening.accept()[0].close()
 
     def stop_accepting(self) -> None:
-        """Close the address, and end the handshakes in progress."""
+        """Close the listening sockets, and abort the TLS handshakes in progress."""
         if self._tls is not None:
             self._tls.stop()
         for server in self._servers:
@@ -108,7 +114,7 @@ class Port:
             unused.close()
 
     def principal_of(self, transport: asyncio.BaseTransport) -> str:
-        """Who a client is before any login. Raises ValueError if its certificate stands for no user."""
+        """Return the client's principal before any SASL login. Raises ValueError if its certificate maps to no user."""
         certificate = transport.get_extra_info("ssl_object").getpeercert(True) if self.protocol == "SSL" else None
         if certificate is None:
             return self.anonymous

@@ -1,7 +1,7 @@
 """Memory for requests that haven't arrived whole or can't be handled yet, for all connections.
 
-Buffers are reused, because fresh memory costs more than the bytes in it. Past ``max.buffered.bytes`` connections stop
-reading until others have released memory.
+Buffers are reused, because allocating fresh memory takes longer than filling it. Above ``max.buffered.bytes``, memory
+is *short*: connections stop reading until others have released memory.
 """
 
 from __future__ import annotations
@@ -18,17 +18,18 @@ from walrusmq.runtime.time_slicer import Steps
 
 #: All connections share one receive buffer: its content is handled before anything else is read.
 RECEIVE_BUFFER_BYTES = 1 << 20
-#: How much is read at a time while max.buffered.bytes is exceeded, since it may have to be kept.
+#: How much is read at a time while max.buffered.bytes is exceeded, since the bytes may have to be buffered too.
 SHORT_RECEIVE_BYTES = 1 << 14
-#: The buffer of a frame starts at this size at most, and grows as bytes arrive. An announced size costs nothing.
+#: The buffer of a frame starts at this size at most, and grows as bytes arrive. So a client can't use up memory merely
+#: by announcing a large frame.
 FIRST_BUFFER_BYTES = 1 << 20
 #: The smallest buffer.
 MIN_BUFFER_BYTES = 1 << 14
 #: Larger buffers aren't kept for reuse.
 LARGEST_POOLED_BYTES = 1 << 22
-#: How much is kept for reuse in all.
+#: The limit on the total size of the buffers that are kept for reuse.
 MAX_POOLED_BYTES = 1 << 24
-#: Only Produce requests may be larger: they are neither copied nor read as a whole.
+#: The size limit for requests other than Produce. Produce may be larger, because its batches aren't copied or decoded.
 MAX_OTHER_REQUEST_BYTES = 1 << 23
 #: The limit on decoded elements (topics, partitions, groups) of all long requests. One address gets half of that.
 MAX_HELD_ELEMENTS = 1 << 20
@@ -54,7 +55,7 @@ class ConnectionLimits:
     unanswered_bytes: int
     buffered_bytes: int
     connections_by_address: Mapping[str, int] = field(default_factory=dict)
-    """These replace ``connections_per_address``."""
+    """Overrides of ``connections_per_address`` for single addresses."""
 
 
 def enlarged(size_bytes: int, needed_bytes: int) -> int:
@@ -101,7 +102,10 @@ class BufferPool:
             self._free.setdefault(size, []).append(buffer)
 
     def shrink(self) -> None:
-        """Free one unused buffer of each size. Called regularly, this gives back what a burst has left."""
+        """Free one unused buffer of each size.
+
+        Called regularly, this returns the memory of a past burst to the system.
+        """
         self.pooled_bytes -= sum(len(free.pop()) for free in self._free.values() if free)
 
 
@@ -135,7 +139,7 @@ class HeldElements:
             self.count += ELEMENTS_PER_LOT
 
     def release(self) -> None:
-        """Stop counting them, because the request is done."""
+        """Return the elements to the budget, because the request is done."""
         self._budget.give_back(self._host, self.count)
 
 
@@ -170,13 +174,14 @@ class RequestMemory:
 
     @property
     def is_short(self) -> bool:
-        """Whether these requests take more than ``max_bytes``."""
+        """Whether the buffered requests use more than ``max_bytes``."""
         return self.used_bytes > self.max_bytes
 
     def begin_frame(self, received: memoryview, start: int, end: int, need_bytes: int) -> Buffer:
         """Lend a buffer that begins with ``received[start:end]``, the first part of a frame of ``need_bytes``.
 
-        A large frame keeps the receive buffer, and another one takes its place. That saves copying most of a batch.
+        For a large frame, the shared receive buffer itself is lent, and a pooled buffer replaces it. That saves copying
+        most of a batch.
         """
         have_bytes = end - start
         buffer = self.pool.borrow(min(need_bytes, max(0 if self.is_short else FIRST_BUFFER_BYTES, 2 * have_bytes)))

@@ -17,7 +17,7 @@ from walrusmq.metrics.counters import Metrics
 from walrusmq.protocol.frames import FileRegion
 from walrusmq.runtime.system import native, system
 
-#: How much one turn of the event loop sends. So a long answer delays others by a millisecond or so.
+#: The most that one connection sends in one turn of the event loop. It delays other clients by about a millisecond.
 MAX_SENT_PER_TURN_BYTES = 1 << 22
 #: File regions up to this size are read, and sent together with their neighbours: one system call instead of three.
 COPIED_REGION_BYTES = 1 << 15
@@ -25,9 +25,10 @@ COPIED_REGION_BYTES = 1 << 15
 REFILL_BYTES = 1 << 17
 #: Small pieces are joined up to about this size.
 JOINED_BYTES = 1 << 20
-#: The overhead per piece, expressed in bytes. A response may consist of 100,000 tiny pieces.
+#: What handling one piece costs, counted as bytes against the limits above. A response may have 100,000 tiny pieces.
 PIECE_BYTES = 1 << 12
-#: How much is given to the transport when the socket is full. The transport says when there is room again.
+#: When ``sendfile`` finds the socket full, this many bytes go through the transport instead. The transport then watches
+#: the socket, and calls ``resume_writing`` once there is room.
 TOKEN_BYTES = 1 << 12
 
 
@@ -45,7 +46,7 @@ class Client(Protocol):
         ...
 
     def schedule(self, resume: Callable[[], None]) -> None:
-        """Call this back after others have had their turn."""
+        """Call ``resume`` after the other connections have had their turn."""
         ...
 
     def close(self) -> None:
@@ -93,7 +94,7 @@ def release(parts: Iterable[Any]) -> None:
 class ResponseWriter:
     """Sends the answers to one client.
 
-    If an answer takes longer, a slot keeps its place, and the answers to later requests wait behind it.
+    A response that isn't ready yet gets a `Slot`, which keeps its place in the order. Later responses wait behind it.
     """
 
     __slots__ = (
@@ -118,16 +119,18 @@ class ResponseWriter:
         self._transport: asyncio.Transport | None = None
         self._socket_fd = -1
         self.is_encrypted = False
-        #: Pieces that can be sent now, and answers that aren't ready or wait behind one that isn't.
+        #: ``parts`` are the pieces that can be sent now. ``slots`` follow them: the first response that isn't ready,
+        #: and all responses behind it.
         self.parts: deque[Any] = deque()
         self.slots: deque[Slot] = deque()
         self.unanswered_bytes = 0
-        #: Whether only Produce requests are pending, so another may begin; and whether a request blocks all others.
+        #: While ``is_produce_only``, all pending requests are Produce requests, so another Produce may begin. While
+        #: ``is_exclusive``, no request may begin.
         self.is_produce_only = False
         self.is_exclusive = False
         #: Whether the client reads too slowly, so that nothing can be sent.
         self.is_paused = False
-        #: Whether the next turn of the event loop sends the rest.
+        #: Whether the connection has used up its turn, and is scheduled to continue after the other connections.
         self.is_turn_due = False
         self.traces: Observer | None = None
 
@@ -136,7 +139,8 @@ class ResponseWriter:
         self._transport = transport
         self.is_encrypted = transport.get_extra_info("sslcontext") is not None
         if self.is_encrypted:
-            transport.set_write_buffer_limits(high=1, low=0)  # it pauses at the limit, and a plain one above it
+            # a TLS transport pauses at the limit, a plain one only above
+            transport.set_write_buffer_limits(high=1, low=0)
         else:
             transport.set_write_buffer_limits(high=0)
             self._socket_fd = transport.get_extra_info("socket").fileno()
@@ -187,7 +191,7 @@ class ResponseWriter:
         return slot
 
     def let_produce_follow(self) -> None:
-        """Let the next Produce request begin, now that this long one's batches are appended or queued."""
+        """Let the next Produce request begin, now that the current request's batches are appended or queued."""
         self.is_exclusive, self.is_produce_only = False, True
         self._client.answered()
 
@@ -198,7 +202,7 @@ class ResponseWriter:
         self.set_ready(slot)
 
     def set_ready(self, slot: Slot) -> None:
-        """If no earlier response is missing, queue this one for sending, with the ready ones behind it."""
+        """Mark a response as ready. If it is the oldest, queue it and the ready responses behind it for sending."""
         slot.is_ready = True
         slots = self.slots
         if not slots or slots[0] is not slot or self._client.is_closing:
@@ -247,7 +251,7 @@ class ResponseWriter:
             self.traces.mark_sent()
 
     def _send_small_pieces(self) -> int:
-        """Send the pieces before the next large region, up to the join limit. Returns how much that is."""
+        """Join and send the pieces before the next large file region. Returns their cost against the turn's budget."""
         outgoing = self.parts
         pieces = []
         size = copied = 0
@@ -273,7 +277,7 @@ class ResponseWriter:
     def _send(self, data: bytes) -> None:
         size = len(data)
         self._metrics.bytes_sent += size
-        try:  # the transport's buffer is empty, or writing would be paused: bypass it
+        try:  # Bypassing the transport is safe: its buffer is empty, or writing would be paused.
             sent = 0 if self.is_encrypted else native.write(self._socket_fd, data)
         except BlockingIOError:
             sent = 0
@@ -295,7 +299,7 @@ class ResponseWriter:
             except BlockingIOError:
                 copied_bytes = TOKEN_BYTES
             except OSError as error:
-                if error.errno != errno.EIO:  # that one is the file's fault, and the read below reports it
+                if error.errno != errno.EIO:  # EIO comes from the file, and the read below reports it
                     self._sending_failed(error)
                     return 0
         if sent:
@@ -311,7 +315,7 @@ class ResponseWriter:
         return len(data)
 
     def _read_region(self, region: FileRegion, size: int) -> bytes | None:
-        """Take up to ``size`` bytes from the head region; None if its file has lost them, which ends the connection."""
+        """Read up to ``size`` bytes of the first region. If the read fails, drop the connection and return None."""
         try:
             data = native.pread(region.handle.fd, min(region.size, size), region.position)
         except OSError as error:
@@ -333,7 +337,7 @@ class ResponseWriter:
             region.handle.unpin()
 
     def resume_later(self) -> None:
-        """Send the rest and handle the next requests after others have had their turn."""
+        """Send the rest and handle the next requests after the other connections have had their turn."""
         if not self.is_turn_due:
             self.is_turn_due = True
             self._client.schedule(self._next_turn)

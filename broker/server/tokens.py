@@ -31,15 +31,16 @@ logger = logging.getLogger("walrusmq.logins")
 MAX_KEY_SET_BYTES = 1 << 20
 MAX_KEYS = 100
 MIN_RSA_BITS = 2048
-#: As for the cluster's own users. Each refusal repeats the name, in the response and in the log.
+#: The limit on a token's user name, the same as for stored users. Each denial repeats the name in the response and in
+#: the log.
 MAX_NAME_LENGTH = 1000
-#: A login waits this long for keys. It must end before the login's own time does.
+#: How long a login waits for the keys to load. This must be shorter than login.timeout.ms.
 LOAD_TIMEOUT_S = 3.0
-#: Anybody can present a token with an unknown key, so there is a pause between two loads.
+#: The shortest time between two loads. Anybody can trigger a load by presenting a token with an unknown key.
 FILE_PAUSE_S = 1.0
 URL_PAUSE_S = 10.0
 
-#: The key decides on the algorithm, and never the token. None of these uses a shared secret.
+#: The allowed algorithms for each type of key. A token can't choose another one, such as HS256 with a shared secret.
 _ALGORITHMS: dict[type, tuple[str, ...]] = {
     rsa.RSAPublicKey: ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512"),
     ec.EllipticCurvePublicKey: ("ES256", "ES384", "ES512"),
@@ -47,7 +48,7 @@ _ALGORITHMS: dict[type, tuple[str, ...]] = {
     ed448.Ed448PublicKey: ("EdDSA",),
 }
 _PEM = re.compile(r"-----BEGIN (PUBLIC KEY|RSA PUBLIC KEY|CERTIFICATE)-----[\w\s+/=]++-----END \1-----")
-#: The library's own messages may quote the token. The first match applies.
+#: Our own texts for PyJWT's errors, whose messages may quote the token. The first matching type applies.
 _REASONS: dict[type[Exception], str] = {
     jwt.ExpiredSignatureError: "the token has expired",
     jwt.ImmatureSignatureError: "the token isn't valid yet",
@@ -70,11 +71,11 @@ class UnknownSigner(Refused):
 
 
 class NoKeys(ValueError):
-    """The issuer's JWK set is well-formed, and has no key that can be used. So it has withdrawn the earlier ones."""
+    """The issuer's JWK set is well-formed but has no usable key, which means that the earlier keys are withdrawn."""
 
 
 def verify(token: str, keys: list[Key], rules: TokenRules) -> tuple[str, float]:
-    """The token's subject, and the seconds until it expires. Raises Refused. It belongs on a thread."""
+    """Return the token's subject and the seconds until it expires. Raises Refused. Too slow for the event loop."""
     try:
         claims = _claims(token, keys, rules)
         if any(type(claims.get(name, 0)) not in (int, float) for name in ("exp", "nbf", "iat")):
@@ -84,7 +85,7 @@ def verify(token: str, keys: list[Key], rules: TokenRules) -> tuple[str, float]:
         raise Refused(f"the token lacks the claim {error.claim}") from None
     except (jwt.PyJWTError, ValueError, TypeError, OverflowError, RecursionError) as error:
         raise Refused(next(why for kind, why in _REASONS.items() if isinstance(error, kind))) from None
-    if left_s <= 0:  # the skew doesn't help here: the session ends with the token
+    if left_s <= 0:  # no clock skew is allowed here, because the session ends when the token expires
         raise Refused(_REASONS[jwt.ExpiredSignatureError])
     subject = claims[rules.subject_claim]
     if not (isinstance(subject, str) and subject.strip() and subject.isprintable()) or len(subject) > MAX_NAME_LENGTH:
@@ -158,7 +159,7 @@ def _key(key_id: str | None, key: Any, only: str | None = None) -> Key:
 
 
 class _NoRedirects(urllib.request.HTTPRedirectHandler):
-    """Keys come from the configured address alone."""
+    """Refuses redirects, so that keys come only from the configured URL."""
 
     def redirect_request(self, *_: Any, **__: Any) -> None:
         return None
@@ -188,7 +189,7 @@ class IssuerKeys:
         self._loaded_at = perf_counter()
 
     async def reload(self) -> None:
-        """Load the keys, unless that was just tried. If it fails or takes long, the present ones stay."""
+        """Load the keys, unless that was just tried. If loading fails or is slow, the current keys stay in use."""
         if (self._loading is None or self._loading.done()) and perf_counter() - self._tried_at >= self._pause_s:
             self._tried_at = perf_counter()
             self._loading = loading = Future[None]()

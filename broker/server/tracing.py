@@ -1,7 +1,7 @@
 """Request timing: samples for ``/metrics``, and the slow-request log.
 
 Tracing is too expensive for every request. So a `Tracer` takes the dispatcher's place on the connections that it
-traces, and steps out again when it is done.
+traces, and restores the dispatcher when it is done.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ SAMPLED_CONNECTIONS = 16
 SAMPLED_REQUESTS = 4
 #: A stalled disk makes all requests slow at once. More lines than this would say nothing new.
 MAX_LINES_PER_S = 10
-#: These are answered after a sync.
+#: The APIs whose responses wait for a disk sync.
 WAIT_FOR_DISK = frozenset({"Produce", "OffsetCommit"})
-#: These wait for other clients by design, so waiting doesn't make them slow.
+#: The APIs that wait for other clients by design. Their waiting time doesn't count as slowness.
 WAIT_FOR_CLIENTS = frozenset({"Fetch", "JoinGroup", "SyncGroup"})
 
 
@@ -41,7 +41,7 @@ class Trace:
     api: str
     request_bytes: int
     slot: Slot | None
-    """The place of its answer, if that couldn't be sent at once."""
+    """The response's place in the connection's queue. None if the response didn't have to wait."""
     began_at: float
     handled_at: float
     synced_before_s: float
@@ -105,7 +105,8 @@ class Tracer:
         api = API_BY_KEY.get(int.from_bytes(view[start : start + 2]))
         outgoing = connection.outgoing
         last_slot = outgoing.slots[-1] if outgoing.slots else None
-        is_login = connection.login is not None and connection.login.is_under_way  # its size tells of the password
+        # Logins aren't traced, because a request's size would reveal the length of the password.
+        is_login = connection.login is not None and connection.login.is_under_way
         self._dispatcher.handle(connection, view, start, end)
         if api is None or is_login or connection.is_closing:
             return
@@ -135,7 +136,7 @@ class Tracer:
 
 
 class Traces:
-    """The unfinished traces of one connection. Its limits on unanswered requests bound them."""
+    """The unfinished traces of one connection. The limit on unanswered requests also limits their number."""
 
     def __init__(self, tracer: Tracer, connection: Connection) -> None:
         self._tracer = tracer
@@ -162,7 +163,7 @@ class Traces:
                 self._end_wait()
 
     def mark_sent(self) -> None:
-        """Finish the traces whose answers the kernel has taken."""
+        """Finish the traces whose responses have been written to the socket."""
         if not self._connection.outgoing.is_sending:
             self._finish()
 

@@ -4,7 +4,7 @@ A *queue* is one share group's view of one partition. Its members and its stored
 
 - Without I/O: ``share_partition`` decides who gets which records, and ``sessions`` has the members' share sessions.
 - ``led_queue`` runs one queue: it loads and stores the state, expires locks, and serves waiting fetches in turn.
-  ``reading`` finds its records in the log, and ``dead_letters`` writes those that it gives up.
-  ``batch_cuts`` takes a few records out of a large batch. ``group_rules`` has the configs.
+  ``reading`` finds its records in the log, and ``dead_letters`` writes rejected and undeliverable records to another
+  topic. ``batch_cuts`` takes a few records out of a large batch. ``group_rules`` has the configs.
 - ``deliveries`` has all sessions and queues of a node.
 """

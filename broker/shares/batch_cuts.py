@@ -1,4 +1,4 @@
-"""Cuts the acquired records out of a large batch, so that a worker doesn't get all of it with each job."""
+"""Cuts the records that a share consumer has acquired out of a large batch, so that it isn't sent the whole batch."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from walrusmq.protocol.records.varints import read_varint
 #: A batch below both sizes is sent whole: that costs less than cutting it.
 MIN_BYTES = 4096
 MIN_RECORDS = 64
-#: So is one that unpacks to more than this, which would hold up the event loop.
+#: A batch that decompresses to more than this is sent whole too, since cutting it would block the event loop.
 MAX_BYTES = 1 << 21
-#: How many more of a batch's records one fetch looks at. Each takes about a microsecond.
+#: The limit on records that one fetch parses. Each takes about a microsecond.
 RECORDS_PER_FETCH = 4000
 #: The limit on the unpacked batches that a node keeps.
 MAX_KEPT_BYTES = 1 << 25
@@ -27,10 +27,10 @@ BATCH_BYTES = 2000
 
 
 class _Unpacked:
-    """A batch's records, and the places of those that have been looked at."""
+    """A batch's decompressed records, and the positions of those that have been parsed so far."""
 
     def __init__(self, batch: bytes) -> None:
-        """Raises KafkaError."""
+        """Decompress the batch. Raises KafkaError."""
         self._header, self._records = unpack(batch, MAX_BYTES)
         self._deltas, self._starts = array("i"), array("i", [0])
         self.size_bytes = 2 * len(self._records)
@@ -54,7 +54,7 @@ class _Unpacked:
         return bytes(pack(header._replace(record_count=end - first), records, Codec.NONE)) if records else None
 
     def _parse_next(self) -> None:
-        """Unlike `walk`, this skips a record's headers, of which there may be very many."""
+        """Find the next record's offset and end. Its headers aren't parsed, since there may be very many."""
         records, deltas = self._records, self._deltas
         try:
             length, at = read_varint(records, self._starts[-1])
@@ -69,7 +69,7 @@ class _Unpacked:
 
 
 class BatchCuts:
-    """Makes a small batch of a few records of a large one. There is one per node.
+    """Builds small batches from a few records of a large batch. There is one instance per node.
 
     A cut keeps the batch's header with its range of offsets, like a batch that compaction has thinned out. The batches
     that were cut last stay unpacked, since the next fetch takes their next records.
@@ -77,7 +77,7 @@ class BatchCuts:
 
     def __init__(self) -> None:
         self._kept: OrderedDict[Hashable, _Unpacked | None] = OrderedDict()
-        """None for a batch that can't be cut."""
+        """The recently cut batches, least recently used first. The value is None for a batch that can't be cut."""
         self._kept_bytes = 0
 
     def cut(
@@ -85,7 +85,7 @@ class BatchCuts:
     ) -> bytes | None:
         """An uncompressed batch with the records of these offsets, or None if the whole batch is to be sent.
 
-        That includes a batch that can't be read here: its client reports what is wrong with it.
+        A batch that can't be parsed is sent whole too, so that the client reports what is wrong with it.
         """
         is_small = header.size_bytes < MIN_BYTES and header.record_count < MIN_RECORDS
         if is_small or header.size_bytes > MAX_BYTES or 2 * (last + 1 - first) > header.record_count:

@@ -1,6 +1,6 @@
-"""Dead letters (KIP-1191): a record that was rejected, or delivered too often, is noted in another topic.
+"""Dead letters (KIP-1191): a share group's record that was rejected, or delivered too often, goes to another topic.
 
-A job becomes a dead letter in four steps, if its group has a dead-letter topic. Without one, it is just done.
+A record (a *job*) becomes a dead letter in four steps. If its group has no dead-letter topic, it is simply skipped.
 
 1. A worker rejects it, or it comes back after its last allowed delivery: it was released, its lock has expired, or its
    worker has left. `SharePartition` then marks it REJECTED or EXHAUSTED, and never delivers it again.
@@ -52,18 +52,18 @@ logger = logging.getLogger("walrusmq.shares")
 
 MAX_LETTERS_AT_ONCE = 200
 MAX_BATCH_BYTES = 1 << 20
-"""The limit on a batch of letters, not counting its first."""
+"""The limit on a batch of letters, not counting the first letter."""
 READ_BYTES = 1 << 18
 READ_TIMEOUT_S = 10.0
 """How long another node, or the object store, has to send the records."""
 RECORD_BYTES = 80
-"""More than a letter needs besides its key, its value and the text of its headers."""
+"""An upper bound on a letter's size without its key, its value and the text of its headers."""
 TOPIC_CONFIGS = {"errors.deadletterqueue.group.enable": "true", "message.timestamp.type": "LogAppendTime"}
 REASONS = {
     State.REJECTED: "Offset rejected by client.",
     State.EXHAUSTED: "Offset delivery count exceeded the threshold.",
 }
-"""Kafka's own words."""
+"""The reason in a letter's header, in Kafka's exact wording."""
 
 Contents = dict[int, tuple[bytes | None, bytes | None]]
 """Keys and values, by offset."""
@@ -86,8 +86,12 @@ class DeadLetters:
     async def write(
         self, group_id: str, source: Partition, dead: Sequence[tuple[int, int, State]], rules: Rules
     ) -> list[int]:
-        """Write the letters of the first of these records, as one batch. Returns their offsets. Raises KafkaError."""
-        # The group may no longer have a dead-letter topic. And one that reads its own would get each letter for ever.
+        """Write letters for as many of these records as fit into one batch.
+
+        Returns their offsets. Raises KafkaError.
+        """
+        # Write nothing if the group no longer has a dead-letter topic, or is reading that very topic, which could loop
+        # forever.
         if rules.dead_letter_topic in ("", source.topic):
             return [offset for offset, _, _ in dead]
         topic = await self._topic(rules.dead_letter_topic)
@@ -165,7 +169,7 @@ class DeadLetters:
 
 
 async def _read(source: Partition, offsets: list[int]) -> tuple[Contents, int]:
-    """The first of these records, and the offset up to which the log was searched. Raises KafkaError."""
+    """Read as many of these records as one read yields. Also returns where the search ended. Raises KafkaError."""
     if offsets[0] < source.log_start_offset and not source.is_gone:
         return {}, source.log_start_offset
     try:
@@ -185,7 +189,7 @@ async def _read(source: Partition, offsets: list[int]) -> tuple[Contents, int]:
 
 
 def _find(source: Partition, records: FileRegion | bytes, offsets: list[int]) -> tuple[Contents, int]:
-    """This unpacks batches, so it runs on a thread. It stops once it has enough for a batch of letters."""
+    """Extract the records at ``offsets``, up to a batch's worth. This decompresses, so it runs on a thread."""
     if isinstance(records, FileRegion):
         data = source.resources.files.pread(records.handle.fd, records.size, records.position)
     else:
@@ -205,7 +209,7 @@ def _find(source: Partition, records: FileRegion | bytes, offsets: list[int]) ->
                     size += key_bytes + value_bytes
                     if size > MAX_BATCH_BYTES or offset == offsets[-1]:
                         return contents, offset + 1
-        except KafkaError as error:  # that may be why the records were rejected
+        except KafkaError as error:  # the damage may be why the records were rejected
             logger.warning(
                 "offset %d of %s is unreadable, so its dead letters have no copy: %s", header.base_offset, source, error
             )

@@ -1,4 +1,7 @@
-"""A node's share sessions, and the queues that they use."""
+"""Keeps the share sessions on this node, and the queues that they fetch from. The ShareFetch handler starts here.
+
+A *queue* is one share group's view of one partition that this node leads (``led_queue.py``).
+"""
 
 from __future__ import annotations
 
@@ -38,11 +41,11 @@ class Waiting(Protocol):
 
 @dataclass(slots=True)
 class FetchingMember:
-    """What a session has on this node."""
+    """The queues that one member's share session uses on this node, and its waiting fetch."""
 
     queues: dict[PartitionKey, LedQueue] = field(default_factory=dict)
     may_have_spare: bool = False
-    """Whether it may use queues that it no longer fetches. It leaves them once it holds none of their records."""
+    """Whether ``queues`` may include partitions that the session has dropped, but in which it still holds records."""
     fetch: Waiting | None = None
 
 
@@ -107,7 +110,7 @@ class Deliveries:
         return queue
 
     def leave_spare(self, session: MemberSession[FetchingMember]) -> Steps[None]:
-        """Leave the queues that a session no longer fetches, and of which it holds nothing."""
+        """Leave the queues that a session no longer fetches, and in which it holds no records."""
         member = session.own
         member.may_have_spare = False
         for key, queue in list(member.queues.items()):
@@ -145,7 +148,7 @@ class Deliveries:
         return list(self.each_queue())
 
     def each_queue(self) -> Iterator[QueueStatus]:
-        """The same one by one, for a caller that yields in between."""
+        """Like `queues`, as an iterator, for a caller that yields to the event loop in between."""
         for queue in list(self._queues.values()):
             state, log = queue.state, queue.partition
             if state is not None:
@@ -161,12 +164,12 @@ class Deliveries:
         return sum(queue.expire_now(offset) for queue in self._find(group_id, topic, partition))
 
     def runs(self, group_id: str, topic: str, partition: int) -> list[OffsetRun] | None:
-        """Each stretch of offsets from the start offset on, with its state and holder. None without a session."""
+        """Return the offset ranges from the start offset on, with state and holder. None if the queue isn't loaded."""
         states = [queue.state for queue in self._find(group_id, topic, partition) if queue.state is not None]
         return states[0].runs() if states else None
 
     def delivery_counts(self, group_id: str, topic: str, partition: int) -> dict[int, int]:
-        """By offset, for the records that were delivered and aren't done."""
+        """Return the delivery count of each record that was delivered and isn't done, by offset."""
         runs = [run for run in self.runs(group_id, topic, partition) or () if run.deliveries]
         return {offset: run.deliveries for run in runs for offset in range(run.first, run.end)}
 

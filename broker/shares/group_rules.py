@@ -1,4 +1,4 @@
-"""What a share group's configs mean for its partitions."""
+"""Turns a share group's configs, such as its lock duration and delivery limit, into the rules for its partitions."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _UNIT_MS = {"D": 86_400_000, "H": 3_600_000, "M": 60_000, "S": 1000}
 
 
 class GroupRules:
-    """Reads share groups' configs as `Rules`. Every request needs them, so they are cached until the image changes.
+    """Reads share groups' configs as `Rules`. Every request needs them, so they are cached until metadata changes.
 
     Groups without configs share one entry, so ids that a client makes up take no memory.
     """
@@ -63,6 +63,6 @@ class GroupRules:
 
 
 def duration_ms(text: str) -> int:
-    """A valid duration in the form of ISO 8601, such as ``P1DT2H``."""
+    """Convert a valid ISO 8601 duration, such as ``P1DT2H``, to milliseconds."""
     parts = re.split("([DHMS])", text.upper().replace(",", ".").replace("T", "").removeprefix("P"))
     return sum(round(float(number) * _UNIT_MS[unit]) for number, unit in zip(parts[:-1:2], parts[1::2], strict=True))

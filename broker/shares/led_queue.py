@@ -1,4 +1,8 @@
-"""One share group on one partition that this node leads: its stored state, its locks and its waiting fetches."""
+"""Runs a *queue*: one share group's view of one partition that this node leads.
+
+`SharePartition` decides who gets which records. This module adds the I/O: it loads the state from the group's
+coordinator, stores changes there, expires locks, and serves waiting fetches.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +43,7 @@ LONGEST_PAUSE_S = 2.0
 GATHERING_TURNS = 3
 #: While writes fail, acknowledgements wait this long. Then members are told that the outcome is unknown.
 STORE_WAIT_S = 10.0
-#: After these, the state in memory is no longer the group's.
+#: The errors which mean that the state was changed or deleted elsewhere, so that the copy in memory is outdated.
 FENCED = (FencedLeaderEpoch, FencedStateEpoch, GroupIdNotFound)
 
 
@@ -66,16 +70,16 @@ class QueueParts:
 
 
 class LedQueue:
-    """Hands out one group's records of one partition, and confirms only what is stored.
+    """Delivers one partition's records to one group. It confirms an acknowledgement only once that is stored.
 
-    It has one write of the state in flight; what changes meanwhile goes into the next.
+    At most one write of the state is in flight. Changes that happen meanwhile go into the next write.
     """
 
     def __init__(self, group_id: str, partition: Partition, parts: QueueParts) -> None:
         self.key = ShareKey(group_id, partition.topic_id, partition.index)
         self.partition = partition
         self.state: SharePartition | None = None
-        """None until it is loaded, and its start offset is stored."""
+        """None until the state is loaded, and its start offset is stored."""
         self.state_epoch = -1
         self.members: set[str] = set()
         """The members whose sessions use the queue."""
@@ -84,13 +88,13 @@ class LedQueue:
         self.is_due = False
         """Whether the waiters are about to be offered records."""
         self.error: KafkaError | None = None
-        """Why it is closed."""
+        """Why the queue was closed. None while it is open."""
         self.settled = asyncio.Event()
-        """Set once it is loaded or closed."""
+        """Set once the queue is loaded or closed."""
         self._parts = parts
         self._monotonic = parts.node.awake.monotonic
         self._in_write: list[Acknowledged] | None = None
-        """Who waits for the write in flight, if there is one."""
+        """The callbacks that wait for the write in flight. None if there is no such write."""
         self._in_next_write: list[Acknowledged] = []
         self._failing_since_s: float | None = None
         self._expiry: asyncio.TimerHandle | None = None
@@ -118,20 +122,20 @@ class LedQueue:
             delivery = self._parts.reader.deliver(partition, state, limits, now_ms)
             if delivery is not None:
                 self._expire_at(now_ms + state.rules.lock_ms)
-            elif state.next_offset != offset:  # all that was read is skipped, and more may follow
+            elif state.next_offset != offset:  # the read found only offsets to skip, but records may follow
                 self._wake()
         if state.has_changed:
             self._changed()
         return delivery
 
     def wait(self, waiter: Waiter) -> None:
-        """Put a fetch at the end of the line. It removes itself from `waiters`."""
+        """Add a fetch behind the other waiting fetches. It must remove itself from `waiters`."""
         self.waiters[waiter] = None
-        if len(self.waiters) == 1:  # records may have come since it looked
+        if len(self.waiters) == 1:  # records may have arrived since the fetch last checked
             self._wake()
 
     def acknowledge(self, member_id: str, acknowledgements: Sequence[Acknowledgement], done: Acknowledged) -> None:
-        """Apply a member's verdicts, or raise a KafkaError. ``done`` is called once they are stored."""
+        """Apply a member's acknowledgements, or raise a KafkaError. ``done`` is called once they are stored."""
         state = self._serving()
         if state is None:
             raise InvalidRecordState("the member holds no records of this partition")
@@ -142,10 +146,10 @@ class LedQueue:
         self._changed()
 
     def join(self, member_id: str) -> None:
-        """A session begins to use the queue.
+        """Register a member whose session begins to use the queue.
 
         This writes the state even if it is unchanged. If the group was reset or deleted, and this node wasn't told,
-        that write is fenced.
+        that write fails, which closes the outdated queue.
         """
         self.members.add(member_id)
         if self.state is not None:
@@ -153,7 +157,7 @@ class LedQueue:
             self._changed()
 
     def leave(self, member_id: str) -> None:
-        """A session no longer uses the queue. Its records are released.
+        """Remove a member whose session no longer uses the queue, and release its records.
 
         If the node is stopping, the member isn't to blame, and the delivery doesn't count.
         """
@@ -174,7 +178,7 @@ class LedQueue:
         return count
 
     def close(self, error: KafkaError) -> None:
-        """Stop serving. Acknowledgements that were applied still get their write."""
+        """Stop serving. Acknowledgements that were applied are still stored."""
         if self.error is not None:
             return
         self.error = error
@@ -212,7 +216,7 @@ class LedQueue:
             logger.warning("%s %s%s", self, text, more)
 
     async def _load(self, latest: int) -> None:
-        """``latest`` is where the log ended when the first fetch came."""
+        """Load the state, with retries. ``latest`` is where the log ended when the first fetch came."""
         backoff = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S)
         while self.error is None:
             try:
@@ -246,7 +250,7 @@ class LedQueue:
         return SharePartition(start_offset, stored.runs, parts.rules.of(group_id), parts.counts)
 
     def _partition_changed(self, partition: Partition) -> None:
-        """This runs on the append path."""
+        """Follow an append, a truncation or a loss of leadership. This runs on the append path, so it must be quick."""
         state = self.state
         if partition.is_gone:
             self.close(partition.gone())
@@ -266,7 +270,7 @@ class LedQueue:
             self._parts.node.slicer.schedule(self._offer)
 
     def _offer(self) -> None:
-        """Serve the first in line. If it finds records, the next one may too."""
+        """Offer records to the oldest waiting fetch. If that stops waiting, schedule an offer to the next."""
         self.is_due = False
         if self.waiters and next(iter(self.waiters)).acquire_from(self) and self.waiters:
             self._wake()
@@ -312,7 +316,7 @@ class LedQueue:
             self.close(NotLeaderOrFollower(f"{self} has no sessions"))
 
     def _when_stored(self, done: Acknowledged) -> None:
-        """Call back once the present state is stored. If nothing has changed, that may be with the write in flight."""
+        """Call back once the current state is stored: after the next write, after the one in flight, or at once."""
         assert self.state is not None
         if self.state.has_changed:
             self._in_next_write.append(done)
@@ -344,7 +348,7 @@ class LedQueue:
         self._changed()
 
     def _write_failed(self, error: KafkaError) -> None:
-        """Retry, and deliver nothing meanwhile: while no verdict can be stored, each record might come again."""
+        """Retry the write. Deliveries pause meanwhile, since no acknowledgement of them could be stored."""
         if isinstance(error, FENCED):
             self._give_up(NotLeaderOrFollower(f"the state of {self} was changed elsewhere: {error}"))
             return
@@ -396,7 +400,7 @@ class LedQueue:
             except KafkaError as error:
                 if self.error is None:
                     self._report("can't write its dead letters, so their records stay in the queue", error)
-                if not self.members:  # the next session takes it up
+                if not self.members:  # the next session reloads the queue, and retries
                     self.close(NotLeaderOrFollower(f"{self} has no sessions"))
                     return
                 await backoff.sleep()

@@ -1,4 +1,8 @@
-"""Finds the batches that a member gets. Unless one is cut, only their headers are read, and no file is copied."""
+"""Reads the batches that a share consumer gets, and acquires their records for it.
+
+Normally only the batches' headers are read, and the response refers to a region of the log file. The exception is a
+large batch of which few records are acquired: ``batch_cuts.py`` cuts those out.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +33,7 @@ MAX_BATCHES_PER_READ = 1000
 """Each header costs the event loop about two microseconds."""
 MAX_KEPT_BYTES = 1 << 26
 MAX_KEPT_PER_PARTITION = 8
-"""The limits on what is kept of other nodes' answers. Each group reads at two places: new and released records."""
+"""The limits on cached reads from other nodes. Each group reads in two places: at new and at released records."""
 
 _marker_of = attrgetter("marker_offset")
 
@@ -47,7 +51,7 @@ class FetchLimits(NamedTuple):
 
 
 class Delivery(NamedTuple):
-    """Batches, and the ranges in them that were acquired. A region's handle is pinned."""
+    """Batches, and the ranges in them that were acquired. A file region stays pinned (open) until it is sent."""
 
     records: FileRegion | bytes
     acquired: list[tuple[int, int, int]]
@@ -55,21 +59,21 @@ class Delivery(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class _Piece:
-    """What a read has returned. It has all batches from ``offset`` on, up to its end."""
+    """The result of one read of the log: consecutive batches from ``offset`` on."""
 
     records: FileRegion | bytes
     aborts: Sequence[Abort]
     offset: int
     is_committed_only: bool
     end_offset: int = -1
-    """Known only for a piece that is kept."""
+    """The offset up to which the piece is known to have batches. It is set only for cached pieces."""
     resume: tuple[int, int] | None = None
-    """The offset and position of the batch that the last walk ended with."""
+    """The offset and position of the last batch that was scanned, where the next scan can start."""
 
 
 @dataclass(slots=True)
 class _Walk:
-    """The batches that were looked at. Batch ``n`` ends at offset ``ends[n]``, and begins at ``positions[n]``."""
+    """The result of scanning headers. Batch ``n`` ends at offset ``ends[n]``, and begins at ``positions[n]``."""
 
     ends: list[int] = field(default_factory=list)
     positions: list[int] = field(default_factory=list)
@@ -78,10 +82,10 @@ class _Walk:
 
 
 class Reader:
-    """Reads a queue's next batches from the log, and acquires their records for a member. There is one per node.
+    """Reads a share group's next batches from the log, and acquires their records for a member. Each node has one.
 
-    It keeps what other nodes have sent, because a fetch takes only a few records of that. What was read for one
-    isolation level is never given to a group with the other.
+    Batches that came from other nodes are cached, because each fetch uses only a few of their records. A cached read
+    serves only groups with the same isolation level.
     """
 
     def __init__(self) -> None:
@@ -131,7 +135,7 @@ class Reader:
         return Delivery(records[start:end], acquired)
 
     def forget(self, partition: Partition) -> None:
-        """Drop what is kept of a partition."""
+        """Drop a partition's cached reads."""
         self._kept_bytes -= sum(len(piece.records) for piece in self._kept.pop(partition, ()))
 
     def _read(self, partition: Partition, offset: int, limits: FetchLimits, is_committed_only: bool) -> _Piece | None:
@@ -165,7 +169,7 @@ class Reader:
 
 
 def _walk(partition: Partition, piece: _Piece, offset: int, state: SharePartition, limits: FetchLimits) -> _Walk:
-    """Look at the batches from ``offset`` on, until they are enough. Raises DamagedLog, OSError."""
+    """Scan the batch headers from ``offset`` on, until the fetch's limits are reached. Raises DamagedLog, OSError."""
     walk, reach, covered = _Walk(), state.reach(limits.max_records), offset
     ends, positions, holes = walk.ends, walk.positions, walk.holes
     aborts = _by_producer(piece.aborts)

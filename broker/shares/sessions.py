@@ -1,4 +1,4 @@
-"""Share sessions: which partitions each member fetches, and the number of its next request. No I/O."""
+"""Share sessions: which partitions each member fetches, and the epoch of its next request. No I/O."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ CLOSING_EPOCH = -1
 MAX_EPOCH = 2**31 - 1
 #: Kafka's limit. Its clients use a UUID.
 MAX_MEMBER_ID_LENGTH = 36
-#: The limits on the partitions of one session, and of all. Partitions that don't exist count too.
+#: The limits on the partitions of one session, and of all sessions together. Partitions that don't exist count too.
 MAX_PARTITIONS_PER_SESSION = 10_000
 MAX_PARTITIONS = 500_000
 
@@ -43,7 +43,10 @@ class MemberSession(Generic[T]):
         self.connection = connection
         """The session ends with the connection that opened it."""
         self.own = own
-        """What the owner of the sessions keeps for this one."""
+        """Extra state for this session.
+
+        A node keeps the session's queues here, and a gateway its sessions with nodes.
+        """
         self.epoch = 1
         self.partitions: dict[PartitionKey, None] = {}
         self.had_errors = False
@@ -51,7 +54,7 @@ class MemberSession(Generic[T]):
         self.is_closed = False
 
     def in_turn(self) -> list[PartitionKey]:
-        """The partitions. Each call begins with the next one, so that a busy partition can't starve the others."""
+        """Return the partitions, rotated by one with each call, so that a busy partition can't starve the others."""
         keys = list(self.partitions)
         if len(keys) > 1:
             self.partitions[keys[0]] = self.partitions.pop(keys[0])
@@ -76,7 +79,10 @@ class Sessions(Generic[T]):
         return self._sessions.get((group_id, member_id))
 
     def open(self, group_id: str | None, member_id: str | None, connection: Hashable) -> MemberSession[T]:
-        """Begin a session. A member that has one keeps its records. Raises InvalidRequest, ShareSessionLimitReached."""
+        """Begin a session. If the member already has one, that is reset and keeps its acquired records.
+
+        Raises InvalidRequest or ShareSessionLimitReached.
+        """
         key = _key(group_id, member_id)
         session = self._sessions.get(key)
         if session is None:
@@ -90,7 +96,7 @@ class Sessions(Generic[T]):
         return session
 
     def advance(self, group_id: str | None, member_id: str | None, epoch: int) -> MemberSession[T]:
-        """Find the session of a later request. Raises InvalidRequest and the errors of sessions."""
+        """Find the session of a request after the first, and check and advance its epoch. Raises a KafkaError."""
         key = _key(group_id, member_id)
         if epoch == OPENING_EPOCH:
             raise InvalidShareSessionEpoch("only ShareFetch opens a session")

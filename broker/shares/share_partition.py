@@ -1,7 +1,7 @@
-"""Which records of a partition a share group has finished, and who holds the others. No I/O, and no clock.
+"""Tracks which of a partition's records a share group has finished, and which are locked. No I/O, and no clock.
 
 Everything below the start offset is done, and nothing from the end offset on was ever delivered. The offsets between
-them are covered by runs, each with one state.
+them are covered by *runs*: ranges of offsets in the same state. The *window* limits how many of them may be unfinished.
 
 A record that is rejected, or comes back after ``delivery_limit`` deliveries (`SharePartition._give_back`), is given up.
 If the group has a dead-letter topic, it stays in the window until ``dead_letters.py`` has written its letter.
@@ -26,14 +26,14 @@ MAX_WINDOW = 10_000
 MAX_BATCH_REACH = 4000
 """A batch is acquired whole even if it exceeds the window, up to this many unfinished records.
 
-More would hold up the event loop: each scattered verdict costs four microseconds.
+More would hold up the event loop: each separately acknowledged record costs four microseconds.
 """
 MAX_PASSED_RECORDS = 200
-"""An answer is one piece of the log. It ends where more records than this would be sent only to be ignored."""
+"""A response is one contiguous piece of the log. It ends before a stretch of more unavailable records than this."""
 
 
 class State(IntEnum):
-    """With Kafka's numbers. EXHAUSTED and REJECTED wait for a dead letter, and are both stored as 3."""
+    """A record's state, with Kafka's numbers. EXHAUSTED and REJECTED await a dead letter, and are both stored as 3."""
 
     AVAILABLE = 0
     ACQUIRED = 1
@@ -51,7 +51,7 @@ class Verdict(IntEnum):
     REJECT = 3
     RENEW = 4
     PUT_BACK = 5
-    """Not one of Kafka's: a release that doesn't use up a delivery."""
+    """A WalrusMQ extension: a release that doesn't count towards the delivery limit."""
 
 
 AVAILABLE, ACQUIRED, DONE, EXHAUSTED, REJECTED = State
@@ -93,7 +93,7 @@ class Counts:
 
 @dataclass(slots=True)
 class OffsetRun:
-    """The offsets from ``first`` to before ``end``."""
+    """Consecutive offsets in the same state, from ``first`` up to but excluding ``end``."""
 
     first: int
     end: int
@@ -129,7 +129,7 @@ def acknowledgements_of(batches: Iterable[AcknowledgementBatch], *, has_renewals
 
 
 class SharePartition:
-    """One group's state of one partition. Changes apply at once; `stored` says what must survive."""
+    """One group's state of one partition. Changes apply at once; `stored` returns the part to persist."""
 
     __slots__ = (
         "_counts", "_done_count", "_first_available", "_runs", "end_offset", "given_up", "has_changed", "has_dead",
@@ -144,7 +144,7 @@ class SharePartition:
         self.has_dead = False
         """Whether records wait for their dead letters."""
         self.given_up: list[tuple[int, int]] = []
-        """First and last offset of what has reached the delivery limit. The caller reports and clears it."""
+        """The (first, last) ranges that have reached the delivery limit. The caller logs and clears them."""
         self._counts = counts
         self._done_count = 0
         """How many offsets of the runs are done."""
@@ -171,7 +171,7 @@ class SharePartition:
 
     @property
     def window_end(self) -> int:
-        """No batch that begins here or later is delivered, until more is done.
+        """The end of the window. A batch that begins here or later must wait until earlier records are done.
 
         The window counts only unfinished records, so that a slow one doesn't hold up those behind it.
         """
@@ -232,9 +232,9 @@ class SharePartition:
         return acquired
 
     def _redelivery_limit(self, deliveries: int, size: int) -> int | None:
-        """How many records with this delivery count one fetch may get. No limit until about half are used up.
+        """How many records with this delivery count one fetch may get. None below about half of the delivery limit.
 
-        As in Kafka, the last delivery is of one record. So a record that crashes its worker doesn't use up the
+        As in Kafka, a record's last attempt is delivered alone. So a record that crashes its worker doesn't use up the
         deliveries of its neighbours.
         """
         limit = self.rules.delivery_limit
@@ -264,7 +264,7 @@ class SharePartition:
         return count
 
     def cut_at(self, log_end_offset: int) -> None:
-        """Forget the offsets that the log doesn't have. New records will get them."""
+        """Forget the offsets beyond the end of a truncated log, since new records will reuse them."""
         if log_end_offset < self.end_offset:
             del self._runs[self._split(log_end_offset) :]
             self.start_offset, self.end_offset = min(self.start_offset, log_end_offset), log_end_offset
@@ -272,7 +272,10 @@ class SharePartition:
             self._tidy()
 
     def acknowledge(self, holder: str, acknowledgements: Sequence[Acknowledgement], now_ms: int) -> None:
-        """Apply all of them or none. Offsets below the start pass. Raises InvalidRequest, InvalidRecordState."""
+        """Apply all acknowledgements or none. Offsets below the start offset are ignored.
+
+        Raises InvalidRequest or InvalidRecordState.
+        """
         for first, end, verdict in acknowledgements:
             if verdict is RENEW and not self.rules.may_renew:
                 raise InvalidRecordState("share.renew.acknowledge.enable is false for this group")
@@ -297,7 +300,7 @@ class SharePartition:
         self._tidy()
 
     def release(self, holder: str) -> None:
-        """Give back all that a member holds."""
+        """Release all records that a member holds."""
         self._give_back_each(lambda run: run.holder == holder)
 
     def expire(self, now_ms: int) -> None:
@@ -322,7 +325,7 @@ class SharePartition:
         return found
 
     def finish_dead_letters(self, offsets: Iterable[int]) -> None:
-        """These records' dead letters are written."""
+        """Mark these records as done, now that their dead letters are written."""
         for offset in offsets:
             for run in self._between(offset, offset + 1):
                 if run.state in (EXHAUSTED, REJECTED):
@@ -383,7 +386,7 @@ class SharePartition:
         return max(bisect_right(self._runs, offset, key=_first_of) - 1, 0)
 
     def _between(self, first: int, end: int) -> list[OffsetRun]:
-        """The runs of these offsets, cut to fit."""
+        """Split the runs at ``first`` and ``end``, and return the runs in between."""
         start = self._split(first)
         return self._runs[start : self._split(end)]
 
@@ -402,7 +405,7 @@ class SharePartition:
         return index + 1
 
     def _tidy(self) -> None:
-        """Join equal neighbours, and move the start past what is done and the end before what was never delivered."""
+        """Merge equal neighbouring runs. Drop finished runs from the start, and undelivered offsets from the end."""
         runs: list[OffsetRun] = []
         last = None
         for run in self._runs:

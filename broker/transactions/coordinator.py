@@ -1,4 +1,8 @@
-"""The transaction coordinator: it passes each request to the shard of its transactional id."""
+"""The transaction coordinator: it passes each request to the shard of its transactional id.
+
+A *shard* holds the ids of one partition of ``__transaction_state``. A request becomes a *rule*: a function from
+``transaction.py`` that computes the id's next state, which the shard then stores.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +52,8 @@ logger = logging.getLogger("walrusmq.transactions")
 MAX_ID_LENGTH = 1000
 #: How many expired ids are removed together.
 REMOVALS_PER_BATCH = 200
-#: To make room, this part of the idle ids is forgotten at once, up to a limit. Finding them takes a pass over all ids.
+#: When memory runs out, one in `EVICTED_PART` idle ids is evicted at once, up to `MAX_EVICTED`. Evicting them singly
+#: would be slow, since finding the oldest takes a pass over all ids.
 EVICTED_PART = 16
 MAX_EVICTED = 2000
 #: A lack of room is logged at most this often.
@@ -65,7 +70,7 @@ class Client(NamedTuple):
 
 
 class TransactionCoordinator:
-    """One per node: every id whose partition of ``__transaction_state`` the node leads. Used on the event loop.
+    """Coordinates the ids whose partition of ``__transaction_state`` this node leads. Used on the event loop.
 
     Methods that take an id raise InvalidRequest, CoordinatorLoadInProgress, NotCoordinator, and the errors of the rules
     in ``transaction``. After CoordinatorNotAvailable and NotCoordinator, the change may or may not have been stored.
@@ -143,7 +148,7 @@ class TransactionCoordinator:
         return await self._ask(transactional_id, lambda present, _: rules.verified(present, producer), None)
 
     async def end(self, transactional_id: str, producer: Identity, client: Client, *, is_commit: bool) -> None:
-        """EndTxn in the first protocol. Raises OldConnection."""
+        """Handle EndTxn before KIP-890, where the producer keeps its epoch. Raises OldConnection."""
 
         def rule(present: Transaction | None, now_ms: int) -> Transaction:
             return rules.ended(present, producer, now_ms, is_commit=is_commit)
@@ -153,7 +158,7 @@ class TransactionCoordinator:
     async def end_with_new_epoch(
         self, transactional_id: str, producer: Identity, client: Client, *, is_commit: bool
     ) -> Identity:
-        """EndTxn in the second protocol. Returns what the producer must call itself from now on."""
+        """Handle EndTxn with KIP-890. Returns the producer id and epoch for the next transaction."""
 
         def rule(new_id: int | None, present: Transaction | None, now_ms: int) -> Transaction:
             return rules.ended_with_new_epoch(present, producer, new_id, now_ms, is_commit=is_commit)
@@ -169,7 +174,7 @@ class TransactionCoordinator:
         adds: bool,
         reply: Callable[[list[int | KafkaError]], None],
     ) -> None:
-        """Look partitions up in a transaction for their leader, or add them. Never raises.
+        """Tell a partition leader whether partitions are in a transaction, adding them if ``adds``. Never raises.
 
         ``reply`` gets the transaction's number or an error for each, at once if nothing has to be stored.
         """
@@ -181,7 +186,8 @@ class TransactionCoordinator:
             added: dict[str, list[int]] = {}
             for topic, index in partitions:
                 added.setdefault(topic, []).append(index)
-            if OFFSETS_TOPIC in added:  # Java survives an old epoch in Produce, but not in TxnOffsetCommit
+            # the Java client recovers from an epoch error in Produce, but not in TxnOffsetCommit
+            if OFFSETS_TOPIC in added:
                 rules.check_not_aborted(present, producer)
             return rules.with_partitions(present, producer, added, now_ms)
 
@@ -202,7 +208,7 @@ class TransactionCoordinator:
                 return
             is_ongoing = known is not None and known.state is State.ONGOING and known.identity == producer
             if known is not None and is_ongoing and all(known.includes(*each) for each in partitions):
-                answer(known)  # even during a write: the marker will have this number
+                answer(known)  # safe even if an EndTxn is being written: its marker has the same number
             else:
                 self._submit(transactional_id, Request(rule, None)).when_done(submitted)
 
@@ -228,7 +234,7 @@ class TransactionCoordinator:
             submit()
 
     def claims(self, producer_id: int, topic: str, index: int) -> bool | None:
-        """Whether an open transaction of that producer has the partition. None unless all shards here can tell."""
+        """Whether the producer's open transaction includes the partition. None if a shard is unavailable."""
         try:
             key = self._id_of(producer_id)
             return key is not None and self.describe(key).includes(topic, index)
@@ -259,7 +265,7 @@ class TransactionCoordinator:
         await self._ask(transactional_id, _aborted, None)
 
     async def fence(self, transactional_id: str) -> None:
-        """Do what a new instance of an id's producer would. Raises TransactionalIdNotFound."""
+        """Fence an id's producer, as the InitProducerId of a new instance would. Raises TransactionalIdNotFound."""
         await self.shards.wait_for_load(transactional_id)
         await self._initialize(transactional_id, NOBODY, self.describe(transactional_id).timeout_ms, None)
 
@@ -285,7 +291,7 @@ class TransactionCoordinator:
         return found
 
     def open_transactions(self) -> Steps[list[tuple[str, Transaction]]]:
-        """The transactions that may hold readers back, in the shards that are loaded."""
+        """List the open transactions in the loaded shards."""
         found = []
         for shard in self.shards.loaded:
             for key in list(shard.open_by_producer.values()):
@@ -305,9 +311,10 @@ class TransactionCoordinator:
         await self._evictions.outcome(refusal.owner, partial(self._evict, refusal))
 
     async def _evict(self, refusal: NoRoom) -> None:
-        """Forget the ids that have been idle longest. Those of addresses that hold less than this one are safe.
+        """Evict the ids that have been idle longest. Addresses that use less memory than the refused one are spared.
 
-        So are those whose producer has fenced another: that one would get a forgotten id back by asking for it.
+        An id is also kept if its producer has fenced an earlier instance. If it were forgotten, that zombie could
+        initialize it again.
         """
         oldest: list[tuple[int, str, int]] = []
         """A heap whose first id is the newest."""
@@ -361,7 +368,7 @@ class TransactionCoordinator:
         *,
         repeats_after_abort: bool = False,
     ) -> Identity:
-        """Like `_ask`, for a rule that may need a producer id. It gets one only then, so that none are wasted."""
+        """Like `_ask`, for a rule that may need a new producer id. One is allocated only if the rule asks for it."""
         ask = partial(self._ask, key, client=client, repeats_after_abort=repeats_after_abort)
         try:
             return (await ask(partial(rule, None))).identity
@@ -402,7 +409,7 @@ class TransactionCoordinator:
         return self.shards.of(transactional_id)
 
     def _id_of(self, producer_id: int) -> str | None:
-        """The id whose open transaction has this producer. Raises a KafkaError unless all shards here can tell."""
+        """Find the transactional id of a producer's open transaction. Raises a KafkaError if a shard is unavailable."""
         for index in self.shards.log.led_segments:
             key = self.shards.at(index).open_by_producer.get(producer_id)
             if key is not None:
@@ -410,7 +417,7 @@ class TransactionCoordinator:
         return None
 
     def _log_refusal(self, error: KafkaError) -> None:
-        """Log a limit's refusal, because no response has a field for its text."""
+        """Log a request that a limit has refused, because the responses have no field for an error message."""
         if isinstance(error, PolicyViolation):
             self._warn("refusing a transactional producer", str(error))
 

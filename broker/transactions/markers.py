@@ -1,4 +1,4 @@
-"""Takes a transaction's markers to the leaders of its partitions, and appends those that arrive here.
+"""Sends a transaction's commit or abort markers to its partitions' leaders, and appends those sent to this node.
 
 A marker is resent until it is acknowledged or its topic is deleted. Resending is safe, because a partition writes each
 transaction's marker once (see ``segments/leader/tickets.py``).
@@ -44,14 +44,14 @@ logger = logging.getLogger("walrusmq.transactions")
 
 FIRST_PAUSE_S = 0.002
 LONGEST_PAUSE_S = 0.5
-"""The pause before a resend doubles up to this. A new leader ends it at once."""
+"""The pause before a resend doubles up to this. When the partition gets a new leader, the marker is resent at once."""
 MAX_PARTITIONS = 250
 MAX_MARKERS = 64
-"""The limits of one request: the partitions of each marker, and the markers."""
+"""The limits on the partitions per marker, and on the markers per request."""
 MAX_REQUESTS = 32
-"""Requests in flight to one node. They share a connection with metadata commands, which must find room."""
+"""The limit on requests in flight to one node. It leaves room for metadata commands on the same connection."""
 ANSWER_WITHIN_S = 1.0
-"""A leader answers after this long, so that one stuck partition doesn't hold up the others in its request."""
+"""A leader answers within this time, so that one stuck partition doesn't hold up the others in its request."""
 TIMEOUT_MS = 3_000
 
 Key = tuple[str, int]
@@ -69,7 +69,7 @@ class Sending:
         self.done = done
         self.due = deque(partitions)
         self.failed: set[Key] = set()
-        """Those that wait for `timer`."""
+        """The partitions whose marker is resent when `timer` fires."""
         self.unacknowledged = len(self.due)
         self.timer: asyncio.TimerHandle | None = None
         self.backoff = Backoff(FIRST_PAUSE_S, LONGEST_PAUSE_S)
@@ -84,7 +84,7 @@ class Markers:
     """Sends each marker to its partitions' leaders, again and again until all have it or their topic is deleted."""
 
     def __init__(self, parts: NodeParts, led: LedPartitions, cluster: Cluster, append_to_offsets: AppendMarker) -> None:
-        """``append_to_offsets`` is the group coordinator's, which has to replay a marker before it counts."""
+        """``append_to_offsets`` passes a marker for ``__consumer_offsets`` to the group coordinator."""
         self._image = parts.image
         self._clock = parts.clock
         self._slicer = parts.slicer
@@ -116,7 +116,7 @@ class Markers:
         return sending
 
     def append(self, partition: Partition, marker: Marker, done: Acknowledged) -> QueuedBatch | None:
-        """Append a marker to a partition that this node leads. Returns it if it has to queue up."""
+        """Append a marker to a partition that this node leads. Returns the queued batch if it has to wait."""
         if partition.topic == OFFSETS_TOPIC:
             self._append_to_offsets(partition, marker, done)
             return None
@@ -124,7 +124,8 @@ class Markers:
         def appended(outcome: Appended | KafkaError) -> None:
             if isinstance(outcome, KafkaError):
                 done(outcome)
-            elif outcome.acknowledged and partition.is_gone:  # it was handed over, and the next leader has synced it
+            elif outcome.acknowledged and partition.is_gone:
+                # the marker was forwarded to the next leader, which has synced it
                 done(None)
             else:
                 partition.when_durable(outcome.end_offset, done)
@@ -180,7 +181,7 @@ class Markers:
         self._slicer.work_off(step)
 
     def _route(self, sending: Sending, key: Key, elsewhere: dict[int, list[tuple[Key, MarkedPartition]]]) -> None:
-        """Append the marker here, or note which node it goes to."""
+        """Append the marker if this node leads the partition. Otherwise add it to ``elsewhere``, or retry later."""
         name, index = key
         topic = self._image.topics_by_name.get(name)
         if topic is None or not 0 <= index < len(topic.partitions):  # deleted, and perhaps created again
@@ -248,7 +249,7 @@ class Markers:
         self._slicer.schedule(partial(self._send_due, sending))
 
     def _follow(self, index: int, command: Any, result: Any) -> None:
-        """Resend at once what has waited for this change."""
+        """Resend waiting markers at once when their partition gets a new segment or leader, or a topic is deleted."""
         if not self._paused or not isinstance(command, RolloverSegment | DeleteTopic):
             return
         key = (

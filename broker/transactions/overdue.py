@@ -1,8 +1,8 @@
 """Aborts transactions that are open in a partition, and that no coordinator knows.
 
-A transaction opens only with a ticket, each ticket has a stored transaction with a deadline, and markers are resent
-until they are acknowledged. Only lost data breaks that chain, such as a restored backup. Such a *hanging* transaction
-would hold back committed readers forever.
+Normally every transaction ends: a partition accepts one only after its coordinator has stored it with a deadline, and
+markers are resent until they are acknowledged. Only lost data breaks that chain, as after restoring a backup. The
+resulting *hanging* transaction would block read_committed consumers forever.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ MAX_EPOCH = 2**15 - 1
 
 
 class _Open(NamedTuple):
-    """An open transaction. It is equal to a later one only if its producer has written nothing in between."""
+    """An open transaction as seen at one moment. Two sightings are equal only if the producer wrote nothing between."""
 
     partition: Partition
     producer_id: int
@@ -134,7 +134,11 @@ class HangingTransactions:
         return ClaimTransactionsResponse(shards=shards, are_claimed=[bool(each) for each in claims])
 
     async def _ask_all(self, transactions: Sequence[_Open], *, aborts: bool) -> list[bool]:
-        """Whether each is claimed. Raises a KafkaError unless all are, or every shard has answered."""
+        """Ask all coordinators whether they know each transaction.
+
+        Raises a KafkaError if a transaction is unclaimed, and some partition of ``__transaction_state`` hasn't
+        answered.
+        """
         image = self._parts.image
         topic = image.topics_by_name.get(TRANSACTIONS_TOPIC)
         partitions = [] if topic is None else topic.partitions
@@ -192,7 +196,7 @@ class HangingTransactions:
 
 
 def _open_in(partition: Partition, producer_id: int) -> _Open | None:
-    """Raises KafkaStorageError."""
+    """Return the producer's open transaction in the partition, if any. Raises KafkaStorageError."""
     partition.load()
     transaction = partition.log.transactions.open.get(producer_id)
     if transaction is None:

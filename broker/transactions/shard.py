@@ -1,7 +1,8 @@
-"""The transactional ids of one partition of ``__transaction_state``, without I/O.
+"""A *shard*: the transactional ids of one partition of ``__transaction_state``.
 
-Each change is written, then applied, one at a time for each id. A request's reply is the state that it has led to, or a
-KafkaError.
+A shard has no I/O. It queues *effects*, such as writes and replies, which ``coordination/shards.py`` carries out. Each
+change is written before it is applied in memory, and an id has one change in flight at most. A request's reply is the
+resulting state, or a KafkaError.
 """
 
 from __future__ import annotations
@@ -33,8 +34,8 @@ MARKERS_WAIT_MS = 200
 #: How long a request waits for the id's last change. Clients pause for 20 to 100 ms after CONCURRENT_TRANSACTIONS.
 CONCURRENT_WAIT_MS = 1000
 MAX_WAITING_PER_ID = 1000
-#: That a transaction is complete is stored this much later, unless the next one has begun. Without that record, the
-#: markers are only sent again. The same pause follows a refused write that no client will retry.
+#: How long the record of a completed transaction is put off. It isn't needed if the next transaction begins first, and
+#: losing it only makes the markers be sent again. This is also the delay before the shard retries a write of its own.
 STORE_LATER_MS = 500
 #: The limit on a transaction's topics and partitions in its record. Each change writes all of them again.
 MAX_PARTITIONS_BYTES = 1 << 17
@@ -46,30 +47,30 @@ TOPIC_BYTES = 350
 PARTITION_BYTES = 100
 
 Rule = Callable[[Transaction | None, int], Transaction]
-"""Takes the stored state and the time. See ``transaction``."""
+"""Computes an id's next state from its stored state and the time in ms. See ``transaction.py``."""
 
 
 class NoRoom(PolicyViolation):
-    """``max.transactions.bytes`` allows an address no more. Forgetting idle ids may make room."""
+    """A client address has used up its part of ``max.transactions.bytes``. Evicting idle ids may make room."""
 
     owner = ""
-    """Whose share of the memory is full."""
+    """The address whose memory budget is full."""
 
 
 @dataclass(slots=True)
 class Request:
-    """Something that a client or a partition's leader asks of an id."""
+    """A request about one transactional id, from a client or from a partition's leader."""
 
     rule: Rule
     to: object
     host: str = ""
-    """The address that is charged for the id's memory. Empty: no change."""
+    """The address that is charged for the id's memory. If it is empty, the previous address stays."""
     connected_ms: float | None = None
     """When the client's connection was opened."""
     may_be_late: bool = False
-    """Whether it could be mistaken for a request of the next transaction, like EndTxn in the first protocol."""
+    """Whether a delayed copy could be mistaken for a request of the next transaction, like EndTxn before KIP-890."""
     repeats_after_abort: bool = False
-    """If it has aborted a transaction, it isn't answered but runs again, like InitProducerId."""
+    """Whether the request runs again after it has aborted the ongoing transaction, as InitProducerId does."""
     until_ms: int = 0
 
 
@@ -93,7 +94,7 @@ class _Entry:
 
 
 class TransactionShard:
-    """``counts`` gets the transactions that are decided here: ``committed``, ``aborted`` and ``timed_out``."""
+    """The ids of one partition. ``counts`` tallies its ``committed``, ``aborted`` and ``timed_out`` transactions."""
 
     def __init__(
         self, index: int, memory: FairBudget, max_record_bytes: int, counts: Counter[str], now_ms: int
@@ -101,7 +102,7 @@ class TransactionShard:
         self.index = index
         self.effects: deque[Effect] = deque()
         self.open_by_producer: dict[int, str] = {}
-        """The ids that have an open transaction."""
+        """The transactional ids that have an open transaction, by producer id."""
         self._memory = memory
         self._max_partitions_bytes = min(MAX_PARTITIONS_BYTES, max_record_bytes // 2)
         self._counts = counts
@@ -199,7 +200,7 @@ class TransactionShard:
         self.effects.append(Write(records, written, partial(self._fail, to)) if records else Reply(to, None))
 
     def is_idle(self, key: str, since_ms: int) -> bool:
-        """Whether an id has no open transaction, and hasn't changed since then."""
+        """Whether an id has no open transaction, and hasn't changed since ``since_ms``."""
         entry = self._entries.get(key)
         if entry is None or entry.stored is None or entry.is_writing:
             return False
@@ -362,7 +363,7 @@ class TransactionShard:
             self._set_alarm(key, entry)
 
     def _due_ms(self, entry: _Entry) -> int | None:
-        """When the shard has to write something of its own accord."""
+        """When the shard must next write without a request: to abort after a timeout, or to store a completion."""
         if entry.is_writing or entry.stored is None:
             return None
         if entry.stored.state is State.ONGOING:
@@ -378,7 +379,7 @@ class TransactionShard:
 
 
 def _open_at(host: str) -> str:
-    """Open transactions have a share of their own, so that old ids from the same address can't stop them."""
+    """The budget key for an address's open transactions. It is separate, so that idle ids can't block them."""
     return f"{host} while open"
 
 

@@ -1,6 +1,8 @@
-"""Gets tickets from transaction coordinators, on this node or another, and answers other nodes' questions.
+"""Gets tickets from transaction coordinators, on this node or another, and serves other nodes' requests for them.
 
-A batch needs a ticket to open a transaction in a partition (see ``segments/leader/tickets.py``).
+A *ticket* is the coordinator's confirmation that a partition belongs to a producer's ongoing transaction. The
+transaction's first batch in a partition waits for one (see ``segments/leader/tickets.py``). A *question* asks for one
+producer's tickets.
 """
 
 from __future__ import annotations
@@ -50,11 +52,11 @@ logger = logging.getLogger("walrusmq.transactions")
 
 MAX_PARTITIONS = 100
 MAX_QUESTIONS = 32
-"""The limits of one request: the partitions of each question, and the questions. They keep it under 2 MB."""
+"""The limits on the partitions per question, and on the questions per request. They keep a request under 2 MB."""
 MAX_REQUESTS = 32
-"""Requests in flight to one node. They share a connection with metadata commands, which must find room."""
+"""The limit on requests in flight to one node. It leaves room for metadata commands on the same connection."""
 ANSWER_WITHIN_S = 1.5
-"""A coordinator waits a second for a transaction that is still ending. After this long, it counts as unavailable."""
+"""When a coordinator counts as unavailable. It may itself wait a second for the previous transaction to end."""
 TIMEOUT_MS = 3_000
 RETRY_PAUSES_S = doubling_pauses_s(0.002, 0.4, count=9)
 """The pauses between tries while the coordinator moves. After the last, the producer has to retry."""
@@ -79,7 +81,7 @@ class Question(NamedTuple):
 
 
 class Tickets:
-    """The append queue's `TicketSource`: it asks a transaction's coordinator whether a batch may open it here."""
+    """Implements `TicketSource`: asks the coordinator whether a batch may open its transaction in a partition."""
 
     def __init__(self, parts: NodeParts, cluster: Cluster, coordinator: Callable[[], TransactionCoordinator]) -> None:
         self._me = parts.me
@@ -94,7 +96,7 @@ class Tickets:
         self._is_stopped = False
 
     async def stop(self) -> None:
-        """Ask no more. The append queue refuses its parked batches when it stops."""
+        """Stop asking. Batches that still wait for tickets are refused by the append queue when it stops."""
         self._is_stopped = True
         await self._tasks.end()
 
@@ -105,14 +107,14 @@ class Tickets:
             return None
         replies: list[Answers] = []
         keys = [(partition.topic, partition.index)]
-        # it adds nothing, so that `request` can add all partitions of a Produce request in one write
+        # Only verify here, so that `request` can add all partitions of a Produce request in one write.
         self._coordinator().verify(origin.transactional_id, producer_id, epoch, keys, False, replies.append)
         if replies and isinstance(number := replies[0][0], int):
             return Ticket(producer_id, epoch, number, self._clock.now_ms() + TICKET_MS)
         return None
 
     def request(self, partition: Partition, origin: Origin, producer_id: int, epoch: int, done: Done) -> None:
-        """See `TicketSource.request`. A producer's partitions of one turn of the loop share a question."""
+        """See `TicketSource.request`. A producer's requests within one turn of the event loop become one question."""
         if self._is_stopped:
             return
         question = Question(origin.transactional_id, producer_id, epoch, origin.adds_partition)
@@ -133,7 +135,7 @@ class Tickets:
         return ticket
 
     async def issue(self, request: IssueTicketsRequest, peer: Peer) -> IssueTicketsResponse:
-        """Answer another leader."""
+        """As the coordinator, answer the questions of a partition leader on another node."""
         await self._cluster.has_applied(request.applied_index)
         asked = [
             self._ask_here(
@@ -150,7 +152,7 @@ class Tickets:
             del self._gathering[question]
         try:
             tickets = await self._tickets(question, [key for key, _ in waiting])
-        except Exception as error:  # parked batches have no other way out
+        except Exception as error:  # the waiting batches must get an outcome, or they would wait forever
             logger.exception("asking for the tickets of producer %d failed", question.producer_id)
             tickets = [_unverified(error)] * len(waiting)
         for (_, done), ticket in zip(waiting, tickets, strict=True):

@@ -1,4 +1,7 @@
-"""Builds what connects this node's partitions with the transaction coordinators of all nodes."""
+"""Sets up the communication between partition leaders and transaction coordinators, in both directions.
+
+Leaders ask for *tickets*, which let a transaction write to a partition. Coordinators send the *markers* that end it.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ if TYPE_CHECKING:
 
 
 class TransactionPeers:
-    """Owns a node's tickets, markers and search for hanging transactions. The first transaction makes it."""
+    """Owns a node's tickets, markers and search for hanging transactions. It is created on first use."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""The state of one transactional id, and the rules that change it, for both protocols (KIP-98, KIP-890).
+"""The state of one transactional id, and the rules that change it, before and with KIP-890.
 
 Each rule returns the next state, or the same object if there is nothing to store. It raises Kafka's error for a request
 that it refuses. ConcurrentTransactions means that the request may succeed once the markers are written.
@@ -28,7 +28,7 @@ from walrusmq.protocol.messages.transaction_records import (
 from walrusmq.protocol.records.markers import NO_NUMBER, Marker, next_number
 
 NONE = -1
-"""For a producer id, an epoch or a time."""
+"""Stands for a missing producer id, epoch or time."""
 MAX_EPOCH = 32_766
 """The last epoch that a producer gets. One more is left for the marker that fences it."""
 VALUE_VERSION = 1
@@ -39,7 +39,7 @@ TRANSACTION_RECORDS = RecordTable(
 
 
 class State(Enum):
-    """The values are Kafka's names, in the order of their numbers in a record."""
+    """A transaction's state. The values are Kafka's names, and a state's position is its number in a record."""
 
     EMPTY = "Empty"
     ONGOING = "Ongoing"
@@ -56,11 +56,11 @@ _ABORTED = (State.PREPARE_ABORT, State.COMPLETE_ABORT)
 
 
 class NeedsProducerId(CoordinatorLoadInProgress):
-    """Ask again with a producer id that nobody has had."""
+    """The rule needs an unused producer id. The caller allocates one, and runs the rule again with it."""
 
 
 class Identity(NamedTuple):
-    """What a producer calls itself."""
+    """A producer's id and epoch."""
 
     producer_id: int
     epoch: int
@@ -80,17 +80,21 @@ class Transaction(NamedTuple):
     partitions: Mapping[str, frozenset[int]] = {}
     started_ms: int = NONE
     number: int = NO_NUMBER
-    """Counts the producer id's transactions."""
+    """The transaction's sequence number under this producer id. Markers carry it, so that duplicates are recognized."""
     previous: Identity = NOBODY
-    """What the producer still calls itself if it has missed the last change: a lost answer, or a timeout."""
+    """The id and epoch that the producer still uses if it has missed the last change, by a lost response or a timeout.
+    """
     next_producer_id: int = NONE
-    """While a transaction that has used up the epochs is ending: the id that replaces ``producer_id``."""
+    """The id that replaces ``producer_id`` once the transaction has ended. Set only if the epochs are used up."""
     is_first_instance: bool = False
-    """Whether it is known that the producer has fenced no other. If not, forgetting the id might let a zombie in."""
+    """Whether the producer is known never to have fenced another instance.
+
+    Otherwise, evicting the transactional id could let that zombie back in.
+    """
 
     @property
     def identity(self) -> Identity:
-        """What the producer must call itself in its next transaction."""
+        """The id and epoch that the producer must use in its next transaction."""
         if self.next_producer_id != NONE:
             return Identity(self.next_producer_id, 0)
         return Identity(self.producer_id, self.epoch)
@@ -102,7 +106,7 @@ class Transaction(NamedTuple):
 
     @property
     def is_open(self) -> bool:
-        """Whether it may hold readers back."""
+        """Whether the transaction is ongoing or ending, and so may block read_committed consumers."""
         return self.state is State.ONGOING or self.state in _ENDING
 
     @property
@@ -116,7 +120,7 @@ class Transaction(NamedTuple):
         return Marker(self.producer_id, self.epoch, self.number, self.state in _COMMITTED)
 
     def open_ms(self, now_ms: int) -> int:
-        """How long an open transaction has lasted. One that was ended before it began has no start."""
+        """How long an open transaction has lasted, or 0 if it has no start time."""
         return 0 if self.started_ms == NONE else max(0, now_ms - self.started_ms)
 
     def includes(self, topic: str, index: int) -> bool:
@@ -129,7 +133,7 @@ def initialized(
 ) -> Transaction:
     """InitProducerId. ``expected`` is NOBODY for a new instance of the producer, which fences the old one (KIP-360).
 
-    An ongoing transaction is aborted first: the result is then ending, and the request must be repeated.
+    An ongoing transaction is aborted first: the returned state is then PREPARE_ABORT, and the request must be repeated.
     """
     if present is None:
         return Transaction(_given(new_id), 0, timeout_ms, now_ms, is_first_instance=True)
@@ -171,7 +175,7 @@ def with_partitions(
 
 
 def ended(present: Transaction | None, producer: Identity, now_ms: int, *, is_commit: bool) -> Transaction:
-    """EndTxn in the first protocol. The epoch stays, so a retry looks like the request itself."""
+    """EndTxn before KIP-890. The epoch stays the same, so a retry can't be told from a new request."""
     present = _current(present, producer)
     if present.state is State.ONGOING:
         return _decided(present, now_ms, is_commit=is_commit)
@@ -181,19 +185,20 @@ def ended(present: Transaction | None, producer: Identity, now_ms: int, *, is_co
 def ended_with_new_epoch(
     present: Transaction | None, producer: Identity, new_id: int | None, now_ms: int, *, is_commit: bool
 ) -> Transaction:
-    """EndTxn in the second protocol. A retry has the previous epoch, so it can't end the next transaction."""
+    """EndTxn with KIP-890, which raises the epoch. A retry has the old epoch, so it can't end the next transaction."""
     if is_commit:
         check_not_aborted(present, producer)
     if present is not None and producer == present.previous != NOBODY and present.state is not State.EMPTY:
         present = _repeated(present, is_commit=is_commit)
-        if present.epoch > MAX_EPOCH:  # a timeout has used up the last one
+        if present.epoch > MAX_EPOCH:  # an abort after a timeout has used up the last epoch
             return present._replace(producer_id=_given(new_id), epoch=0, number=NO_NUMBER, updated_ms=now_ms)
         return present
     present = verified(present, producer)
     if present.state is not State.ONGOING:
         if is_commit:
             raise InvalidTxnState("there is no transaction to commit")
-        present = present._replace(started_ms=now_ms)  # the producer can't know whether its first batch began one
+        # Allow an abort without a transaction: the producer can't know whether its first batch began one.
+        present = present._replace(started_ms=now_ms)
     next_id = _given(new_id) if present.epoch == MAX_EPOCH else NONE
     raised = present._replace(epoch=present.epoch + 1, previous=producer, next_producer_id=next_id)
     return _decided(raised, now_ms, is_commit=is_commit)
@@ -202,21 +207,24 @@ def ended_with_new_epoch(
 def check_not_aborted(present: Transaction | None, producer: Identity) -> None:
     """Raise TransactionAbortable if a producer has missed the abort of its transaction, as after a timeout.
 
-    In the second protocol, it can go on once it has asked for that abort itself.
+    With KIP-890, the producer can continue once it has requested the abort itself.
     """
     if present is not None and producer == present.previous != NOBODY and present.state in _ABORTED:
         raise TransactionAbortable(f"the transaction was aborted: its timeout is {present.timeout_ms} ms")
 
 
 def fenced(present: Transaction, now_ms: int) -> Transaction:
-    """Abort an ongoing transaction without its producer. That may go on once it has asked for the new epoch."""
+    """Abort an ongoing transaction, and raise the epoch.
+
+    The producer can continue once it has fetched the new epoch.
+    """
     assert present.state is State.ONGOING
     raised = present._replace(epoch=present.epoch + 1, previous=present.identity)
     return _decided(raised, now_ms, is_commit=False)
 
 
 def completed(present: Transaction, now_ms: int) -> Transaction:
-    """All markers are acknowledged."""
+    """Complete a transaction, now that all its markers are acknowledged."""
     assert present.is_ending
     producer_id, epoch = present.identity
     return present._replace(
@@ -235,7 +243,7 @@ def _decided(present: Transaction, now_ms: int, *, is_commit: bool) -> Transacti
 
 
 def _repeated(present: Transaction, *, is_commit: bool) -> Transaction:
-    """An EndTxn for a transaction that is already decided succeeds if it asks for the same."""
+    """An EndTxn for a transaction that is already decided succeeds if it asks for the same outcome."""
     if present.state is State.EMPTY or is_commit != (present.state in _COMMITTED):
         raise InvalidTxnState(
             f"a transaction in state {present.state.value} can't {'commit' if is_commit else 'abort'}"

@@ -1,6 +1,8 @@
-"""What consumer groups (KIP-848) and share groups (KIP-932) have in common: the broker assigns their partitions.
+"""The base class of consumer groups (KIP-848) and share groups (KIP-932), whose partitions the broker assigns.
 
-That is membership, deadlines, the target, and the turns in which changes are stored. It has no I/O and no clock.
+It keeps the members, their deadlines, and the *target*: the assignment that the members are moving towards. Requests
+run in *turns* (``turns.py``). A turn's changes apply in memory at once, are stored as one batch, and are undone if that
+write fails. There is no I/O and no clock here.
 """
 
 from __future__ import annotations
@@ -35,20 +37,22 @@ from walrusmq.runtime.time_slicer import Steps
 
 #: The heartbeat interval after a change. Once the group is stable, it doubles until it is the configured one.
 QUICK_INTERVAL_MS = 100
-#: But a group sends at most 500 quick heartbeats a second.
+#: In a large group the quick interval is longer, so that the group sends at most 500 heartbeats a second.
 INTERVAL_MS_PER_MEMBER = 2
-#: A turn spends this many steps on a new target, well under 100 ms. The rest runs while the group answers as before.
+#: A turn spends this many steps on a new target, well under 100 ms. Any further computation runs in the background,
+#: while the group uses its old target.
 STEPS_PER_TURN = 30_000
-#: A turn takes no more requests once the changed members use this much memory. Their records take some milliseconds.
+#: A turn takes no more requests once the changed members use this much memory. Encoding their records takes a few
+#: milliseconds.
 BYTES_PER_TURN = 300_000
 #: The delay before a member is removed again, if its removal couldn't be stored.
 RETRY_MS = 1000
-#: What a consumer group needs more than an empty classic one, measured with Python 3.11.
+#: The memory that a consumer group needs beyond that of an empty classic group, measured with Python 3.11.
 CONSUMER_GROUP_BYTES = 2000
 
 
 class AssignedGroup(ABC):
-    """One group. Its requests are steps that are passed to `submit`. Only they may change the members."""
+    """One group. A request is a generator that is passed to `submit`, and only requests may change the members."""
 
     def __init__(
         self,
@@ -59,7 +63,11 @@ class AssignedGroup(ABC):
         give_way: Callable[[AssignedGroup, ClassicGroup | None], None],
         rebalanced: Callable[[], None],
     ) -> None:
-        """``give_way`` puts another group, or none, in this one's place."""
+        """Create an empty group.
+
+        ``owner`` is the client address that is charged for its memory. The group calls ``give_way`` to have its shard
+        remove it, or replace it with a classic group. It calls ``rebalanced`` after each completed rebalance.
+        """
         self.group_id = group_id
         self.rules = rules
         self.members = ConsumerRoster(limits.memory)
@@ -78,9 +86,9 @@ class AssignedGroup(ABC):
         self._update: Steps[None] | None = None
         self._steps_left = STEPS_PER_TURN
         self._sessions: dict[str, int] = {}
-        """When each member is removed, unless it reports before then."""
+        """Each member's session deadline, which its heartbeats extend."""
         self._duties: dict[str, int] = {}
-        """When a member is removed that must give up partitions, or as a classic member join or sync."""
+        """The rebalance deadlines of the members that must revoke partitions, or send JoinGroup or SyncGroup."""
         self._is_expiring = False
         self._calm_epoch = self._counted_epoch = 0
         self._calm_since_ms = 0
@@ -88,7 +96,7 @@ class AssignedGroup(ABC):
         self._charge()
 
     def restore(self, stored: StoredGroup, now_ms: int) -> Steps[None]:
-        """Make a new group the stored one. Its members' sessions begin anew."""
+        """Fill a newly created group with its stored state. The members' sessions start afresh."""
         self.now_ms = now_ms
         epoch, topics_hash = FIRST_EPOCH, 0
         if stored.metadata is not None:
@@ -113,7 +121,7 @@ class AssignedGroup(ABC):
 
     @property
     def is_empty(self) -> bool:
-        """Whether nobody is in the group or about to be."""
+        """Whether the group has no members, and none is about to join."""
         return not self.has_members
 
     def pop_effects(self) -> list[Reply | Write | Work]:
@@ -122,7 +130,7 @@ class AssignedGroup(ABC):
         return effects
 
     def submit(self, request: Request, now_ms: int) -> None:
-        """Run a request when it is its turn."""
+        """Queue a request for the group's next turn."""
         self.now_ms = now_ms
         self._turns.add(request, self)
 
@@ -144,7 +152,7 @@ class AssignedGroup(ABC):
             self.submit(Request(self._expire()), now_ms)
 
     def admit(self, joining: ConsumerMember) -> ConsumerMember:
-        """Add a member. If it is already there, or takes a static member's seat, it keeps the partitions.
+        """Add a member. If it rejoins, or replaces a static member with its instance id, it keeps the old partitions.
 
         Raises UnreleasedInstanceId, GroupMaxSizeReached.
         """
@@ -157,7 +165,7 @@ class AssignedGroup(ABC):
             self.members.put(joining)
             self.planner.raise_epoch()
             return joining
-        # A classic member can't say that it leaves for a while, so in that protocol the newest instance always wins.
+        # The classic protocol has no temporary leave for static members, so there the newest instance always wins.
         if old is not namesake and old.classic is None and joining.classic is None and old.epoch != AWAY_EPOCH:
             raise UnreleasedInstanceId(f"member {old.member_id} still has the instance id {old.instance_id}")
         position = old if old is namesake and old.epoch != AWAY_EPOCH else replace(gone_away(old), epoch=JOIN_EPOCH)
@@ -173,7 +181,7 @@ class AssignedGroup(ABC):
         return member
 
     def change(self, old: ConsumerMember, new: ConsumerMember) -> None:
-        """Replace a member with its successor in the same seat. Raises GroupMaxSizeReached."""
+        """Replace a member with its updated version, or with its new static instance. Raises GroupMaxSizeReached."""
         wants_other_target = (old.subscription, old.assignor) != (new.subscription, new.assignor)
         more_bytes = new.size_bytes - (old.size_bytes if old.client_host == new.client_host else 0)
         if more_bytes > 0 or wants_other_target:
@@ -220,19 +228,22 @@ class AssignedGroup(ABC):
                 yield MemberSession.of_classic(member.member_id, deadline_ms, member.classic.session_timeout_ms)
 
     def shorten_session(self, member_id: str, deadline_ms: int) -> None:
-        """End a member's session by this time, unless it reports."""
+        """Make a member's session expire by ``deadline_ms``, unless it sends a heartbeat first."""
         self._sessions[member_id] = self._arm(min(self._sessions[member_id], deadline_ms))
 
     def set_rebalance_deadline(self, member: ConsumerMember) -> None:
-        """Remove a member after its rebalance timeout, unless it is released. An earlier deadline stays."""
+        """Start a member's rebalance timeout, unless it is running.
+
+        Without a `release` in time, the member is removed.
+        """
         self._arm(self._duties.setdefault(member.member_id, self.now_ms + member.rebalance_timeout_ms))
 
     def release(self, member: ConsumerMember) -> None:
-        """A member has met its rebalance deadline."""
+        """Cancel a member's rebalance deadline, because the member has done its part."""
         self._duties.pop(member.member_id, None)
 
     def heartbeat_interval_ms(self) -> int:
-        """The time until a member's next heartbeat: as long as the group has been calm, within bounds."""
+        """The time until a member's next heartbeat. It equals the time since the last rebalance, within bounds."""
         if self.generation != self._calm_epoch or not self._is_calm:
             self._calm_epoch, self._calm_since_ms = self.generation, self.now_ms
         quick_ms = max(QUICK_INTERVAL_MS, INTERVAL_MS_PER_MEMBER * len(self.members))
@@ -266,7 +277,7 @@ class AssignedGroup(ABC):
         return records
 
     def keep(self, now_ms: int | None) -> None:
-        """This turn's changes are stored. Without a time, there were none."""
+        """Confirm this turn's changes, now that they are stored. ``now_ms`` is None if nothing had to be written."""
         if self._stored is None and now_ms is None:
             self._step_back()
             return
@@ -278,7 +289,7 @@ class AssignedGroup(ABC):
             self._rebalanced()
 
     def undo(self, error: KafkaError, now_ms: int) -> None:
-        """This turn's changes were refused: go back to what is stored."""
+        """Roll back this turn's changes, because their write has failed."""
         if self._stored is None:
             self._step_back()
             return
@@ -308,11 +319,11 @@ class AssignedGroup(ABC):
     def _member_records(
         self, member_id: str, old: ConsumerMember | None, new: ConsumerMember | None
     ) -> Steps[list[StateRecord]]:
-        """The records that turn a stored member into a new one. None stands for no member."""
+        """The records that change a stored member from ``old`` to ``new``. None means that the member is absent."""
 
     @property
     def _is_calm(self) -> bool:
-        """Whether all members that are present have reached their targets."""
+        """Whether all members have reached their targets, apart from static members that have left temporarily."""
         settled = self.members.settled
         return settled[self.generation] + settled[AWAY_EPOCH] == len(self.members)
 
@@ -365,7 +376,7 @@ class AssignedGroup(ABC):
         self._charged_bytes = size_bytes
 
     def _step_back(self) -> None:
-        """The group was never stored."""
+        """Remove this group from its shard, because its first turn stored nothing."""
         self._give_way(self, None)
 
     def _gone(self) -> KafkaError:

@@ -1,4 +1,7 @@
-"""The assignors that compute a group's target: which member is to have each partition. Consumers' are sticky."""
+"""The broker's assignors. Each computes a group's *target* assignment: which member should have which partitions.
+
+The assignors for consumer groups are sticky: they try to leave partitions with their current members.
+"""
 
 from __future__ import annotations
 
@@ -9,9 +12,9 @@ from typing import NamedTuple
 
 from walrusmq.runtime.time_slicer import Steps
 
-#: With unlike subscriptions, one move can make room for another. A few passes find nearly all of those.
+#: If members subscribe to different topics, moving one partition can enable another move. A few passes find nearly all.
 MAX_BALANCING_PASSES = 10
-#: The limit on a share group's members times partitions. Each pair takes memory, and time in each of its fetches.
+#: The limit on (member, partition) pairs in a share group's target. Each pair costs memory, and time in every fetch.
 MAX_SHARED_PAIRS = 20_000
 
 PartitionId = tuple[bytes, int]
@@ -31,7 +34,7 @@ Assignor = Callable[[Sequence[Subscriber], Mapping[bytes, int]], Steps[list[set[
 
 
 class _Pool(NamedTuple):
-    """Topics that have the same subscribers. Members are given by their places in the assignor's list."""
+    """Topics that have the same subscribers. A member is identified by its index in the assignor's list."""
 
     members: list[int]
     topic_ids: list[bytes]
@@ -99,7 +102,7 @@ def by_range(subscribers: Sequence[Subscriber], sizes: Mapping[bytes, int]) -> S
 def shared(subscribers: Sequence[Subscriber], sizes: Mapping[bytes, int]) -> Steps[list[set[PartitionId]]]:
     """For share groups: each member gets all partitions of its topics, so that an idle one can take any record.
 
-    Beyond `MAX_SHARED_PAIRS`, the members take turns around the partitions, and each partition gets equally many.
+    If that exceeds `MAX_SHARED_PAIRS`, each member gets a slice, and all partitions get the same number of members.
     """
     pools = yield from _pools(subscribers, sizes)
     total = sum(sizes[topic_id] for pool in pools for topic_id in pool.topic_ids)
@@ -123,7 +126,7 @@ SHARE_ASSIGNORS: dict[str, Assignor] = {"simple": shared}
 
 
 def _pools(subscribers: Sequence[Subscriber], sizes: Mapping[bytes, int]) -> Steps[list[_Pool]]:
-    """The pools, those with the fewest members first."""
+    """Group the topics by their set of subscribers. The pools with the fewest members come first."""
     alike: dict[frozenset[bytes], list[int]] = defaultdict(list)
     for member, subscriber in enumerate(subscribers):
         alike[subscriber.topic_ids].append(member)
@@ -147,7 +150,10 @@ def _pools(subscribers: Sequence[Subscriber], sizes: Mapping[bytes, int]) -> Ste
 def _kept(
     pool: _Pool, sizes: Mapping[bytes, int], owners: Mapping[PartitionId, int], loads: list[int]
 ) -> Steps[dict[int, list[PartitionId]]]:
-    """What each member has of a pool. The topics take turns in its list, so that it gives up some of each."""
+    """Return the partitions of a pool that each member already has, and add them to ``loads``.
+
+    Each list interleaves the topics, so a member that gives up partitions loses some of each topic.
+    """
     held: dict[int, list[PartitionId]] = defaultdict(list)
     for index in range(sizes[pool.topic_ids[0]]):
         for topic_id in pool.topic_ids:
@@ -164,7 +170,7 @@ def _kept(
 def _give(
     partition: PartitionId, lightest: list[tuple[int, int]], held: dict[int, list[PartitionId]], loads: list[int]
 ) -> None:
-    """Give a partition to the first member in a heap of loads and members."""
+    """Give a partition to the least loaded member. ``lightest`` is a heap of (load, member) pairs."""
     _, member = lightest[0]
     held[member].append(partition)
     loads[member] += 1
@@ -174,7 +180,7 @@ def _give(
 def _balance(pool: _Pool, held: dict[int, list[PartitionId]], loads: list[int]) -> Steps[int]:
     """Move partitions from a pool's heaviest members to its lightest. Returns the number of moves.
 
-    A member that gives never becomes lighter than one that takes, so neither heap needs the other's changes.
+    A member that gives up partitions never ends up with fewer than a receiver, so the two heaps are independent.
     """
     lightest = sorted((loads[member], member) for member in pool.members)
     heaviest = sorted((-loads[member], member) for member, partitions in held.items() if partitions)

@@ -1,4 +1,4 @@
-"""The members of a group with the protocol of KIP-848. A member is never modified, so a change is easy to undo."""
+"""The members of consumer groups (KIP-848) and share groups. Members are immutable, so a change is easy to undo."""
 
 from __future__ import annotations
 
@@ -31,21 +31,21 @@ HELD_BYTES = 200
 K = TypeVar("K", bound=Hashable)
 
 Seat = tuple[str | None, str | None]
-"""Identifies a member in a target: its instance id, which its successor has too, or else its member id."""
+"""A member's key in the target assignment. A static member's is its instance id, so it survives a restart."""
 
 
 class MemberProgress(IntEnum):
-    """How far a member is on the way to its target. The values are those in Kafka's records."""
+    """How close a member is to its target assignment. The values are those in Kafka's records."""
 
     STABLE = 0
     REVOKING = 1
     """It must give up partitions before it gets the next epoch."""
     WAITING = 2
-    """It waits for partitions that others haven't given up yet."""
+    """It waits for partitions that other members haven't given up yet."""
 
 
 class Classic(NamedTuple):
-    """What a member has that speaks the classic protocol."""
+    """The extra fields of a member that uses the classic protocol."""
 
     session_timeout_ms: int
     protocols: Protocols
@@ -72,11 +72,11 @@ class ConsumerMember:
     revoking: Mapping[PartitionId, int] = field(default_factory=dict)
 
     _names_bytes: int | None = field(default=None, init=False, repr=False, compare=False)
-    """Counted only once: with thousands of names, that takes milliseconds."""
+    """The cached size of the subscribed topic names. With thousands of names, computing it takes milliseconds."""
 
     @property
     def seat(self) -> Seat:
-        """Its key in a target."""
+        """The member's key in the target assignment."""
         return (None, self.member_id) if self.instance_id is None else (self.instance_id, None)
 
     @property
@@ -108,7 +108,7 @@ class ConsumerMember:
         assigned: Iterable[PartitionId],
         revoking: Iterable[PartitionId] = (),
     ) -> ConsumerMember:
-        """This member, if it had been given these partitions at this epoch."""
+        """Return a copy of this member that was given these partitions at this epoch."""
         return replace(
             self,
             epoch=epoch,
@@ -134,7 +134,7 @@ class ConsumerRoster(Mapping[str, ConsumerMember]):
 
     def __init__(self, memory: GroupsMemory) -> None:
         self.held: set[PartitionId] = set()
-        """The partitions that a member has, or hasn't given up yet."""
+        """All partitions that are assigned to some member, or that a member is still revoking."""
         self.settled: Counter[int] = Counter()
         """How many members have reached the target of each epoch."""
         self.patterns: Counter[str] = Counter()
@@ -142,7 +142,7 @@ class ConsumerRoster(Mapping[str, ConsumerMember]):
         """How many classic members support each assignment protocol."""
         self.classic_count = 0
         self.before: dict[str, ConsumerMember | None] = {}
-        """The stored form of each member that has changed since."""
+        """The stored version of each member with unstored changes, for undoing them. None for a new member."""
         self.changed_bytes = 0
         self._memory = memory
         self._members: dict[str, ConsumerMember] = {}
@@ -196,7 +196,7 @@ class ConsumerRoster(Mapping[str, ConsumerMember]):
         return size_bytes
 
     def keep_changes(self) -> None:
-        """The changes are stored."""
+        """Forget the old versions, now that the changes are stored."""
         self.before, self.changed_bytes = {}, 0
 
     def undo_changes(self) -> None:
@@ -236,7 +236,7 @@ class ConsumerRoster(Mapping[str, ConsumerMember]):
 
 
 def _add(counts: Counter[K], keys: Iterable[K], change: int) -> None:
-    """Keys that reach zero are removed, so that they don't pile up."""
+    """Add ``change`` to each key's count. Keys that reach zero are removed, so that they don't pile up."""
     for key in keys:
         counts[key] += change
         if not counts[key]:

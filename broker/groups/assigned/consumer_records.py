@@ -34,7 +34,7 @@ _position = attrgetter("epoch", "previous_epoch", "progress", "assigned", "revok
 
 
 def by_topic(partitions: Iterable[PartitionId]) -> Steps[dict[bytes, list[int]]]:
-    """Each topic's indexes, in order."""
+    """Group the partitions by topic id, with each topic's indexes sorted."""
     indexes: dict[bytes, list[int]] = defaultdict(list)
     for topic_id, index in partitions:
         indexes[topic_id].append(index)
@@ -57,7 +57,7 @@ def epoch_record(group_id: str, plan: Plan | None, empty_since_ms: int | None = 
 def member_records(
     group_id: str, member_id: str, old: ConsumerMember | None, new: ConsumerMember | None
 ) -> Steps[list[StateRecord]]:
-    """The records that turn a stored member into a new one. None stands for no member."""
+    """The records that change a stored member from ``old`` to ``new``. None means that the member is absent."""
     identity_key = ConsumerGroupMemberMetadataKey(group_id=group_id, member_id=member_id)
     position_key = ConsumerGroupCurrentMemberAssignmentKey(group_id=group_id, member_id=member_id)
     yield
@@ -88,7 +88,7 @@ class StoredGroup:
 
     @property
     def exists(self) -> bool:
-        """Whether anything is left of it."""
+        """Whether the group has any record that wasn't deleted."""
         return self.metadata is not None or bool(self.identities or self.positions)
 
     def replay(self, record: StateRecord) -> None:

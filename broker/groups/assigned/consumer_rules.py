@@ -11,19 +11,19 @@ from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.group_configs import number
 
-#: If the settings leave no room for a heartbeat within a session, this many fit.
+#: If the configured heartbeat interval isn't below the session timeout, the timeout divided by this is used instead.
 HEARTBEATS_PER_SESSION = 3
 
 
 class Timing(NamedTuple):
-    """How often a group's members must report."""
+    """How often a group's members must send heartbeats."""
 
     session_timeout_ms: int
     heartbeat_interval_ms: int
 
 
 class GroupRules:
-    """Shared by all groups of one type on a node."""
+    """The limits, timeouts and assignors that apply to all of a node's groups of one type."""
 
     def __init__(
         self, group_type: str, topics: TopicChanges, settings: Settings, assignors: Mapping[str, Assignor]
@@ -32,13 +32,13 @@ class GroupRules:
         self.topics = topics
         self.max_size: int = settings.value(f"group.{group_type}.max.size")
         self.assignors = assignors
-        """Those that members may ask for. The first is the default."""
+        """The assignors that members may ask for. The first is the default."""
         self._session_config = f"{group_type}.session.timeout.ms"
         self._interval_config = f"{group_type}.heartbeat.interval.ms"
         self._settings = settings
 
     def timing(self, group_id: str) -> Timing:
-        """A group's times, as they are configured now."""
+        """Return a group's current session timeout and heartbeat interval."""
         configs = self.image.group_configs.get(group_id, {})
         session_ms = number(self._session_config, configs, self._settings)
         interval_ms = number(self._interval_config, configs, self._settings)
@@ -48,10 +48,10 @@ class GroupRules:
 
 
 class ConsumerRules(GroupRules):
-    """The rules of consumer groups. Those of share groups follow the same topics."""
+    """The rules of consumer groups. ``of_share_groups`` has those of share groups, with the same `TopicChanges`."""
 
     def __init__(self, image: ImageState, settings: Settings) -> None:
-        # Kafka also takes the names of its Java classes
+        # Kafka's setting also accepts the names of Java classes
         names = settings.group_consumer_assignors.lower().split(",")
         short_names = (name.strip().rpartition(".")[2].removesuffix("assignor") for name in names)
         assignors = {name: ASSIGNORS[name] for name in short_names if name in ASSIGNORS} or ASSIGNORS

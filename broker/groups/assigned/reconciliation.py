@@ -1,6 +1,7 @@
-"""How a member gets from what it has to its target, and which epochs its requests may carry (KIP-848, KIP-1251).
+"""Moves a member from its current to its target assignment, and checks its requests' epochs (KIP-848, KIP-1251).
 
-A member first gives up partitions, at its old epoch. It gets a partition only once nobody else holds it.
+A member first revokes the partitions that it loses, and keeps its old epoch meanwhile. It gets a new partition only
+once no other member holds it.
 """
 
 from __future__ import annotations
@@ -21,9 +22,10 @@ Owned = Set[PartitionId] | None
 def reconciled(
     member: ConsumerMember, known_epoch: int, owned: Owned, target: Target, held: Set[PartitionId]
 ) -> Steps[ConsumerMember]:
-    """The member after its next move, or the same object if it can't move.
+    """Return the member after its next step towards the target, or the same object if no step is possible now.
 
-    ``known_epoch`` is the one in its request. ``held`` has the partitions of all members, including this one.
+    ``known_epoch`` is the epoch in the member's request. ``held`` has the partitions of all members, including this
+    one.
     """
     if member.progress is MemberProgress.STABLE and member.epoch == target.epoch:
         return member
@@ -51,7 +53,7 @@ def reconciled(
 
 
 def gone_away(member: ConsumerMember) -> ConsumerMember:
-    """A static member that has left for a while. Whoever takes its seat may commit for its partitions at once."""
+    """Mark a static member as temporarily gone. Its next instance may commit offsets for its partitions at once."""
     assigned = dict.fromkeys(member.assigned, JOIN_EPOCH)
     return replace(member, epoch=AWAY_EPOCH, progress=MemberProgress.STABLE, assigned=assigned, revoking={})
 
@@ -68,7 +70,7 @@ def check_heartbeat_epoch(member: ConsumerMember, epoch: int, owned: Owned) -> N
 
 
 def check_commit_epoch(member: ConsumerMember, epoch: int, partitions: Iterable[PartitionId]) -> None:
-    """An older epoch passes for partitions that the member has held since then. Raises `wrong_epoch`."""
+    """Check a commit's epoch. An older epoch is valid only for partitions that the member has held since then."""
     if epoch > member.epoch:
         raise wrong_epoch(member, epoch)
     for partition in partitions if epoch < member.epoch else ():
@@ -84,9 +86,10 @@ def wrong_epoch(member: ConsumerMember, epoch: int) -> KafkaError:
 
 
 def _is_behind(member: ConsumerMember, known_epoch: int, owned: Owned, kept: Set[PartitionId]) -> bool:
-    """Whether the member has yet to take up its last assignment, so that its report says nothing about that.
+    """Whether the member hasn't applied its last assignment yet, so that ``owned`` doesn't prove a revocation.
 
-    librdkafka reports no partitions while it looks up the name of a new topic. It then takes all that it was given.
+    librdkafka reports no partitions while it looks up the name of a new topic. Afterwards it starts to consume all that
+    it was assigned.
     """
     return member.classic is None and known_epoch != JOIN_EPOCH and owned is not None and not kept <= owned
 

@@ -1,4 +1,4 @@
-"""Turns what members subscribe to, names and patterns, into the topics that exist now."""
+"""Resolves the topic names and regular expressions (*patterns*) in a group's subscriptions to existing topics."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.runtime.patterns import compile_pattern
 from walrusmq.runtime.time_slicer import Steps
 
-#: A pattern that has missed more changes than this is tested against all topics again.
+#: How many topic changes are remembered. A pattern that has missed more is tested against all topics again.
 MAX_REMEMBERED_CHANGES = 1000
 #: The memory for one topic in a set, at most.
 MATCH_BYTES = 60
 
 
 class Viewer(NamedTuple):
-    """A client whose rights decide which topics its pattern finds."""
+    """The identity of a member. Its pattern matches only the topics that ACLs let it describe."""
 
     principal: str
     host: str
@@ -34,7 +34,7 @@ class Subscription(NamedTuple):
     pattern: str = ""
     """A valid pattern, or the empty string for none."""
     viewer: Viewer | None = None
-    """None without a pattern, and if the member may see all topics."""
+    """None if there is no pattern, or if the member may see all topics."""
 
 
 class TopicChanges:
@@ -48,12 +48,12 @@ class TopicChanges:
         self._names: deque[str] = deque(maxlen=MAX_REMEMBERED_CHANGES)
 
     def add(self, name: str) -> None:
-        """A topic was created, deleted or given more partitions."""
+        """Record that a topic was created, deleted or given more partitions."""
         self._names.append(name)
         self.version += 1
 
     def add_unknown(self) -> None:
-        """Any topic may have changed."""
+        """Record that any topic may have changed."""
         self._names.clear()
         self.version += 1
 
@@ -70,14 +70,14 @@ class Resolved(NamedTuple):
     sizes: Mapping[bytes, int]
     """Each topic's number of partitions."""
     topics_hash: int
-    """Changes with the topics, their sizes, and who may see them. It is the same on all nodes, and 0 without topics."""
+    """A hash of the topics, their sizes, and who may see them. It is the same on all nodes, and 0 without topics."""
 
 
 class Resolver:
     """Resolves the subscriptions of one group. It remembers what each pattern matches, and only tests new topics."""
 
     def __init__(self, changes: TopicChanges, is_wanted: Callable[[str], bool]) -> None:
-        """``is_wanted`` says whether a member still has a pattern. If not, a long search for it is abandoned."""
+        """``is_wanted`` says whether any member still subscribes to a pattern. If not, its search is abandoned."""
         self._changes = changes
         self._is_wanted = is_wanted
         self._matches: dict[str, tuple[int, frozenset[str]]] = {}
@@ -85,7 +85,7 @@ class Resolver:
 
     @property
     def size_bytes(self) -> int:
-        """The memory for what it remembers."""
+        """The memory used by the cached matches."""
         return MATCH_BYTES * sum(len(names) for _, names in self._matches.values())
 
     def matches(self, pattern: str) -> frozenset[str] | None:

@@ -1,6 +1,6 @@
-"""A group's epoch, and the target assignment that follows it (KIP-848).
+"""Keeps a group's epoch, and computes the *target* assignment that its members should reach in that epoch (KIP-848).
 
-The target isn't stored. After loading, it starts from what the members have, and the assignors are sticky.
+The target isn't stored. After a load, it is rebuilt from the members' current partitions, which sticky assignors keep.
 """
 
 from __future__ import annotations
@@ -16,25 +16,25 @@ from walrusmq.runtime.time_slicer import Steps
 
 #: A new group's epoch. Members join with epoch 0, so no target may have that.
 FIRST_EPOCH = 1
-#: In place of the topics' hash: the next update must raise the epoch, whatever the topics are.
+#: A value for ``topics_hash`` that makes the next update raise the epoch, whatever the topics are.
 UNKNOWN_TOPICS = -1
 #: The memory for one partition in a target, at most.
 TARGET_BYTES = 150
 
 
 class Target(NamedTuple):
-    """What each member is to have, as computed for one epoch of the group."""
+    """The partitions that each member should have, as computed for one epoch of the group."""
 
     epoch: int
     by_seat: Mapping[Seat, frozenset[PartitionId]]
 
     def of(self, member: ConsumerMember) -> frozenset[PartitionId]:
-        """A member's part. It is empty if the member joined later."""
+        """Return a member's target partitions. There are none if it joined after the target was computed."""
         return self.by_seat.get(member.seat, frozenset())
 
 
 class Plan(NamedTuple):
-    """Where a group is heading."""
+    """A group's epoch, its latest target, and a hash of the topics that the target was computed from."""
 
     epoch: int = FIRST_EPOCH
     topics_hash: int = 0
@@ -70,7 +70,7 @@ class Planner:
         return TARGET_BYTES * sum(map(len, self.plan.target.by_seat.values())) + self.resolver.size_bytes
 
     def raise_epoch(self) -> None:
-        """A member has come, gone or changed its subscription."""
+        """Start a new epoch, because a member has joined, left or changed its subscription."""
         self.plan = self.plan._replace(epoch=self.plan.epoch + 1)
 
     def restore(self, plan: Plan) -> None:
@@ -79,7 +79,10 @@ class Planner:
         self._seen_version = -1
 
     def start_from_members(self, epoch: int, topics_hash: int) -> Steps[None]:
-        """Make what the members have the target. Unless all of them had reached theirs, a new one follows."""
+        """Use the members' current partitions as the target.
+
+        If a rebalance was under way, `update` computes a new one.
+        """
         by_seat = {}
         for member in self._members.values():
             by_seat[member.seat] = frozenset(member.assigned)

@@ -1,7 +1,8 @@
-"""Lets a group's requests take turns, and holds their replies until the changes are stored.
+"""Runs a group's requests in batches (*turns*), and holds their replies until their changes are stored.
 
 A turn runs the waiting requests one after another, in steps, and then stores all their changes in one batch. The next
-turn begins when that write has settled. So a refused write is easy to undo, and nothing depends on it.
+turn begins when that write has succeeded or failed. So no later change builds on a failed write, which makes it easy to
+undo.
 """
 
 from __future__ import annotations
@@ -24,11 +25,15 @@ MAX_WAITING = 10_000
 
 @dataclass(slots=True)
 class Request:
-    """``steps`` return the response, or raise a KafkaError before they change anything. ``refused`` answers that."""
+    """A request to a group.
+
+    ``steps`` is a generator that returns the response, or raises a KafkaError before it changes anything. ``refused``
+    turns such an error into a response.
+    """
 
     steps: Steps[Any]
     to: object = None
-    """None for the group's own work, and once the request has been answered."""
+    """Where the reply goes. None for the group's internal work, and once the request has been answered."""
     refused: Callable[[KafkaError], Any] = lambda error: error
     response: Any = None
 
@@ -44,10 +49,10 @@ class Changing(Protocol):
         """The records that store this turn's changes."""
 
     def keep(self, now_ms: int | None) -> None:
-        """They are stored. Without a time, there were none."""
+        """Confirm this turn's changes, now that they are stored. ``now_ms`` is None if nothing had to be written."""
 
     def undo(self, error: KafkaError, now_ms: int) -> None:
-        """They were refused."""
+        """Roll back this turn's changes, because their write has failed."""
 
 
 class Turns:
@@ -59,7 +64,7 @@ class Turns:
         self._waiting: deque[Request] = deque()
         self._in_turn: list[Request] = []
         self._delay: KafkaError | None = None
-        """Set while a write that has timed out is still pending. Requests get it at once."""
+        """The error of a write that has timed out, but is still pending. New requests fail with it at once."""
 
     def add(self, request: Request, state: Changing) -> None:
         """Queue a request. Its answer comes as a Reply."""
@@ -70,7 +75,7 @@ class Turns:
         self._begin(state)
 
     def refuse_all(self, error: KafkaError) -> None:
-        """Answer all requests with an error. Those that haven't begun never will."""
+        """Answer all requests with an error. Requests that haven't begun are dropped."""
         own_work = deque(request for request in self._waiting if request.to is None)
         self._refuse((*self._in_turn, *self._waiting), error)
         self._waiting = own_work
@@ -121,7 +126,7 @@ class Turns:
     def _refusal(self, error: KafkaError) -> KafkaError:
         if error.code not in TOO_LARGE:
             return error
-        # among several requests, the one that is too large is found when they retry
+        # If the turn had several requests, they all retry, until the oversized one has a turn to itself.
         kind = GroupMaxSizeReached if len(self._in_turn) == 1 else CoordinatorNotAvailable
         return kind(f"the change to the group is too large to be stored: {error}")
 

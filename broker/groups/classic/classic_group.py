@@ -44,7 +44,7 @@ from walrusmq.protocol.messages.sync_group import SyncGroupRequest
 
 @dataclass(slots=True)
 class _Takeover:
-    """A static member's return that is being stored, and the state to restore if that fails."""
+    """The replacement of a static member by its new instance, while it is being stored. It is undone if that fails."""
 
     generation: int
     member_id: str
@@ -84,7 +84,7 @@ class ClassicGroup(Generations):
 
     @property
     def is_storing(self) -> bool:
-        """Whether requests wait for the outcome of a Store."""
+        """Whether requests are waiting for the group's state to be written."""
         return self._assignments is not None or bool(self._takeovers)
 
     def join(
@@ -124,7 +124,7 @@ class ClassicGroup(Generations):
             self._answers.refuse_join(to, request.member_id, error)
 
     def sync(self, request: SyncGroupRequest, to: object, now_ms: int) -> None:
-        """Take the assignments from the leader, or give a member its own. The answer comes as a Reply."""
+        """Handle SyncGroup: store the leader's assignments, and give each member its part. The answer is a Reply."""
         try:
             self._check_sync(request)
         except KafkaError as error:
@@ -143,7 +143,7 @@ class ClassicGroup(Generations):
             self._answers.store(self, now_ms, self._assignments)
 
     def heartbeat(self, member_id: str, instance_id: str | None, generation: int, now_ms: int) -> None:
-        """Extend a member's session. Raises what the member must react to, such as a rebalance."""
+        """Extend a member's session. Raises RebalanceInProgress, or another error that the member must act on."""
         member = self._member_in_generation(member_id, instance_id, generation)
         self._touch(member, now_ms)
         if self.state is GroupState.PREPARING_REBALANCE:
@@ -207,7 +207,7 @@ class ClassicGroup(Generations):
         return self.members.subscribed_topics(self.protocol)
 
     def topics_in_use(self) -> set[str] | None:
-        """The topics whose offsets don't expire now. None for all: during a rebalance, or with another protocol."""
+        """The topics whose offsets mustn't expire. None means all: the group is rebalancing, or isn't of consumers."""
         if self.protocol_type is None or not self.has_members:
             return set()
         return self.subscribed_topics() if self.state is GroupState.STABLE else None
@@ -330,7 +330,7 @@ class ClassicGroup(Generations):
             is_leader = member.member_id == self.leader
             self._answers.reply_join(self, to, member, is_leader, skip_assignment=is_leader)
         else:
-            # sending the leader's old id stops the member from assigning partitions, although it is the leader
+            # If the member is the leader, naming its old id as the leader keeps it from computing a new assignment.
             self._answers.reply_join(self, to, member, False, leader=takeover.leader_before)
 
     def _member(self, member_id: str, instance_id: str | None) -> ClassicMember:

@@ -32,7 +32,7 @@ _WITH_ASSIGNMENTS = (GroupState.COMPLETING_REBALANCE, GroupState.STABLE)
 
 
 class Generations:
-    """The part of `ClassicGroup` that runs between requests.
+    """The base class of `ClassicGroup`. It has the group's state, and runs its rebalances and timeouts.
 
     Every deadline is a time in ms on the clock that the caller's ``now_ms`` comes from.
     """
@@ -72,7 +72,7 @@ class Generations:
 
     @property
     def is_empty(self) -> bool:
-        """Whether nobody is in the group or about to be."""
+        """Whether the group has no members, and none is about to join."""
         return not self.members and not self._pending
 
     def pop_effects(self) -> list[Effect]:
@@ -112,7 +112,7 @@ class Generations:
                 yield MemberSession.of_classic(member.member_id, member.deadline_ms, member.session_timeout_ms)
 
     def shorten_session(self, member_id: str, deadline_ms: int) -> None:
-        """End a member's session by this time, unless it reports."""
+        """Make a member's session expire by ``deadline_ms``, unless it sends a heartbeat first."""
         member = self.members[member_id]
         self._set_deadline(member, min(member.deadline_ms, deadline_ms))
 
@@ -171,7 +171,7 @@ class Generations:
             self._complete_join(now_ms)
 
     def _complete_join(self, now_ms: int) -> None:
-        """Begin the next generation with those who have joined, and static members that may come back."""
+        """Begin the next generation with the members that have rejoined, and static members that may come back."""
         self._is_initial = False
         late = [m for m in self.members.values() if m.member_id not in self._answers.joins and m.instance_id is None]
         for member in late:

@@ -16,7 +16,7 @@ from walrusmq.protocol.messages.sync_group import SyncGroupResponse
 
 
 class GroupView(Protocol):
-    """What the messages say about a group."""
+    """The fields of a group that its messages are built from."""
 
     group_id: str
     state: GroupState
@@ -29,7 +29,7 @@ class GroupView(Protocol):
 
 @dataclass(slots=True)
 class Store:
-    """State to store. Report the outcome to ``ClassicGroup.stored``."""
+    """An effect that asks for the group's state to be written. Report the outcome to ``ClassicGroup.stored``."""
 
     generation: int
     value: GroupMetadataValue
@@ -38,7 +38,7 @@ class Store:
 Effect = Reply | Store
 """An action that a classic group asks its shard to take."""
 
-#: Stored or sent by a version that has no rebalance timeout: the session timeout is used instead.
+#: The rebalance timeout in old versions, which have none. The session timeout is used instead.
 NO_TIMEOUT = -1
 
 

@@ -1,7 +1,8 @@
 """What a consumer group does for members that still speak the classic protocol (KIP-848).
 
-The broker assigns, so no member leads. A JoinGroup is a heartbeat that reports partitions, the SyncGroup after it gets
-the assignment, and a Heartbeat only says when to join again. A member's generation is its epoch.
+The broker computes the assignment, so the group has no leader. JoinGroup reports a member's partitions, and the
+following SyncGroup returns its assignment. Heartbeat only tells a member when to rejoin. A member's epoch serves as its
+generation.
 """
 
 from __future__ import annotations
@@ -61,12 +62,12 @@ def _join(
     converted, owned = yield from migration.from_classic(joining, group.rules.image)
     check_texts(converted)
     if converted.member_id not in members and (free := owned - members.held):
-        # it doesn't know that it was removed, so nobody else may get these before it has given them up
+        # The member doesn't know that it was removed, so nobody else may get its partitions before it revokes them.
         converted = converted.at(group.planner.plan.target.epoch, MemberProgress.WAITING, free)
     member = group.admit(converted)
     member = yield from group.reconcile(member, member.epoch, owned)
     group.release(member)
-    group.set_rebalance_deadline(member)  # to sync
+    group.set_rebalance_deadline(member)  # it must send SyncGroup in time
     return JoinGroupResponse(
         generation_id=member.epoch,
         protocol_type=CONSUMER_PROTOCOL_TYPE,
@@ -100,7 +101,7 @@ def heartbeat(group: ConsumerGroup, request: HeartbeatRequest, to: object, now_m
     """Extend a member's session, and tell it to join again if it can move towards its target."""
     member = group.members.get(request.member_id)
     if member is not None and member.classic is not None and member.epoch == request.generation_id:
-        group.touch(member, now_ms)  # its turn may come late
+        group.touch(member, now_ms)  # extend the session now: the request may have to queue
     steps = _heartbeat(group, request)
     group.submit(Request(steps, to, lambda error: HeartbeatResponse(error_code=error.code)), now_ms)
 

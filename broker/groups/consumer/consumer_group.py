@@ -1,6 +1,7 @@
 """A group with the protocol of KIP-848, in which each partition has one owner. It has no I/O and no clock.
 
-Its requests are in ``consumer_requests`` and ``classic_requests``.
+Its requests are in ``consumer_requests`` and ``classic_requests``. They run in *turns*, whose changes are stored in one
+batch: see ``assigned/turns.py``.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ RECONNECT_MS = 10_000
 
 
 class Connection(Protocol):
-    """What a heartbeat came on."""
+    """The client connection on which a heartbeat arrived."""
 
     @property
     def is_closing(self) -> bool: ...
@@ -67,13 +68,17 @@ class ConsumerGroup(AssignedGroup):
         rebalanced: Callable[[], None],
         predecessor: ClassicGroup | None = None,
     ) -> None:
-        """The ``predecessor`` comes back if the first request, which must call `upgrade`, doesn't add a member."""
+        """Create an empty group, as `AssignedGroup` does.
+
+        ``predecessor`` is the classic group that had this id. The first request must call `upgrade` to convert its
+        members. If that request fails, the predecessor is restored.
+        """
         super().__init__(group_id, limits, rules, owner, give_way, rebalanced)
         self.connections: dict[str, Connection | None] = {}
-        """The connection of each member's last heartbeat. A member that hasn't reported since the load has none."""
+        """The connection of each member's last heartbeat. There is no entry before its first heartbeat to this node."""
         self._predecessor = predecessor
         self._successor: GroupMetadataValue | None = None
-        """The classic group that is being stored in this one's place."""
+        """During a downgrade: the classic group that is being stored to replace this group."""
         self._may_downgrade = rules.may_downgrade
 
     @property
@@ -114,7 +119,7 @@ class ConsumerGroup(AssignedGroup):
                     raise StaleMemberEpoch(f"another member has partition {each[1]}")
 
     def check_fetch(self, member_id: str | None, epoch: int) -> None:
-        """Raise a KafkaError if a request for offsets names a member, but not with its current epoch."""
+        """Raise a KafkaError if an OffsetFetch request names a member, but not with its current epoch."""
         if member_id is not None or epoch >= 0:
             member = self.members.known(member_id or "", None)
             if epoch != member.epoch:
@@ -139,7 +144,7 @@ class ConsumerGroup(AssignedGroup):
             yield from self._start_from_members(max(self._predecessor.generation, FIRST_EPOCH), 0)
 
     def reconcile(self, member: ConsumerMember, known_epoch: int, owned: Owned) -> Steps[ConsumerMember]:
-        """Move a member towards its target, and extend its session. Returns it as it is then."""
+        """Move a member towards its target, and extend its session. Returns the updated member."""
         yield from self.catch_up()
         moved = yield from reconciled(member, known_epoch, owned, self.planner.plan.target, self.members.held)
         if moved is not member:
@@ -157,7 +162,8 @@ class ConsumerGroup(AssignedGroup):
         if is_classic and self._stored is None:
             return []
         fits = is_classic and 0 < len(members) <= self._limits.max_size
-        # A classic group has one generation. A member with another epoch would be told that it has lost its partitions.
+        # Downgrade only if all members have the same epoch, which becomes the classic group's generation. A member with
+        # another epoch would be told that it has lost its partitions.
         if fits and members.before and self._may_downgrade and len({each.epoch for each in members.values()}) == 1:
             return (yield from self._downgrade())
         yield from self._shorten_replaced_sessions()
@@ -165,7 +171,7 @@ class ConsumerGroup(AssignedGroup):
         return records if self._predecessor is None else [*self._predecessor.tombstones(), *records]
 
     def keep(self, now_ms: int | None) -> None:
-        """This turn's changes are stored. Without a time, there were none."""
+        """Confirm this turn's changes, now that they are stored. ``now_ms`` is None if nothing had to be written."""
         if self._successor is not None:
             self._give_way(self, ClassicGroup.restored(self.group_id, self._successor, self._limits, now_ms or 0))
             return
@@ -174,7 +180,7 @@ class ConsumerGroup(AssignedGroup):
         super().keep(now_ms)
 
     def undo(self, error: KafkaError, now_ms: int) -> None:
-        """This turn's changes were refused: go back to what is stored."""
+        """Roll back this turn's changes, because their write has failed."""
         if self._successor is not None and error.code in TOO_LARGE:
             self._may_downgrade = False
         self._successor = None
@@ -195,11 +201,11 @@ class ConsumerGroup(AssignedGroup):
                 self.connections.pop(member_id, None)
 
     def _shorten_replaced_sessions(self) -> Steps[None]:
-        """Give the members that this turn's newcomers seem to replace only the time that a live one needs to report.
+        """Shorten the sessions of members that new members seem to replace, to just enough time for a reconnect.
 
-        librdkafka sends its leave at most once, so the leave is lost while the coordinator moves or is down. A member
-        seems replaced if it has no connection, and a newcomer has its client id and host. A static member means to
-        come back, and a classic one has chosen its own timeout, so those keep their sessions.
+        librdkafka sends its request to leave at most once, so that request is lost while the coordinator moves or is
+        down. A member seems replaced if it has no connection, and a newcomer has its client id and host. A static
+        member means to come back, and a classic member has chosen its own timeout, so both keep their sessions.
         """
         members = self.members
         joined = {member_id for member_id, old in members.before.items() if old is None and member_id in members}

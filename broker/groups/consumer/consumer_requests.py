@@ -51,12 +51,12 @@ class Client(NamedTuple):
     client_id: str
     host: str
     viewer: Viewer | None
-    """None if it may see all topics."""
+    """The identity that ACLs are checked against. None if the client may see all topics."""
     connection: Connection | None = None
 
 
 def check_heartbeat(request: ConsumerGroupHeartbeatRequest, assignors: Collection[str]) -> None:
-    """Raise InvalidRequest or UnsupportedAssignor for a heartbeat that no group would take."""
+    """Raise InvalidRequest or UnsupportedAssignor for a heartbeat that is invalid whatever its group."""
     texts = {
         "MemberId": request.member_id,
         "GroupId": request.group_id,
@@ -92,7 +92,7 @@ def heartbeat(
     """Let a member join, stay or leave. The request has passed `check_heartbeat`. The answer comes as a Reply."""
     member = group.members.get(request.member_id)
     if member is not None and member.epoch > 0 and request.member_epoch in (member.epoch, member.previous_epoch):
-        group.touch(member, now_ms)  # its turn may come late
+        group.touch(member, now_ms)  # extend the session now: the request may have to queue
     steps = _leave(group, request) if request.member_epoch < 0 else _stay(group, request, client)
     group.submit(Request(steps, to, refused_heartbeat), now_ms)
 
@@ -146,7 +146,7 @@ def _sender(group: ConsumerGroup, request: ConsumerGroupHeartbeatRequest) -> Con
 
 
 def _is_full(request: ConsumerGroupHeartbeatRequest) -> bool:
-    """Whether it repeats everything. A member does that after an error, when it may have missed a response."""
+    """Whether the heartbeat has all fields. A member sends them after an error, when it may have missed a response."""
     has_subscription = request.subscribed_topic_names is not None or request.subscribed_topic_regex is not None
     return has_subscription and request.rebalance_timeout_ms != UNCHANGED and request.topic_partitions is not None
 
@@ -165,7 +165,7 @@ def _owned(request: ConsumerGroupHeartbeatRequest) -> Steps[Owned]:
 def _updated(
     member: ConsumerMember, request: ConsumerGroupHeartbeatRequest, viewer: Viewer | None
 ) -> Steps[ConsumerMember]:
-    """The member with the fields that a heartbeat has, or the same object. Raises a KafkaError for invalid ones."""
+    """Return the member updated from a heartbeat, or the same object if nothing changes. Raises a KafkaError."""
     names, pattern, _ = member.subscription
     if request.subscribed_topic_names is not None:
         names = frozenset(request.subscribed_topic_names)
@@ -233,7 +233,7 @@ def _with_names(partitions: Iterable[PartitionId], group: ConsumerGroup) -> Step
 
 
 def with_names(partitions: Iterable[PartitionId], group: AssignedGroup, entry: Callable[..., T]) -> Steps[list[T]]:
-    """An ``entry`` of a description for each topic. Deleted topics are left out."""
+    """Group partitions by topic for a description, with one ``entry`` per topic. Deleted topics are left out."""
     entries = []
     for topic_id, indexes in (yield from by_topic(partitions)).items():
         if (topic := group.rules.image.topics.get(topic_id)) is not None:

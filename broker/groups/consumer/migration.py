@@ -34,7 +34,10 @@ T = TypeVar("T")
 
 
 def from_classic(member: ClassicMember, image: ImageState) -> Steps[tuple[ConsumerMember, set[PartitionId]]]:
-    """A classic member without its partitions, and those that it says it has. Raises InconsistentGroupProtocol."""
+    """Convert a classic member. Returns it without partitions, and separately the partitions that it claims to own.
+
+    Raises InconsistentGroupProtocol.
+    """
     subscription = yield from _decoded(ConsumerProtocolSubscription, member.protocols[0][1])
     converted = ConsumerMember(
         member_id=member.member_id,
@@ -72,7 +75,7 @@ def upgrade(group: ClassicGroup, members: ConsumerRoster, image: ImageState) -> 
 
 
 def downgrade(members: ConsumerRoster, image: ImageState, now_ms: int) -> Steps[GroupMetadataValue]:
-    """The classic group that classic members with one epoch form. It has no leader, so it begins with a rebalance."""
+    """Build a classic group from classic members with the same epoch. It has no leader, so it rebalances first."""
     protocol = next(name for name, count in members.protocols.items() if count == len(members))
     (generation,) = {member.epoch for member in members.values()}
     value = GroupMetadataValue(
@@ -137,7 +140,7 @@ def _decoded(kind: type[T], data: bytes) -> Steps[T]:
 
 
 def _partition_ids(topics: Iterable[TopicPartition], image: ImageState) -> Steps[set[PartitionId]]:
-    """Those of the partitions that exist."""
+    """Convert named partitions to ids, leaving out those that don't exist."""
     found = set()
     for each in topics:
         topic = image.topics_by_name.get(each.topic)

@@ -1,6 +1,8 @@
-"""A share group (KIP-932): members that may share partitions, and its progress in each. It has no I/O and no clock.
+"""A share group (KIP-932) at its coordinator: its members, and a *state* with its progress in each partition.
 
-Nothing is revoked, so a member reaches its target with one heartbeat. The partitions' leaders hand out the records.
+Members can share a partition, so nothing is ever revoked, and one heartbeat gives a member its whole target assignment.
+Requests run in *turns*, whose changes are stored in one batch (``assigned/turns.py``). There is no I/O and no clock
+here, and the partitions' leaders deliver the records.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ from walrusmq.broker.groups.share.share_state import (
 from walrusmq.protocol.errors import GroupIdNotFound, KafkaError, NonEmptyGroup, UnknownTopicId
 from walrusmq.runtime.time_slicer import Steps
 
-#: One request alters or removes at most so many states. Their records fit into a batch, however long the group's id.
+#: One request alters or removes at most this many states. Their records fit into a batch, however long the group's id.
 STATES_PER_REQUEST = 200
 
 
@@ -45,14 +47,14 @@ class ShareGroupState(Enum):
 
 
 class Removed(NamedTuple):
-    """The outcome of one round of a removal."""
+    """The states that one request has removed, and whether it has removed the last of them."""
 
     states: dict[PartitionId, ShareState]
     is_complete: bool
 
 
 class ShareGroup(AssignedGroup):
-    """One group. Its methods that return steps are requests, or parts of one: see `submit`."""
+    """One share group. Its generator methods are requests or parts of requests, and must run through `submit`."""
 
     group_type = protocol_type = "share"
 
@@ -65,15 +67,15 @@ class ShareGroup(AssignedGroup):
         give_way: Callable[[AssignedGroup, ClassicGroup | None], None],
         rebalanced: Callable[[], None],
     ) -> None:
-        """A new group is gone again unless its first request gives it a member or a state."""
+        """Create an empty group. It is removed again unless its first request gives it a member or a state."""
         super().__init__(group_id, limits, rules, owner, give_way, rebalanced)
         self.states = ShareStates(limits.memory, owner)
         self._is_ending = False
         self._awaited: set[bytes] = set()
-        """The topics that were created while members subscribed to them, until the group has a state in them."""
+        """The ids of topics that were created after a member subscribed, and for which the group has no state yet."""
 
     def restore(self, stored: StoredGroup, now_ms: int) -> Steps[None]:
-        """Make a new group the stored one. Its members' sessions begin anew."""
+        """Fill a newly created group with its stored state. The members' sessions start afresh."""
         assert isinstance(stored, StoredShareGroup)
         for partition, state in stored.states.items():
             self.states.restore(partition, state)
@@ -109,10 +111,10 @@ class ShareGroup(AssignedGroup):
             self._awaited = {each for each in self._awaited if each in self.rules.image.topics} | {topic_id}
 
     def topics_in_use(self) -> None:
-        """Nothing expires."""
+        """Return None, which means that no offsets expire."""
 
     def reconcile(self, member: ConsumerMember, known_epoch: int) -> Steps[ConsumerMember]:
-        """Give a member its target, and extend its session. Returns it as it is then."""
+        """Give a member its target, and extend its session. Returns the updated member."""
         yield from self.catch_up()
         target = self.planner.plan.target
         if member.epoch != target.epoch:
@@ -123,7 +125,10 @@ class ShareGroup(AssignedGroup):
         return member
 
     def apply(self, partition: PartitionId, change: Claim | Update) -> Steps[ShareState]:
-        """Make a leader's change. Raises UnknownTopicId, GroupMaxSizeReached, and the change's own errors."""
+        """Apply a partition leader's claim or update.
+
+        Raises UnknownTopicId, GroupMaxSizeReached, and fencing errors.
+        """
         yield
         topic = self.rules.image.topics.get(partition[0])
         if topic is None or not 0 <= partition[1] < len(topic.partitions):
@@ -148,7 +153,7 @@ class ShareGroup(AssignedGroup):
         return old
 
     def remove_topic(self, topic_id: bytes) -> Steps[Removed]:
-        """Remove some of a topic's states. Raises NonEmptyGroup, unless the topic was deleted."""
+        """Remove up to `STATES_PER_REQUEST` of a topic's states. Raises NonEmptyGroup, unless the topic was deleted."""
         if topic_id in self.rules.image.topics:
             self._check_no_members()
         indexes = islice(self.states.by_topic.get(topic_id, ()), STATES_PER_REQUEST)
@@ -156,7 +161,7 @@ class ShareGroup(AssignedGroup):
         return Removed(removed, topic_id not in self.states.by_topic)
 
     def delete(self) -> Steps[Removed]:
-        """Remove some states, and with the last of them the group. Raises NonEmptyGroup."""
+        """Remove up to `STATES_PER_REQUEST` states, and the group itself once none is left. Raises NonEmptyGroup."""
         self._check_no_members()
         removed = yield from self._remove_states(list(islice(self.states, STATES_PER_REQUEST)))
         self._is_ending = not self.states
@@ -192,7 +197,7 @@ class ShareGroup(AssignedGroup):
         return records + self.tombstones() if self._is_ending else records
 
     def keep(self, now_ms: int | None) -> None:
-        """This turn's changes are stored. Without a time, there were none."""
+        """Confirm this turn's changes, now that they are stored. ``now_ms`` is None if nothing had to be written."""
         if self._awaited:
             self._awaited = {each for each in self._awaited if self.members and each not in self.states.by_topic}
         self.states.keep_changes()
@@ -202,7 +207,7 @@ class ShareGroup(AssignedGroup):
             super().keep(now_ms)
 
     def undo(self, error: KafkaError, now_ms: int) -> None:
-        """This turn's changes were refused: go back to what is stored."""
+        """Roll back this turn's changes, because their write has failed."""
         self._is_ending = False
         self.states.undo_changes()
         super().undo(error, now_ms)

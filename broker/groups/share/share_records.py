@@ -38,7 +38,7 @@ def epoch_record(group_id: str, plan: Plan | None) -> StateRecord:
 def member_records(
     group_id: str, member_id: str, old: ConsumerMember | None, new: ConsumerMember | None
 ) -> Steps[list[StateRecord]]:
-    """The records that turn a stored member into a new one. None stands for no member."""
+    """The records that change a stored member from ``old`` to ``new``. None means that the member is absent."""
     identity_key = ShareGroupMemberMetadataKey(group_id=group_id, member_id=member_id)
     position_key = ShareGroupCurrentMemberAssignmentKey(group_id=group_id, member_id=member_id)
     yield
@@ -88,13 +88,13 @@ def state_of(value: ShareStateValue) -> ShareState:
 
 @dataclass(slots=True)
 class StoredShareGroup(StoredGroup):
-    """A share group's latest records, while its shard is loading. Its members are kept as a consumer group's are."""
+    """A share group's latest records, while its shard is loading. Members use the consumer group's format."""
 
     states: dict[PartitionId, ShareState] = field(default_factory=dict)
 
     @property
     def exists(self) -> bool:
-        """Whether anything is left of it."""
+        """Whether the group has any record that wasn't deleted."""
         return self.metadata is not None or bool(self.identities or self.states)
 
     def replay(self, record: StateRecord) -> None:

@@ -25,7 +25,7 @@ MAX_MEMBER_ID_LENGTH = 36
 
 
 def check_heartbeat(request: ShareGroupHeartbeatRequest) -> None:
-    """Raise InvalidRequest for a heartbeat that no group would take."""
+    """Raise InvalidRequest for a heartbeat that is invalid whatever its group."""
     for name, text in {"MemberId": request.member_id, "GroupId": request.group_id, "RackId": request.rack_id}.items():
         if text is not None and not text.strip():
             raise InvalidRequest(f"{name} can't be empty.")
@@ -46,7 +46,7 @@ def heartbeat(group: ShareGroup, request: ShareGroupHeartbeatRequest, client: Cl
     """Let a member join, stay or leave. The request has passed `check_heartbeat`. The answer comes as a Reply."""
     member = group.members.get(request.member_id)
     if member is not None and request.member_epoch in (member.epoch, member.previous_epoch):
-        group.touch(member, now_ms)  # its turn may come late
+        group.touch(member, now_ms)  # extend the session now: the request may have to queue
     steps = _leave(group, request) if request.member_epoch == LEAVE_EPOCH else _stay(group, request, client)
     group.submit(Request(steps, to, refused_heartbeat), now_ms)
 
@@ -82,7 +82,7 @@ def _stay(group: ShareGroup, request: ShareGroupHeartbeatRequest, client: Client
 
 
 def _updated(member: ConsumerMember, request: ShareGroupHeartbeatRequest) -> ConsumerMember:
-    """The member with the fields that a heartbeat has, or the same object. Raises InvalidRequest."""
+    """Return the member updated from a heartbeat, or the same object if nothing changes. Raises InvalidRequest."""
     names, rack_id = request.subscribed_topic_names, request.rack_id or member.rack_id
     subscription = member.subscription if names is None else Subscription(frozenset(names))
     if (subscription, rack_id) == (member.subscription, member.rack_id):
@@ -93,7 +93,7 @@ def _updated(member: ConsumerMember, request: ShareGroupHeartbeatRequest) -> Con
 
 
 def remove_members(group: ShareGroup, member_ids: list[str]) -> Steps[list[str]]:
-    """The request that removes members as if their sessions had ended. It returns those that the group had."""
+    """Remove members as if their sessions had expired, and return the ids that existed. Run it through `submit`."""
     present = [member_id for member_id in dict.fromkeys(member_ids) if member_id in group.members]
     for member_id in present:
         group.remove(member_id)
@@ -107,7 +107,7 @@ def refused_description(group_id: str, error: KafkaError) -> described.Described
 
 
 def describe(group: ShareGroup) -> Steps[described.DescribedGroup]:
-    """The request that returns the group's part of a ShareGroupDescribe response."""
+    """Build the group's part of a ShareGroupDescribe response. Run it through `submit`."""
     yield from group.catch_up()
     plan = group.planner.plan
     description = described.DescribedGroup(

@@ -1,7 +1,7 @@
-"""What is stored of a share group's progress in a partition, and who may change it. Locks aren't stored.
+"""The stored progress of a share group in one partition, and the rules for changing it. Record locks aren't stored.
 
 A partition's leader first *claims* the state. That gives it a new state epoch, which its writes must carry. So a later
-claim, like a change by an administrator, fences all who have read the state before.
+claim, like a change by an administrator, makes the writes of all earlier leaders fail.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ NO_OFFSET = -1
 NO_LEADER_EPOCH = NO_STATE_EPOCH = -1
 #: For ``first_partitions``: the group's members had subscribed to the topic before it was created.
 BEFORE_CREATION = -1
-#: Twice the largest window of locks. So many runs take 380 KB.
+#: The limit on a state's `StoredRun` entries: twice the largest number of locked records. They take 380 KB.
 MAX_RUNS = 20_000
 #: The memory for one state without its runs, at most.
 STATE_BYTES = 400
@@ -36,7 +36,7 @@ class RecordState(IntEnum):
     AVAILABLE = 0
     ACKNOWLEDGED = 2
     ARCHIVING = 3
-    """It waits for its dead letter."""
+    """The record was given up, and still has to be written to the dead-letter topic."""
     ARCHIVED = 4
 
 
@@ -58,17 +58,20 @@ class ShareKey(NamedTuple):
 
 
 def pack_runs(runs: Iterable[tuple[int, int, int, int]]) -> bytes:
-    """The form in which runs are sent and stored. The coordinator rarely looks inside."""
+    """Pack runs for sending and storing. The coordinator rarely needs to unpack them."""
     return b"".join(starmap(_RUN.pack, runs))
 
 
 class ShareState(NamedTuple):
-    """All records before ``start_offset`` are done."""
+    """A group's progress in one partition.
+
+    Records before ``start_offset`` are done, and the runs describe later ones.
+    """
 
     state_epoch: int
     leader_epoch: int = NO_LEADER_EPOCH
     sequence: int = 0
-    """That of the latest write in this state epoch."""
+    """The sequence number of the latest write in this state epoch."""
     start_offset: int = NO_OFFSET
     packed_runs: bytes = b""
     first_partitions: int = 0
@@ -85,7 +88,7 @@ class ShareState(NamedTuple):
         return STATE_BYTES + len(self.packed_runs)
 
     def lag(self, log_start_offset: int, end_offset: int, gaps: Gaps = ()) -> int:
-        """How many of a partition's offsets aren't done (KIP-1226), and in no gap. -1 without a start offset."""
+        """Count the offsets that aren't done (KIP-1226), skipping ``gaps`` in the log. -1 without a start offset."""
         if self.start_offset == NO_OFFSET:
             return -1
         start = max(self.start_offset, log_start_offset)
@@ -99,7 +102,7 @@ class ShareState(NamedTuple):
         return max(count_between(start, end_offset, gaps) - done, 0)
 
     def cut_at(self, end_offset: int) -> ShareState:
-        """The state without what it says of offsets from this one on."""
+        """Return the state truncated to the offsets below ``end_offset``."""
         runs = (run._replace(last_offset=min(run.last_offset, end_offset - 1)) for run in self.runs)
         kept = pack_runs(run for run in runs if run.first_offset < end_offset)
         return self._replace(start_offset=min(self.start_offset, end_offset), packed_runs=kept)
@@ -111,7 +114,7 @@ class Claim(NamedTuple):
     leader_epoch: int
 
     def applied_to(self, present: ShareState, now_ms: int) -> ShareState:
-        """Raises FencedLeaderEpoch."""
+        """Return the claimed state. Raises FencedLeaderEpoch if a newer leader has claimed it."""
         if self.leader_epoch < present.leader_epoch:
             raise FencedLeaderEpoch(f"the leader of epoch {present.leader_epoch} has claimed the share state")
         return present._replace(state_epoch=_next_epoch(present, now_ms), leader_epoch=self.leader_epoch, sequence=0)
@@ -126,7 +129,7 @@ class Update(NamedTuple):
     packed_runs: bytes
 
     def applied_to(self, present: ShareState, now_ms: int) -> ShareState:
-        """Raises FencedStateEpoch, InvalidRequest."""
+        """Return the updated state. Raises FencedStateEpoch or InvalidRequest."""
         count, rest = divmod(len(self.packed_runs), _RUN.size)
         if rest or count > MAX_RUNS or self.start_offset < NO_OFFSET:
             raise InvalidRequest(f"a share state has a start offset, and at most {MAX_RUNS} whole runs")
@@ -143,13 +146,13 @@ class Reset(NamedTuple):
     start_offset: int
 
     def applied_to(self, present: ShareState, now_ms: int) -> ShareState:
-        """The state after it."""
+        """Return the state after the reset."""
         epoch = _next_epoch(present, now_ms)
         return present._replace(state_epoch=epoch, sequence=0, start_offset=self.start_offset, packed_runs=b"")
 
 
 def _next_epoch(present: ShareState, now_ms: int) -> int:
-    """It begins at the time in microseconds, so that the epochs of a deleted state aren't used again."""
+    """Return the next state epoch. It is at least the time in microseconds, so a deleted state's epochs never recur."""
     return max(now_ms * 1000, present.state_epoch + 1)
 
 
@@ -158,7 +161,7 @@ class ShareStates:
 
     def __init__(self, memory: GroupsMemory, owner: str) -> None:
         self.before: dict[PartitionId, ShareState | None] = {}
-        """The stored form of each state that has changed since."""
+        """The stored version of each state with unstored changes, for undoing them. None for a new state."""
         self.changed_bytes = 0
         self._by_topic: dict[bytes, dict[int, ShareState]] = {}
         self._memory = memory
@@ -182,9 +185,9 @@ class ShareStates:
         return None if states is None else states.get(partition[1])
 
     def blank(self, partition: PartitionId, partition_count: int) -> ShareState:
-        """What stands for the state of a partition that has none.
+        """Return the initial state for a partition that has none yet.
 
-        As in Kafka, a partition that was added to a topic of the group is read from its first record.
+        As in Kafka, a partition that was added after the group began to read its topic is read from its first record.
         """
         other = next(iter(self._by_topic.get(partition[0], {}).values()), None)
         count = other.first_partitions if other is not None and other.first_partitions else partition_count
@@ -214,7 +217,7 @@ class ShareStates:
         return old
 
     def keep_changes(self) -> None:
-        """The changes are stored."""
+        """Forget the old versions, now that the changes are stored."""
         self.before, self.changed_bytes = {}, 0
 
     def undo_changes(self) -> None:

@@ -24,9 +24,11 @@ NOBODY = Leader(-1, -1)
 
 
 def node_addresses(context: Context, topic_ids: Iterable[bytes] = ()) -> list[NodeAddress]:
-    """The live nodes, by id, each where this client reaches it. A node that the client can't reach is left out.
+    """List the live nodes in the order of their ids, with their addresses for this client.
 
-    After them come some that have just died, such as these topics' leaders: `listed_nodes` says why.
+    Nodes without such an address are left out.
+
+    Nodes that have just died follow, such as the former leaders of ``topic_ids``. ``listed_nodes.py`` explains why.
     """
     if only := context.only_broker():
         return [only]
@@ -42,8 +44,8 @@ def node_addresses(context: Context, topic_ids: Iterable[bytes] = ()) -> list[No
 def address_of(node_id: int, context: Context) -> HostPort | None:
     """A node's address for this client, from the listener with the same name as the one that the client used.
 
-    A loopback address is advertised only to clients on this machine. Others, such as a client in another container, get
-    the node's network address.
+    A loopback address is advertised only to clients on this machine. Other clients, such as one in another container,
+    get the node's network address.
     """
     if node_id == context.node.me.node_id and not context.only_broker():
         return own_address(context)
@@ -57,8 +59,9 @@ def address_of(node_id: int, context: Context) -> HostPort | None:
 def controller_for_clients(context: Context, addresses: Sequence[NodeAddress]) -> int:
     """The node to advertise as the controller: this one, if clients can reach it.
 
-    Every node forwards controller requests to the real controller. That one may have died a moment ago, and librdkafka
-    sticks to a dead controller for minutes, but this node has just answered. Kafka's brokers name any live broker.
+    Every node forwards controller requests to the real controller. Advertising the real one is riskier: it may have
+    died a moment ago, and librdkafka keeps trying a dead controller for minutes. Kafka's brokers also name an arbitrary
+    live broker.
     """
     own_id = context.node.me.node_id
     if any(address.node_id == own_id for address in addresses):
@@ -84,14 +87,17 @@ def addresses_of(node_ids: Iterable[int], context: Context) -> list[NodeAddress]
 
 
 def is_cut_off(context: Context) -> bool:
-    """Whether no controller answers this node, while the client could turn to another."""
+    """Whether this node has lost contact with the controller.
+
+    Always false for a gateway's client, which has no other broker to turn to.
+    """
     return not context.node.store.resources.lease.is_valid and context.only_broker() is None
 
 
 def leader_hint(context: Context, topic: TopicKey, index: int) -> Leader:
-    """The leader to name in an error (KIP-951). A node that is cut off names none, since it would name itself.
+    """Return the leader to name in an error response (KIP-951), or NOBODY if this node `is_cut_off`.
 
-    librdkafka takes any hint for an answer, and then doesn't ask for metadata.
+    A node that is cut off may wrongly name itself, and librdkafka trusts a hint instead of refreshing its metadata.
     """
     return NOBODY if is_cut_off(context) else leader_of(context.node.image, topic, index)
 

@@ -1,6 +1,7 @@
-"""Counts the partitions and segments that lack copies, for metrics, the overview and commands. No I/O.
+"""Counts the partitions and segments that lack replicas (*copies*), for metrics, the overview and commands. No I/O.
 
-Partitions are judged by their `Placement`, so every count agrees with what Metadata tells clients.
+A partition has one *open* segment, which is being written, and older *sealed* segments. Each segment has its own set of
+nodes. Open segments are judged by their `Placement`, so every count agrees with what Metadata tells clients.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ SEGMENTS_PER_STEP = 500
 
 ConfigOf = Callable[[TopicImage], LogConfig]
 Sums = dict[tuple[int, ...], list[int]]
-"""By their holders: how many sealed segments, and their bytes."""
+"""The number and the total bytes of sealed segments, keyed by the nodes that hold them."""
 
 
 class OpenCopies(NamedTuple):
@@ -33,12 +34,15 @@ class OpenCopies(NamedTuple):
     has_leader: bool
     replicas: int
     in_sync: tuple[int, ...]
-    """The live nodes that write it."""
+    """The live nodes that write the segment."""
     isr_size: int
-    """How many live nodes Metadata names as in sync. That leaves out those that still lack sealed segments."""
+    """How many live nodes Metadata lists in the ISR. Nodes that still lack sealed segments aren't listed."""
     min_insync: int
     awaited: tuple[int, ...]
-    """The dead nodes without which it stays unwritable. Empty if it is writable, or a rollover will make it so."""
+    """The dead nodes that the partition needs to become writable.
+
+    Empty if it is writable, or soon will be without them.
+    """
 
     @property
     def is_under_replicated(self) -> bool:
@@ -50,7 +54,7 @@ class OpenCopies(NamedTuple):
 
 
 class Copies:
-    """Judges partitions during one pass over an image. Thousands of them share a few answers."""
+    """Computes `OpenCopies` during one pass over the metadata. Partitions with the same placement share a result."""
 
     def __init__(self, image: ClusterImage) -> None:
         self._image = image
@@ -92,12 +96,12 @@ class Copies:
 
 
 def holders_of(segment: SealedSegment) -> tuple[int, ...]:
-    """Its nodes, and `STORE` if it is stored."""
+    """Return the ids of the nodes that hold a segment, plus `STORE` if the object store has it."""
     return (*segment.holders, STORE) if segment.stored_key else segment.holders
 
 
 def sum_by_holders(sealed: list[SealedSegment], sums: Sums) -> Steps[None]:
-    """Add the segments that have bytes. The list may change between steps."""
+    """Add the non-empty segments to ``sums``. The list is copied, since it may change between steps."""
     for part in batches(sealed[:], SEGMENTS_PER_STEP):
         for segment in part:
             if segment.size_bytes:
@@ -110,45 +114,46 @@ def sum_by_holders(sealed: list[SealedSegment], sums: Sums) -> Steps[None]:
 
 @dataclass(slots=True)
 class CopyCounts:
-    """The whole cluster's. Partitions are counted by their open segments, and ``segments`` are sealed ones."""
+    """The counts for the whole cluster. A partition is judged by its open segment; ``segments`` are sealed ones."""
 
     partitions_without_leader: int = 0
     partitions_under_min_insync: int = 0
     under_replicated_partitions: int = 0
     short_internal_partitions: int = 0
-    """Those of them that store groups or transactions, and can still be written."""
+    """The under-replicated partitions that store groups or transactions, and can still be written."""
     unwritable_partitions: int = 0
-    """Those without a leader, or under ``min.insync.replicas``."""
+    """The partitions without a leader, or under ``min.insync.replicas``."""
     unwritable_group_partitions: int = 0
-    """Those of them that store consumer groups."""
+    """The unwritable partitions that store consumer groups."""
     unwritable_transaction_partitions: int = 0
-    """Those of them that store transactions."""
+    """The unwritable partitions that store transactions."""
     unreadable_segments: int = 0
     under_replicated_segments: int = 0
-    """Those that can be read, but have too few live copies."""
+    """The segments that can be read, but have too few live copies."""
     repair_bytes: int = 0
-    """The size of the copies that they lack."""
+    """The total size of the copies that the under-replicated segments lack."""
     stored_segments: int = 0
     stored_bytes: int = 0
     upload_bytes: int = 0
     """The size of the segments that belong in the object store, and aren't there yet."""
     segments_in_one_rack: int = 0
-    """Open and sealed segments with several copies in a single rack, although the cluster has others."""
+    """Open and sealed segments whose copies are all in one rack, although the cluster has several racks."""
     awaited_nodes: set[int] = field(default_factory=set)
     """The dead nodes that partitions and unreadable segments wait for."""
     lacking_topics: dict[str, None] = field(default_factory=dict)
     unavailable_topics: dict[str, None] = field(default_factory=dict)
-    """Those of them that can't be fully written or read."""
+    """The topics that can't be fully written or read. They are a subset of ``lacking_topics``."""
     single_copy_topics: dict[str, None] = field(default_factory=dict)
     """The topics with a partition that is meant to have only one copy."""
     held_segments: Counter[int] = field(default_factory=Counter)
-    """By node: the open segments that it is a member of, and the sealed ones that it holds, unless they are empty."""
+    """How many segments each node has a copy of: open segments, and sealed ones that aren't empty."""
 
 
 def count_copies(image: ClusterImage, config_of: ConfigOf) -> Steps[CopyCounts]:
-    """One pass over all partitions and segments."""
+    """Count the missing copies in one pass over all partitions and segments."""
     counts, copies = CopyCounts(), Copies(image)
     placed: Counter[tuple[int, ...]] = Counter()
+    # Some segments may still be in an earlier folder of the object store, and have to be copied from there.
     is_moving = bool(
         image.store_lineage.origins or image.store_lineage.former_folder
     )  # other folders may have its segments

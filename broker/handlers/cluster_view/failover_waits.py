@@ -14,9 +14,9 @@ from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
 from walrusmq.runtime.time_slicer import TimeSlicer
 
 MAX_WAIT_S = 0.8
-"""Counted from the last change of a node, so that a lasting outage doesn't slow every answer."""
+"""The longest wait. It counts from the last change in any node's state, so a lasting outage delays no responses."""
 RECHECK_S = 0.1
-"""A wait can also end without a failover, as when a connection returns."""
+"""How often a wait checks its partition again. It can also end without a failover, as when the leader reconnects."""
 
 
 class FailoverWaits:
@@ -27,7 +27,7 @@ class FailoverWaits:
         self._is_connected = is_connected
         self._slicer = slicer
         self._nodes: object = None
-        """What was last seen of the nodes."""
+        """The nodes' states at the last check, for detecting a change."""
         self._until_s = 0.0
         self._changed = asyncio.Event()
         image.subscribe(self._follow)
@@ -48,7 +48,11 @@ class FailoverWaits:
         return self._needs_leader(partition) and self.is_possible
 
     def _needs_leader(self, partition: PartitionImage) -> bool:
-        """Clients notice a crash when this node does, which is before the fence."""
+        """Whether the leader is lost, and a replica is live.
+
+        A broken connection to the leader counts as a loss. Clients notice a crash at the same moment, which is before
+        the controller fences the leader.
+        """
         segment, image = partition.open, self._image
         has_lost = segment.is_replicated and (image.is_fenced(partition) or not self._is_connected(segment.leader))
         return has_lost and any(map(image.is_live, segment.members))

@@ -1,4 +1,4 @@
-"""Caches values that handlers derive from the cluster image, until the image changes."""
+"""Caches values that handlers derive from the cluster image (the metadata), until the image changes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Decides how long a node that is gone stays in the list of brokers. librdkafka copes badly with one that vanishes."""
+"""Keeps a dead node in Metadata's list of brokers for a while, because librdkafka stalls if a broker vanishes."""
 
 from __future__ import annotations
 
@@ -13,13 +13,15 @@ LISTED_S = 2.0
 """How long a lost leader stays among the brokers. librdkafka looks for new leaders once a second, and loses another
 second if the old one vanishes in the same answer."""
 LISTED_WITH_TRANSACTIONS_S = 20.0
-"""How long any dead node stays among the brokers for librdkafka, once transactions are in use. A producer never returns
-from ``send_offsets_to_transaction`` if its group's coordinator has vanished from them (librdkafka's issue 5511). While
-that node is merely down, the producer looks for the new one."""
+"""How long any dead node stays among the brokers for librdkafka, once transactions are in use.
+
+A producer never returns from ``send_offsets_to_transaction`` if its group's coordinator has vanished from the list
+(librdkafka's issue 5511). While the node is listed but unreachable, the producer looks for the new coordinator.
+"""
 
 
 class ListedNodes:
-    """Says which nodes Metadata still lists although they have no lease. Each is listed only for a limited time."""
+    """Says which nodes Metadata still lists although they aren't live. Each is listed only for a limited time."""
 
     def __init__(self, image: ClusterImage) -> None:
         self._image = image
@@ -27,9 +29,9 @@ class ListedNodes:
         """The topics that each node has just lost to a failover."""
         self._lost_until_s = 0.0
         self._dead_since: dict[int, tuple[int, float]] = {}
-        """By node: the incarnation that was seen dead, and when first."""
+        """For each dead node: its incarnation (which run of its process), and when it was first seen dead."""
         self._expired: tuple[float, float] | None = None
-        """The end of this node's last lease, and when a request first found it over."""
+        """When this node's last lease from the controller expired, and when a request first noticed that."""
         image.subscribe(self._follow)
 
     def dead_nodes(self, topic_ids: Iterable[bytes], is_librdkafka: bool) -> list[int]:
@@ -38,7 +40,10 @@ class ListedNodes:
         return [each for each in dict.fromkeys(listed) if each in self._image.nodes]
 
     def has_this_node(self, lease_end_s: float, is_librdkafka: bool) -> bool:
-        """Whether this node, which has no lease, is still listed. After a start or a freeze, it gets one in moments."""
+        """Whether this node still lists itself although its lease has expired.
+
+        After a start or a pause of the process, the controller renews the lease within moments.
+        """
         if not self._may_hang(is_librdkafka):
             return False
         now_s = asyncio.get_running_loop().time()

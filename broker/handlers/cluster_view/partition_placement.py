@@ -15,7 +15,7 @@ NO_EPOCH = -1
 
 
 class Placement(NamedTuple):
-    """Shared between responses, and never modified."""
+    """One partition's leader and replicas. Responses share these objects, so never modify one."""
 
     error_code: ErrorCode
     leader_id: int
@@ -23,7 +23,7 @@ class Placement(NamedTuple):
     isr_nodes: list[int]
     offline_replicas: list[int]
     writing_nodes: list[int]
-    """The live nodes that write the open segment. Those that still lack sealed segments aren't in the ISR."""
+    """The live nodes that write the open segment. Nodes that still lack sealed segments aren't in the ISR."""
 
 
 class Placements:
@@ -49,14 +49,16 @@ class Placements:
     def leader_epoch(self, partition: PartitionImage) -> int:
         """The epoch reported to clients. A gateway reports none, because it hides leader changes.
 
-        A new epoch would make librdkafka validate its position while fetches move it, and see a false truncation.
+        A new epoch makes librdkafka validate its position. If a fetch advances the position meanwhile, librdkafka
+        wrongly concludes that the log was truncated.
         """
         return partition.open.leader_epoch if self._only_broker is None else NO_EPOCH
 
     def _place(self, partition: PartitionImage) -> Placement:
-        """The replicas are the open segment's members, and absent nodes for those that it lacks.
+        """Report the open segment's nodes as replicas. If they are too few, add others, which appear as out of sync.
 
-        The leader is first, and the others are in their assigned order: Kafka's tools compare that with their plan.
+        The leader is first, and the others are in their assigned order: Kafka's tools compare this order with their
+        reassignment plan.
         """
         image, members, leader = self._image, partition.open.members, partition.open.leader
         is_led = image.has_leader(partition)

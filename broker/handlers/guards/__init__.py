@@ -1,5 +1,7 @@
 """The limits that apply to all request types.
 
-Each handler declares the rights that it ``needs``, and gets its ``refused_responses``. ``throttling`` applies quotas.
-``routes`` puts both in front of the handlers. ``response_sizes`` limits responses.
+- ``needs`` enforces the ACLs that each handler declares, and ``refused_responses`` builds the responses for denials.
+- ``throttling`` enforces quotas.
+- ``routes`` puts these checks in front of the handlers.
+- ``response_sizes`` limits the size of responses.
 """

@@ -1,4 +1,4 @@
-"""The rights that a request needs. Each handler declares them, and a guard enforces them before the handler runs.
+"""Enforces ACLs. Each handler declares the rights that it *needs*, and a guard checks them before the handler runs.
 
     @handles(OffsetCommitRequest, needs=(on_group(READ), each_topic(READ)))
 
@@ -42,13 +42,13 @@ IDEMPOTENT_WRITE = Operation.IDEMPOTENT_WRITE
 TOPIC, GROUP, CLUSTER = ResourceType.TOPIC, ResourceType.GROUP, ResourceType.CLUSTER
 TRANSACTIONAL_ID = ResourceType.TRANSACTIONAL_ID
 
-#: In place of the authorized operations, if the client didn't ask for them (KIP-430).
+#: The value of an ``authorized_operations`` field if the client didn't ask for it (KIP-430).
 NOT_ASKED_FOR = -0x8000_0000
-#: By Kafka's number for a type of resource with configs. The configs of all other types belong to the cluster.
+#: The ACL resource type for each of Kafka's config resource types. All other types need a right on the cluster.
 _CONFIG_OWNERS = {2: TOPIC, 32: GROUP}
 
 Check = Callable[[Any, Context], KafkaError | None]
-"""Takes a request or one of its items, and returns the reason to refuse it."""
+"""Checks a request or one of its items. Returns the error, or None if it is allowed."""
 Refuse = Callable[[Any, KafkaError, Context], Outcome]
 """Makes the response that refuses a whole request, where `refused_responses` can't."""
 
@@ -59,7 +59,7 @@ class Whole(NamedTuple):
     check: Check
     refuse: Refuse | None = None
     lists_items: bool = False
-    """Whether a refusal has an error for each item, even if it has one of its own."""
+    """Whether a refusal repeats the error for each item, even though the response has a top-level error code."""
 
 
 class Each(NamedTuple):
@@ -136,7 +136,7 @@ def each_config_resource(operation: Operation) -> Each:
 
 
 def in_handler(description: str) -> InHandler:
-    """The handler checks these rights itself. On the gateway, so must whatever answers in its place."""
+    """Declare that the handler checks these rights itself. A gateway function that replaces it must do so too."""
     return InHandler(description)
 
 
@@ -144,7 +144,7 @@ NO_RIGHTS = in_handler("none")
 
 
 def topic_refusal(operation: Operation, topic: str | bytes, context: Context) -> KafkaError | None:
-    """The reason to refuse an operation on the topic of this name or id. Rules can't cover an unknown id."""
+    """Return the error if an operation on a topic is denied. An unknown topic id is always an error."""
     if isinstance(topic, str):
         return context.access.refusal(operation, TOPIC, topic)
     known = context.node.image.topics.get(topic)
@@ -161,7 +161,7 @@ def producer_refusal(request: Any, context: Context) -> KafkaError | None:
 
 
 def cluster_operations(context: Context) -> int:
-    """The authorized operations on the cluster. As in Kafka, a client that may not describe it is told none."""
+    """Return the authorized operations on the cluster. As in Kafka, a client without DESCRIBE gets an empty set."""
     return context.access.operations(CLUSTER) if context.access.allows(DESCRIBE, CLUSTER) else 0
 
 
@@ -182,13 +182,13 @@ def _refuse_undeclared(request: Any, context: Context) -> KafkaError:
 
 
 class _Guard:
-    """Stands in front of the functions of one route."""
+    """Wraps the handler functions of one route in the checks of its needs."""
 
     def __init__(self, route: Route, needs: list[Whole | Each]) -> None:
         self._route = route
         self._needs = needs
         self._was_all_allowed = False
-        """Of the last short request."""
+        """Whether nothing was denied in the last call of `serve`. `remember` runs right after that call."""
 
     def serve(self, handler: Function, request: Any, context: Context) -> Outcome:
         self._was_all_allowed = True
@@ -206,7 +206,7 @@ class _Guard:
     def remember(
         self, remember: Remember, request: Any, frame: memoryview, context: Context, route: Route
     ) -> FastPath | None:
-        """A fast path repeats a request that was allowed. The node drops all of them when the rules change."""
+        """Create a fast path only if the request was fully allowed. The node drops all fast paths when ACLs change."""
         return remember(request, frame, context, route) if self._was_all_allowed else None
 
     def _serve(self, handler: Function, request: Any, context: Context) -> Steps[Outcome]:

@@ -1,7 +1,8 @@
-"""Builds the response that refuses a request, or one item of it, from the two messages' declarations.
+"""Builds an error response for any request, or for one item of it, from the messages' declarations.
 
-Kafka's responses mirror their requests. A refusal repeats what identifies the item, and has the error code where the
-response has room for it: in the item's result, or else in the results of its parts.
+The ACL checks in ``needs.py`` use this. Kafka's responses mirror their requests, so a refusal copies the fields that
+identify the item, such as a topic's name. The error code goes into the item's result. If that has no field for it, the
+code goes into the results of the item's *parts*, such as the topic's partitions.
 """
 
 from __future__ import annotations
@@ -14,8 +15,8 @@ from walrusmq.protocol.primitives import Array, Int32, String
 from walrusmq.protocol.schema import Field, is_declared, schema_of
 from walrusmq.runtime.time_slicer import Steps
 
-#: The fields that identify an item. They have the same name in requests and responses. So does a ``producer_id``,
-#: unless the response assigns one, with its epoch.
+#: The fields that identify an item. They have the same name in requests and responses. ``producer_id`` is copied too,
+#: unless the response assigns a new one, which shows in its having a ``producer_epoch``.
 IDENTIFYING = frozenset({
     "name", "topic", "topic_name", "topic_id", "partition", "partition_index", "index", "group_id", "transactional_id",
     "resource_type", "resource_name", "entity",
@@ -56,7 +57,7 @@ def with_refused_parts(result: Any, item: Any, error: KafkaError, version: int) 
 
 @cache
 def first_list(message_class: type, version: int) -> Field | None:
-    """The list that holds the items of a request, the results of a response, or the parts of either."""
+    """Return the first list field of a message or struct. It holds the items, or their results."""
     return next((field for field in _fields(message_class, version).values() if isinstance(field.type, Array)), None)
 
 

@@ -1,4 +1,4 @@
-"""Puts the checks of rights and quotas in front of the handlers, but only where there is something to check."""
+"""Wraps handlers in the checks of ACLs, session expiry and quotas. Checks that aren't configured are left out."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from walrusmq.broker.server.handling import FETCH_KEY, SHARE_FETCH_KEY, Function
 
 
 def checked_route(node: Services, new_route: NewRoute, module: str, api_key: int, version: int) -> Route:
-    """A route for the present image. Routes and fast paths must be made anew when its ACLs or quotas change."""
+    """Build a route with the checks that apply now. It must be rebuilt when the ACLs or quotas change."""
     route = new_route(module, api_key, version)
     if node.authorizer is not None:
         guard(route)
@@ -27,7 +27,7 @@ def checked_route(node: Services, new_route: NewRoute, module: str, api_key: int
 
 
 def _within_session(handler: Function, request: Any, context: Context) -> Outcome:
-    """A fetch mustn't wait for records that are written after its token or session has expired."""
+    """Limit a fetch's wait, so that it can't return records that were written after its SASL session expired."""
     if (login := context.connection.login) is not None:
         request.max_wait_ms = login.limited_ms(request.max_wait_ms)
     return handler(request, context)

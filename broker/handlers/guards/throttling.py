@@ -1,4 +1,4 @@
-"""Holds Produce, Fetch and ShareFetch to the clients' quotas (KIP-219). Without quotas, no route has any of this.
+"""Enforces client quotas on Produce, Fetch and ShareFetch (KIP-219). It is loaded only if the cluster has quotas.
 
 A request is served at once. If it exceeds the quota, its response says how long the client must pause, and the node
 reads nothing from that connection meanwhile.
@@ -54,7 +54,7 @@ async def _in_turns(function: Function, request: Any, context: Context) -> Outco
 
 
 def _remember(remember: Remember, request: Any, frame: memoryview, context: Context, route: Route) -> FastPath | None:
-    """Only a client without a quota gets a fast path. The node drops all of them when the quotas change."""
+    """Only a client without a quota gets a fast path. The node drops all fast paths when the quotas change."""
     return remember(request, frame, context, route) if _quota(PRODUCER_BYTE_RATE, context) is None else None
 
 
@@ -67,7 +67,7 @@ def _produce(handler: Function, request: ProduceRequest, context: Context) -> Ou
         return handler(request, context)
 
     def with_pause(response: Outcome) -> Outcome:
-        if isinstance(response, ProduceResponse):  # the wait for the disk is a part of the pause
+        if isinstance(response, ProduceResponse):  # report what is left of the pause after the wait for the disk
             response.throttle_time_ms = _in_ms(context.connection.muted_for_s)
         return response
 
@@ -78,7 +78,7 @@ def _fetch(handler: Function, request: FetchRequest, context: Context) -> Outcom
     quota = _quota(CONSUMER_BYTE_RATE, context)
     if quota is None:
         return handler(request, context)
-    # Short pauses keep the flow even. A client that evades its pause on a new connection gets a single batch.
+    # Small responses keep the pauses short. A client that reconnects to evade its pause gets only a single batch.
     is_in_debt = context.node.meters.pause_s(quota, context.node.clock.monotonic()) > BURST_S
     request.max_bytes = min(request.max_bytes, 1 if is_in_debt else math.ceil(quota.bytes_per_s * BURST_S))
     request.min_bytes = min(request.min_bytes, request.max_bytes)
@@ -92,7 +92,7 @@ def _fetch(handler: Function, request: FetchRequest, context: Context) -> Outcom
 
 
 def _charge(key: str, quota: Quota, size_bytes: int, context: Context) -> float:
-    """Count the bytes, and mute the connection if they exceed the quota. Returns for how many seconds."""
+    """Count the bytes, and mute the connection if they exceed the quota. Returns the pause in seconds."""
     node = context.node
     pause_s = min(node.meters.charge(quota, size_bytes, node.clock.monotonic()), MAX_THROTTLE_MS / 1000)
     if pause_s:

@@ -36,7 +36,7 @@ BUSY_S = 1.0
 
 
 async def forward_refused(request: Any, refused: Sequence[tuple[Entry, Any]], context: Context) -> None:
-    """Ask the leaders about partitions that this node has just refused, and put their answers in place of its own."""
+    """Forward the partitions that this node doesn't lead, and replace their errors with the leaders' answers."""
     asked = [
         (entry, answer)
         async for entry, answer in context.slicer.each(refused)
@@ -142,7 +142,7 @@ def _is_worth_redirecting(context: Context) -> bool:
 
 
 def count_forwarded(context: Context, size_bytes: int) -> bool:
-    """Count records that have passed through this node, and return whether their client is busy."""
+    """Count the bytes forwarded for a client, and return whether it is busy (see `BUSY_BYTES`)."""
     if context.forwarded_rate is None:
         context.forwarded_rate = ForwardedRate()
     return context.forwarded_rate.add(size_bytes, context.node.clock.monotonic())

@@ -8,9 +8,9 @@ from walrusmq.protocol.acls import Acl, AclFilter, Operation, PatternType, Permi
 from walrusmq.protocol.messages.delete_acls import DeleteAclsFilter
 from walrusmq.protocol.messages.describe_acls import DescribeAclsRequest
 
-#: Kafka's own words, which consoles show.
+#: Kafka's exact text, which admin UIs display.
 NO_AUTHORIZER = "No Authorizer is configured."
-#: Clients may not send this type or operation. It stands for values that only a newer version knows.
+#: The number of an unknown resource type, pattern type, operation or permission. Clients may not send it.
 UNKNOWN = 0
 
 
@@ -31,7 +31,7 @@ def refuse_unknown(context: Context) -> Unanswered:
 
 
 def filter_of(requested: DescribeAclsRequest | DeleteAclsFilter) -> AclFilter:
-    """The filter in a request. Raises ValueError for a number that stands for nothing."""
+    """The filter in a request. Raises ValueError for an undefined type, operation or permission."""
     return AclFilter(
         ResourceType(requested.resource_type_filter),
         requested.resource_name_filter,

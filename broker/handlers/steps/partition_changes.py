@@ -12,7 +12,7 @@ from walrusmq.protocol.errors import KafkaError, RequestTimedOut, UnknownTopicOr
 from walrusmq.runtime.time_slicer import batches
 
 CHANGES_AT_ONCE = 20
-"""The producers of a partition wait while it rolls over."""
+"""How many partitions are changed at a time. Each change may briefly hold up the partition's producers."""
 
 Change = Callable[[], Awaitable[object]]
 

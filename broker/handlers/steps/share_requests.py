@@ -1,4 +1,4 @@
-"""What ShareFetch and ShareAcknowledge share: sessions, acknowledgements, and hints about leaders."""
+"""The common steps of ShareFetch and ShareAcknowledge: sessions, acknowledgements, and leader hints."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ NEEDS = (
 
 
 def session_of(request: ShareRequest, sessions: Sessions[T], context: Context) -> Steps[MemberSession[T]]:
-    """Check a request, and open or update its session. The caller closes it. Raises KafkaError."""
+    """Check a request, and open or update its session. Closing a session is left to the caller. Raises KafkaError."""
     context.require_feature_level(TRANSACTIONS_LEVEL, "share groups")
     group_id, member_id, epoch = request.group_id, request.member_id, request.share_session_epoch
     if isinstance(request, ShareAcknowledgeRequest):
@@ -74,7 +74,7 @@ def check_readable(key: PartitionKey, context: Context) -> None:
 
 
 async def begin(request: ShareRequest, context: Context) -> tuple[MemberSession[FetchingMember], Outcomes]:
-    """Serve all of a request but its fetch. Returns once its acknowledgements are stored.
+    """Update the share session, and apply the request's acknowledgements. Returns once they are stored.
 
     Raises the errors that concern the whole request.
     """
@@ -98,7 +98,7 @@ def _apply(
         if is_opening:
             connection.when_closed(partial(deliveries.connection_closed, connection))
     member = session.own
-    if member.fetch is not None:  # from another connection
+    if member.fetch is not None:  # an earlier fetch still waits, on another connection
         member.fetch.end()
     outcomes: Outcomes = {}
     pending = []
@@ -133,7 +133,7 @@ def _acknowledge(
 
 
 def add_leader_hint(new_hint: Any, key: PartitionKey, data: Any, leaders: set[int], context: Context) -> None:
-    """If a partition's result says that this node doesn't lead it, add who does (KIP-951)."""
+    """If a partition's result is NOT_LEADER_OR_FOLLOWER, add the current leader to it and to ``leaders`` (KIP-951)."""
     if ErrorCode.NOT_LEADER_OR_FOLLOWER in (data.error_code, getattr(data, "acknowledge_error_code", 0)):
         leader = leader_hint(context, *key)
         data.current_leader = new_hint(leader_id=leader.node_id, leader_epoch=leader.epoch)

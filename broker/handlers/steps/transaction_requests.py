@@ -1,4 +1,4 @@
-"""What the handlers of a transactional producer's requests share."""
+"""The common steps of the handlers for transactional producers: finding the coordinator, and choosing error codes."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ async def coordinator_for(transactional_id: str, context: Context) -> Transactio
 
 
 def client_of(context: Context) -> Client:
-    """Where the request comes from."""
+    """Identify the request's client by its address, and by the time at which it connected."""
     return Client(f"/{context.connection.client_host}", context.connection.opened_at)
 
 
@@ -35,10 +35,10 @@ def code_of(error: KafkaError, context: Context, first_version_with_fenced: int)
 
 
 def recoverable_code(error: KafkaError, context: Context) -> ErrorCode:
-    """The error's code, but for an aborted transaction the one that this client recovers from.
+    """Return the error's code. For an aborted transaction, choose a code that this client can recover from.
 
-    Java's producer goes on only after TRANSACTION_ABORTABLE. Kafka Streams shuts down on that, but replaces a producer
-    that is fenced (KAFKA-20785).
+    Java's producer recovers only from TRANSACTION_ABORTABLE. Kafka Streams shuts down on that error, but replaces a
+    producer that is fenced (KAFKA-20785).
     """
     if error.code is ErrorCode.TRANSACTION_ABORTABLE and _STREAMS_PRODUCER.search(context.client_id or ""):
         return ErrorCode.INVALID_PRODUCER_EPOCH
