@@ -86,7 +86,7 @@ class AcceptedConnection(FramedConnection):
         super().buffer_updated(count)
 
     def may_go_on(self) -> bool:
-        return not self._is_write_paused and (len(self._tasks) < self._limits.requests_in_work or self._is_for_control)
+        return not self._is_write_paused and (not self._is_full(is_urgent=False) or self._is_for_control)
 
     def _is_full(self, *, is_urgent: bool) -> bool:
         if is_urgent:
@@ -105,9 +105,7 @@ class AcceptedConnection(FramedConnection):
         start = read_request(frame)
         api_key, api_version, correlation_id, body = start
         if api_key == STREAM_KEY and api_version == peer.version and self._decode_batches is not None:
-            request, end = self._decode_batches(frame, body)
-            if end != len(frame):
-                raise MalformedMessage(f"{len(frame) - end} bytes follow a {STREAM_API.name} request")
+            request = _decode_whole(self._decode_batches, frame, body, STREAM_API)
             self._receiver.streamed(request, peer, partial(self._answer_batches, correlation_id))
         else:
             self._serve(frame, start, peer)
@@ -150,9 +148,7 @@ class AcceptedConnection(FramedConnection):
             raise MalformedMessage(f"API {start.api_key} isn't served on a {peer.purpose.name.lower()} connection")
         if start.api_version != peer.version:
             raise MalformedMessage(f"{api.name} v{start.api_version}, but the hello negotiated v{peer.version}")
-        request, end = codec(api.request, peer.version).decode(frame, start.body)
-        if end != len(frame):
-            raise MalformedMessage(f"{len(frame) - end} bytes follow a {api.name} request")
+        request = _decode_whole(codec(api.request, peer.version).decode, frame, start.body, api)
         if api.key == PING_KEY:
             self._answer(api, start.correlation_id, api.response())
         elif api.key == RAFT_MESSAGES_KEY:
@@ -208,3 +204,11 @@ class AcceptedConnection(FramedConnection):
         tasks = self._tasks | self._urgent_tasks
         if tasks:
             await asyncio.wait(tasks)
+
+
+def _decode_whole(decode: Decode[Any], frame: memoryview, body: int, api: InternalApi) -> Any:
+    """Decode the request that begins at ``body``. Raises MalformedMessage unless it ends where the frame does."""
+    request, end = decode(frame, body)
+    if end != len(frame):
+        raise MalformedMessage(f"{len(frame) - end} bytes follow a {api.name} request")
+    return request
