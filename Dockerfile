@@ -17,13 +17,13 @@ FROM ${PYTHON_IMAGE}
 COPY --from=build /opt/walrusmq /opt/walrusmq
 # The bytecode is there already, and the root file system may be read-only.
 ENV PATH=/opt/walrusmq/bin:$PATH HOME=/data PYTHONDONTWRITEBYTECODE=1
-# This brings the defaults in broker/settings/from_kafka/image.py: data in /data, clients on 9092, pages on 9094.
+# This brings the defaults in walrusmq/kafka_images/settings/image.py: data in /data, clients on 9092, pages on 9094.
 ENV WALRUS_IN_IMAGE=true
 # A new volume gets the rights of its folder here. Services that were written for Kafka may run as any user.
 RUN install -d -o 10001 -g 10001 /data && install -d -m 1777 -o 10001 -g 10001 \
     /var/lib/kafka /var/lib/kafka/data /bitnami/kafka /bitnami/kafka/data /tmp/kraft-combined-logs /tmp/kafka-logs
 # What their start scripts and health checks call, at the paths of Apache's, Bitnami's and Confluent's images.
-RUN python -c "from walrusmq.cli.kafka_start import install; install()"
+RUN python -c "from walrusmq.kafka_images.commands.kafka_start import install; install()"
 USER 10001:10001
 VOLUME /data
 EXPOSE 9092 9094

@@ -8,7 +8,6 @@
 - Coordinators: ``groups`` and ``transactions``, inside the shell in ``coordination``. ``shares`` hands out a
   partition's records to the members of share groups, and writes dead letters. ``registry`` stores schemas.
 - The node itself: its part in the ``cluster``, the cluster's ``metadata``, its ``settings`` and its ``data_folder``.
-  ``formatted_users`` keeps the users of Kafka's ``--add-scram``. ``draining`` prepares the cluster for its stop.
 
 Each package's ``__init__.py`` says what its files do. ``setting_names`` keeps an import of the first release working.
 """

@@ -103,7 +103,7 @@ class NodeIdentity:
     incarnation: int = field(default=-1, compare=False)
     """The index in the metadata log at which this start of the node was registered; -1 before that."""
 
-    def take(self, found: NodeIdentity) -> None:
+    def adopt(self, found: NodeIdentity) -> None:
         """Adopt the opened folder's identity in place, because the node's components already hold this object."""
         self.node_id, self.cluster_id, self.has_joined = found.node_id, found.cluster_id, found.has_joined
         self.has_zero_epochs, self.replaces = found.has_zero_epochs, found.replaces
@@ -144,7 +144,7 @@ class DataFolder:
             elif stored is not None:
                 self._compare("node.id", stored.node_id, None if node_id == stored.given_node_id else node_id)
                 self._compare("cluster.id", stored.cluster_id, cluster_id)
-                self._note_first_release(stored)
+                self._detect_first_release(stored)
         except OSError as error:
             self.close()
             raise DataFolderError(
@@ -189,7 +189,7 @@ class DataFolder:
         self._files.replace(str(self.path / RESTORING_NAME), str(self.path / IDENTITY_NAME))
         self._files.sync_folder(str(self.path))
 
-    def _note_first_release(self, identity: NodeIdentity) -> None:
+    def _detect_first_release(self, identity: NodeIdentity) -> None:
         """Record that the first release has used the folder last, before this one's files hide that."""
         files, metadata = self._files, str(self.path / "metadata")
         if identity.has_zero_epochs or any(files.exists(str(self.path / name)) for name in LATER_NAMES):

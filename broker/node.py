@@ -10,7 +10,7 @@ import os
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from walrusmq.broker.assembly import entrances, listed_users, logins, prepared
+from walrusmq.broker.assembly import entrances, logins
 from walrusmq.broker.assembly.client_ports import ClientPorts, buffered_bytes
 from walrusmq.broker.assembly.coordinators import Coordinators
 from walrusmq.broker.assembly.schema_registry import SchemaRegistry
@@ -49,6 +49,7 @@ from walrusmq.consensus.raft.config import IDLE_HEARTBEAT_S, RaftConfig
 from walrusmq.consensus.raft.configuration import Configuration, QuorumMember
 from walrusmq.consensus.reserve import Reserve
 from walrusmq.consensus.sync_mark import MARK_FILE
+from walrusmq.kafka_images.provisioning import listed_users, prepared
 from walrusmq.protocol.messages.describe_cluster import Entrance
 from walrusmq.runtime.address import Address
 from walrusmq.runtime.awake_clock import AwakeClock
@@ -269,9 +270,9 @@ class Node:
 
                 assert self.object_store is not None, "the setting implies one"
                 identity = await restore(self._parts, self._folder, self.files, identity, self.object_store.bucket)
-            self.me.take(identity)
+            self.me.adopt(identity)
         else:
-            self.me.take(identity)
+            self.me.adopt(identity)
             await rejoin_if_lost(self.me, self._folder, self.files, settings, self.cluster.wait_for_call)
             await self.cluster.listen()
         if settings.restore is not None and identity.has_joined:
@@ -292,7 +293,7 @@ class Node:
         record_use(self._urgent_files, self.store.folder)
         await end_draining(self.me, self.image, self.proposer)
         # in a cluster, a node learns which of its log entries are committed while it registers
-        self.take_changed_settings()
+        self.apply_changed_settings()
         feature_levels = FeatureLevels(self.image, self.proposer)
         await feature_levels.start()
         self._opened.push_async_callback(feature_levels.stop)
@@ -324,7 +325,7 @@ class Node:
     async def drain(self) -> None:
         """Before `stop`, hand over all partitions and wait until the others suffice, within ``drain.on.stop.ms``."""
         if self.settings.drain_on_stop_ms and len(self.image.nodes) > 1:
-            from walrusmq.broker.draining import Drain
+            from walrusmq.broker.assembly.draining import Drain
 
             await Drain(self._parts, self.partitions).run()
 
@@ -438,7 +439,7 @@ class Node:
             logger.warning("%s", error)
         self.lifecycle.fail(error)
 
-    def take_changed_settings(self) -> None:
+    def apply_changed_settings(self) -> None:
         """Apply the cluster-wide and per-node settings from the image."""
         configs = self.image.node_configs
         self.settings.change(configs.get(ALL_NODES, {}), configs.get(str(self.node_id), {}))
@@ -511,7 +512,7 @@ class Node:
             self.store.treat_as_restored()  # the other nodes can refill it
             restored = restored._replace(topics=True)
         await self.cluster.find_members()
-        self.take_changed_settings()
+        self.apply_changed_settings()
         return restored
 
     def _log_has_failed(self, error: BaseException) -> None:
@@ -530,7 +531,7 @@ class Node:
                 self.services.logins.revoke_removed()
             self._ports.follow_rules(has_new_quotas=True)
         if self._has_opened and isinstance(command, ImageReplaced | RemoveNode):
-            self.take_changed_settings()
+            self.apply_changed_settings()
         elif isinstance(command, ChangeAcls | SetQuotas):
             self._ports.follow_rules(has_new_quotas=isinstance(command, SetQuotas))
         elif isinstance(command, DeleteCredential | SetCredentials) and self.services.logins is not None:
@@ -539,7 +540,7 @@ class Node:
                 changed = command.credentials if isinstance(command, SetCredentials) else [command]
                 self.services.logins.credentials_changed(command.name, {each.mechanism for each in changed})
         elif self._has_opened and is_for_nodes and command.name in (ALL_NODES, str(self.me.node_id)):
-            self.take_changed_settings()
+            self.apply_changed_settings()
 
     async def _stop_log(self) -> None:
         is_killed = self.lifecycle.is_killed

@@ -77,7 +77,7 @@ class Settings(DeclaredSettings, LoginSettings, ShareSettings, TransactionSettin
     inherited_configs: tuple[Any, ...] = ()
     #: The users that a set-up for Kafka lists, with their passwords.
     listed_users: dict[str, HiddenText] = dataclasses.field(default_factory=dict)
-    #: The topics that it lists: see `from_kafka.older_images.ListedTopic`.
+    #: The topics that it lists: see `kafka_images.settings.older_images.ListedTopic`.
     listed_topics: Sequence[tuple[str, int, int, str | None]] = ()
     #: What the node logs about its settings when it starts: levels and lines.
     notes: list[tuple[int, str]] = dataclasses.field(default_factory=list)
@@ -96,7 +96,7 @@ class Settings(DeclaredSettings, LoginSettings, ShareSettings, TransactionSettin
     ) -> Settings:
         """Load settings. Flags win over environment variables, those over a TOML file, and that over the defaults.
 
-        A properties file and Kafka's variables come just above the defaults: see `from_kafka`.
+        A properties file and Kafka's variables come just above the defaults: see `kafka_images.settings`.
 
         ``given`` maps dotted names to values: text as in a flag, numbers, booleans, paths or lists of these.
         ``file`` wins over ``WALRUS_CONFIG`` in ``environ``. Raises :class:`SettingError`.
@@ -106,12 +106,12 @@ class Settings(DeclaredSettings, LoginSettings, ShareSettings, TransactionSettin
         properties = settings.file if (settings.file or "").lower().endswith(".properties") else None
         if settings.file and not properties:
             settings._adopt_file(settings.file)
-        settings._take(named(environ, SETTINGS), Source.ENVIRONMENT)
-        settings._take(as_texts(given or {}), Source.FLAG)
+        settings._set_all(named(environ, SETTINGS), Source.ENVIRONMENT)
+        settings._set_all(as_texts(given or {}), Source.FLAG)
         if settings.without_effect:
             names = ", ".join(settings.without_effect)
             settings.notes.append((logging.INFO, f"these Kafka settings have no effect here: {names}"))
-        settings._take_kafkas(environ, properties)
+        settings._load_kafka_setup(environ, properties)
         settings._settle_protection()
         listening.follow_listeners(settings)
         if settings.schema_registry_listen is not None and not settings.is_given("schema.registry"):
@@ -227,16 +227,16 @@ class Settings(DeclaredSettings, LoginSettings, ShareSettings, TransactionSettin
     def _adopt_file(self, path: str) -> None:
         from walrusmq.broker.settings.settings_file import read_settings_file
 
-        self._take(read_settings_file(path), Source.FILE)
+        self._set_all(read_settings_file(path), Source.FILE)
 
-    def _take_kafkas(self, environ: Mapping[str, str], properties: str | None) -> None:
+    def _load_kafka_setup(self, environ: Mapping[str, str], properties: str | None) -> None:
         """Add what was written for Kafka, and the image's defaults, below what has been taken so far."""
         is_in_image = is_switched_on(environ, IMAGE_VARIABLE)
         reads_variables = is_switched_on(environ, SWITCH_VARIABLE, default=is_in_image)
         has_unread = not reads_variables and any(each.startswith("KAFKA_") for each in environ)
         if not (properties or is_in_image or reads_variables or has_unread):
             return
-        from walrusmq.broker.settings.from_kafka.translation import translate, unread_variables
+        from walrusmq.kafka_images.settings.translation import translate, unread_variables
 
         # The image's folder counts as a variable, so it wins over a TOML file.
         own = {name for name, source in self.sources.items() if source is not Source.FILE}
@@ -246,7 +246,7 @@ class Settings(DeclaredSettings, LoginSettings, ShareSettings, TransactionSettin
             for name in values
         }
         # Earlier images ignored WALRUS_LOG_DIRS, so the data may be in their own folder.
-        is_wish = self.source("data.dir") is Source.ENVIRONMENT and "data.dir" in self.given_as
+        is_from_log_dirs = self.source("data.dir") is Source.ENVIRONMENT and "data.dir" in self.given_as
         if is_in_image and self.source("data.dir") is Source.FILE:
             line = f"data.dir ({self.origin('data.dir')}) has no effect in the image: set WALRUS_DATA_DIR"
             self.notes.append((logging.WARNING, line))
@@ -257,24 +257,24 @@ class Settings(DeclaredSettings, LoginSettings, ShareSettings, TransactionSettin
             {name: self.text(name) or "" for name in self.sources} | dict.fromkeys(of_listeners, ""),
             SETTINGS,
             is_in_image=is_in_image,
-            wished_folder=self.data_dir if is_wish else None,
+            wished_folder=self.data_dir if is_from_log_dirs else None,
         )
         for name, entry in translation.settings.items():
-            if name not in own or (name == "data.dir" and is_wish):
-                self._take_one(name, entry.text, entry.source, entry.where)
+            if name not in own or (name == "data.dir" and is_from_log_dirs):
+                self._set(name, entry.text, entry.source, entry.where)
         self._blanks |= dict.fromkeys(translation.blanks - self._blanks.keys(), (Source.KAFKAS_VARIABLE, ""))
         if is_in_image:
-            self._take_addresses_of_image(translation.addresses)
+            self._set_image_addresses(translation.addresses)
         self.listed_users = {name: HiddenText(password) for name, password in translation.users.items()}
         self.listed_topics = translation.topics
         self.notes += translation.notes + (unread_variables(environ, SETTINGS) if has_unread else [])
 
-    def _take_addresses_of_image(self, defaults: dict[str, str]) -> None:
-        from walrusmq.broker.settings.from_kafka import image
+    def _set_image_addresses(self, defaults: dict[str, str]) -> None:
+        from walrusmq.kafka_images.settings import image
 
         is_protected = self.protection.is_on
         for name, text in image.fitting_addresses(defaults, self, set(self._blanks), is_protected=is_protected).items():
-            self._take_one(name, text, image.DEFAULT.source, image.DEFAULT.where)
+            self._set(name, text, image.DEFAULT.source, image.DEFAULT.where)
         if self.source("http.listen") is Source.FILE and self.http_listen.port != image.HTTP_PORT:
             line = "the image's health check doesn't read http.listen from a file: set WALRUS_HTTP_LISTEN"
             self.notes.append((logging.WARNING, line))
@@ -287,12 +287,12 @@ class Settings(DeclaredSettings, LoginSettings, ShareSettings, TransactionSettin
         """Decide what guards the node, now that all sources are merged. Raises SettingError."""
         for name, (source, text) in self._blanks.items():
             if source is not Source.KAFKAS_VARIABLE and not self.is_chosen(KAFKAS_NAMES.get(name, name)):
-                self._take_one(name, text, source, origin_in_words(name, source, self.file))
+                self._set(name, text, source, origin_in_words(name, source, self.file))
         refuse_open_default(self, self._blanks, is_default=not self.is_chosen("listen"))
         self._protection = protection_of(self)
         refuse_ignored_checks(self, self._protection)
 
-    def _take(self, items: Iterable[tuple[str, str]], source: Source) -> None:
+    def _set_all(self, items: Iterable[tuple[str, str]], source: Source) -> None:
         # Kafka's names first: where both are given, log.retention.ms wins over log.retention.hours, as in Kafka
         for given_name, text in sorted(items, key=lambda item: item[0] not in KAFKAS_NAMES):
             if is_blank_guard(given_name, text):
@@ -300,12 +300,12 @@ class Settings(DeclaredSettings, LoginSettings, ShareSettings, TransactionSettin
                 continue
             folder, loser = self.data_dir, self.origin("data.dir")
             is_rival = given_name == "data.dir" and self.sources.get("data.dir") is source
-            self._take_one(given_name, text, source, origin_in_words(given_name, source, self.file))
+            self._set(given_name, text, source, origin_in_words(given_name, source, self.file))
             if is_rival and self.data_dir != folder:
                 line = f"log.dirs ({loser}) has no effect: data.dir ({self.origin('data.dir')}) names another folder"
                 self.notes.append((logging.WARNING, line))
 
-    def _take_one(self, given_name: str, text: str, source: Source, where: str) -> None:
+    def _set(self, given_name: str, text: str, source: Source, where: str) -> None:
         if override := listening.OVERRIDE.fullmatch(given_name):
             if (value := read_value(SETTINGS[override[2]], given_name, text, source, where)) is not UNSET:
                 self.of_listeners.setdefault(listening.override_name(override[1]), {})[override[2]] = value

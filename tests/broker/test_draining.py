@@ -9,7 +9,7 @@ import pytest
 from support.copied_topic import copied_topic
 from support.waiting import until
 
-from walrusmq.broker import draining
+from walrusmq.broker.assembly import draining
 
 pytestmark = pytest.mark.slow
 

@@ -11,11 +11,12 @@ from pathlib import Path
 import pytest
 
 from walrusmq import Admin
-from walrusmq.broker import formatted_users
 from walrusmq.broker.node import Node
 from walrusmq.broker.settings import SettingError, Settings
-from walrusmq.broker.settings.from_kafka import image, start_line
-from walrusmq.cli import kafka_tools, main
+from walrusmq.cli import main
+from walrusmq.kafka_images.commands import kafka_start, kafka_tools
+from walrusmq.kafka_images.provisioning import formatted_users
+from walrusmq.kafka_images.settings import image, start_line
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
 from walrusmq.protocol.scram import ScramMechanism
@@ -95,14 +96,14 @@ def test_a_start_line_that_can_not_be_read_is_refused(line: str) -> None:
 @pytest.mark.skipif(sys.platform != "linux", reason="finds the script in /proc")
 def test_a_script_whose_protection_would_be_lost_is_refused_with_its_line(tmp_path: Path, line: str) -> None:
     (tmp_path / "rules.sh").write_text(f"# kafka-acls\nsleep 5\n{line}\n")
-    start = f"{sys.executable} -m walrusmq.cli.kafka_tools kafka-server-start /missing; : {tmp_path}/rules.sh"
+    start = f"{sys.executable} -m {kafka_tools.__name__} kafka-server-start /missing; : {tmp_path}/rules.sh"
     done = subprocess.run(["sh", "-c", start], capture_output=True, text=True, check=False)
     assert f"line 3 of {tmp_path}/rules.sh " in done.stderr
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="finds the script in /proc")
 def test_a_script_is_searched_although_the_server_has_replaced_its_shell(tmp_path: Path) -> None:
-    server = f"exec {sys.executable} -m walrusmq.cli.kafka_tools kafka-server-start /missing"
+    server = f"exec {sys.executable} -m {kafka_tools.__name__} kafka-server-start /missing"
     (tmp_path / "start.sh").write_text(f"(while kill -0 $$; do sleep 0.1; done; : kafka-acls) >&- 2>&- &\n{server}\n")
     done = subprocess.run(["sh", tmp_path / "start.sh"], capture_output=True, text=True, check=False)
     assert f"line 1 of {tmp_path}/start.sh " in done.stderr
@@ -110,8 +111,8 @@ def test_a_script_is_searched_although_the_server_has_replaced_its_shell(tmp_pat
 
 def test_a_command_and_its_folder_of_scripts_are_searched_although_no_process_names_them(tmp_path: Path) -> None:
     (tmp_path / "rules.sh").write_text("kafka-acls.sh --add --deny-principal User:eve\n")
-    command = f": {tmp_path}/*.sh; exec {sys.executable} -m walrusmq.cli.kafka_tools kafka-server-start /missing"
-    image = "import sys, walrusmq.cli.kafka_start as it; it.STAND_IN = '/bin/sh'; it.run_program(sys.argv[1:])"
+    command = f": {tmp_path}/*.sh; exec {sys.executable} -m {kafka_tools.__name__} kafka-server-start /missing"
+    image = f"import sys, {kafka_start.__name__} as it; it.STAND_IN = '/bin/sh'; it.run_program(sys.argv[1:])"
     done = subprocess.run([sys.executable, "-c", image, "sh", "-c", command], capture_output=True, check=False)
     assert f"line 1 of {tmp_path}/rules.sh " in done.stderr.decode()
 

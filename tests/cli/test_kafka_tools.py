@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from support.broker_process import free_port
 
-from walrusmq.cli.kafka_tools import main
+from walrusmq.kafka_images.commands.kafka_tools import main
 from walrusmq.testing import Broker
 
 

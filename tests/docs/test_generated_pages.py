@@ -8,11 +8,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.wire_vectors.vectors import read_vectors
 
 from walrusmq import __version__
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.api_versions import FEATURES
-from walrusmq.protocol.vectors import read_vectors
 
 ROOT = Path(__file__).parents[2]
 PAGES = sorted(
@@ -48,7 +48,7 @@ def test_every_file_and_heading_that_a_page_links_to_exists(page: Path) -> None:
 
 
 def test_every_page_that_a_message_or_a_deployment_file_names_exists() -> None:
-    sources = [*ROOT.glob("broker/**/*.py"), *ROOT.glob("walrusmq/cli/**/*.py"), *ROOT.glob("deploy/**/*.*")]
+    sources = [*ROOT.glob("broker/**/*.py"), *ROOT.glob("walrusmq/**/*.py"), *ROOT.glob("deploy/**/*.*")]
     texts = [source.read_text(errors="replace") for source in (*sources, ROOT / "Dockerfile") if source.is_file()]
     named = {name for text in texts for name in re.findall(r"docs/[\w-]+\.md", text)}
     assert named

@@ -10,6 +10,7 @@ import pytest
 from construct import FormatField
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from support.wire_vectors.vectors import check_vector, read_vectors
 
 from walrusmq.protocol.codec import Codec, codec
 from walrusmq.protocol.errors import (
@@ -55,7 +56,6 @@ from walrusmq.protocol.primitives import (
 )
 from walrusmq.protocol.schema import field, message, schema_of
 from walrusmq.protocol.schema import struct as declared_struct
-from walrusmq.protocol.vectors import check_vector, read_vectors
 
 T = TypeVar("T")
 WIRE = Path(__file__).parents[1] / "data" / "wire"

@@ -1,7 +1,7 @@
 import pytest
+from support.wire_vectors.field_table import field_table, type_name
 
 from walrusmq.protocol.errors import UnsupportedVersion
-from walrusmq.protocol.field_table import field_table, type_name
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 from walrusmq.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsRequest
 from walrusmq.protocol.messages.produce import ProduceRequest

@@ -4,6 +4,7 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.wire_vectors.vectors import NotDeclared, check_vector, read_vectors
 
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import MalformedMessage
@@ -21,7 +22,6 @@ from walrusmq.protocol.frames import (
     response_header_version,
 )
 from walrusmq.protocol.messages import API_BY_KEY
-from walrusmq.protocol.vectors import NotDeclared, check_vector, read_vectors
 
 FRAMES = Path(__file__).parents[1] / "data" / "wire" / "frames.jsonl.gz"
 

@@ -1,8 +1,8 @@
 from typing import Any
 
 import pytest
+from support.wire_vectors.json_form import NotThatMessage, differences, field_at, from_json, to_json
 
-from walrusmq.protocol.json_form import NotThatMessage, differences, field_at, from_json, to_json
 from walrusmq.protocol.layout import build, layout
 from walrusmq.protocol.messages.fetch import FetchRequest, ReplicaState
 from walrusmq.protocol.messages.headers import RequestHeader

@@ -4,8 +4,7 @@ import sys
 from pathlib import Path
 
 import pytest
-
-from walrusmq.protocol.__main__ import main
+from support.wire_vectors.__main__ import main
 
 WIRE = Path(__file__).parents[1] / "data" / "wire"
 HEADER = {
@@ -113,8 +112,9 @@ def test_show_reports_bad_arguments_in_one_line(
 
 
 def test_the_command_runs_as_a_module_and_tolerates_a_closed_pipe() -> None:
-    command = [sys.executable, "-m", "walrusmq.protocol", "show", "Fetch", "18"]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+    command = [sys.executable, "-m", "support.wire_vectors", "show", "Fetch", "18"]
+    tests = Path(__file__).parents[1]
+    with subprocess.Popen(command, cwd=tests, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
         assert process.stdout is not None
         assert process.stderr is not None
         process.stdout.close()

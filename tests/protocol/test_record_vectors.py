@@ -4,8 +4,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-
-from walrusmq.protocol.record_vectors import check_record_batches
+from support.wire_vectors.record_vectors import check_record_batches
 
 FILE = Path(__file__).parents[1] / "data" / "records" / "record-batches.jsonl.gz"
 VECTORS: dict[str, Any] = {

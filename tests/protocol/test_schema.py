@@ -5,8 +5,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.wire_vectors.field_table import type_name
 
-from walrusmq.protocol.field_table import type_name
 from walrusmq.protocol.messages import API_BY_KEY, MESSAGES_BY_NAME
 from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.messages.fetch import PartitionData

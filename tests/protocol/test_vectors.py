@@ -3,8 +3,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-
-from walrusmq.protocol.vectors import NotDeclared, UnreadableVectors, check_vector, message_class, read_vectors, title
+from support.wire_vectors.vectors import (
+    NotDeclared,
+    UnreadableVectors,
+    check_vector,
+    message_class,
+    read_vectors,
+    title,
+)
 
 WIRE = Path(__file__).parents[1] / "data" / "wire"
 PRIMITIVES = WIRE / "primitives.jsonl.gz"

@@ -15,10 +15,10 @@ import pytest
 from support.strict_files import UNSAFE_NAME, StrictFiles
 
 from walrusmq.broker.partitions.inspection import logs_in
-from walrusmq.broker.settings.from_kafka.given import KafkaSetup
 from walrusmq.cli.blocked_loop import what_blocks
 from walrusmq.cli.client_properties import read_client_properties
 from walrusmq.consensus.transport.made_secret import MadeSecret
+from walrusmq.kafka_images.settings.given import KafkaSetup
 from walrusmq.runtime.disk_health import DiskHealth
 from walrusmq.runtime.files import OsFiles
 from walrusmq.runtime.system import system

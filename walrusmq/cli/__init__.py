@@ -109,7 +109,7 @@ class Commands(Group):
         args = [ALIASES.get(args[0], args[0]), *args[1:]]
         if args[0] not in MODULES:
             if "WALRUS_IN_IMAGE" in os.environ and not ctx.resilient_parsing:
-                importlib.import_module("walrusmq.cli.kafka_start").run_program(args)
+                importlib.import_module("walrusmq.kafka_images.commands.kafka_start").run_program(args)
             raise click.UsageError(_no_command(args[0]), ctx)
         if (typed := " ".join(args[:2])) in HABITS:
             raise click.UsageError(_no_command(typed), ctx)

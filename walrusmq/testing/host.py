@@ -50,7 +50,7 @@ def _defaults_besides(environment: Mapping[str, str]) -> Mapping[str, object]:
     """The `DEFAULTS` that no variable sets. They are passed like flags, so they would win over the variables."""
     if not environment:
         return DEFAULTS
-    from walrusmq.broker.settings.from_kafka.given import name_of
+    from walrusmq.kafka_images.settings.given import name_of
 
     named = {name_of(variable.removeprefix("WALRUS_")) for variable in environment}
     return {name: value for name, value in DEFAULTS.items() if name not in named}

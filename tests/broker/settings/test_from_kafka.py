@@ -11,9 +11,9 @@ from walrusmq import Admin
 from walrusmq.broker.data_folder import ForeignFolder
 from walrusmq.broker.node import Node
 from walrusmq.broker.settings import SettingError, Settings
-from walrusmq.broker.settings.from_kafka import image, protection
 from walrusmq.broker.settings.listeners import WHO_GETS_IN, tls_setting
 from walrusmq.client.errors import ClientError
+from walrusmq.kafka_images.settings import image, protection
 
 FILES = Path(__file__).parents[2] / "data" / "from_kafka"
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"

@@ -8,7 +8,7 @@ import pytest
 from support.seeds import seeds
 
 from walrusmq.broker.settings import SettingError, Settings, listeners
-from walrusmq.broker.settings.from_kafka import image
+from walrusmq.kafka_images.settings import image
 from walrusmq.runtime.address import is_loopback
 
 MAP = "listener.security.protocol.map"

@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.wire_vectors.record_vectors import describe
 
 from walrusmq.protocol.errors import CorruptMessage, InvalidRecord
-from walrusmq.protocol.record_vectors import describe
 from walrusmq.protocol.records.batch import Producer, decode_batch, decode_batches, encode_batch
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import CONTROL, LOG_APPEND_TIME, TRANSACTIONAL, check_batch

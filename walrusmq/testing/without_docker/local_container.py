@@ -129,7 +129,7 @@ class LocalContainer:
         moved = [self._ports.move_addresses(word) for word in words]
         if not re.search(r"--bootstrap-server[= ]\S*:[0-9]", " ".join(words)):  # the default may be another broker
             raise needs_docker(f"run {cmd!r}", "add --bootstrap-server with a host and a port")
-        command = [sys.executable, "-m", "walrusmq.cli.kafka_tools", *moved]
+        command = [sys.executable, "-m", "walrusmq.kafka_images.commands.kafka_tools", *moved]
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=TOOL_TIMEOUT_S)
         return ExecResult(done.returncode, done.stdout)
 

@@ -8,8 +8,8 @@ import shlex
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from walrusmq.broker.settings.from_kafka.given import Entry, KafkaSetup, dotted, kafkas_variables
 from walrusmq.broker.settings.sources import KAFKAS_NAMES, SettingError, Source
+from walrusmq.kafka_images.settings.given import Entry, KafkaSetup, dotted, kafkas_variables
 
 #: The image's stand-ins put the arguments into this variable, quoted as for a shell.
 VARIABLE = "KAFKA_SERVER_START"

@@ -1,4 +1,4 @@
-"""``python -m walrusmq.protocol``: run test vectors through the codecs, or show a message's fields."""
+"""``python -m support.wire_vectors``: run test vectors through the codecs, or show a message's fields."""
 
 from __future__ import annotations
 
@@ -8,11 +8,12 @@ from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
+from support.wire_vectors.field_table import field_table
+from support.wire_vectors.vectors import NotDeclared, UnreadableVectors, check_vector, read_vectors, title
+
 from walrusmq.protocol.errors import UnsupportedVersion
-from walrusmq.protocol.field_table import field_table
 from walrusmq.protocol.messages import API_BY_KEY, MESSAGES_BY_NAME
 from walrusmq.protocol.schema import schema_of
-from walrusmq.protocol.vectors import NotDeclared, UnreadableVectors, check_vector, read_vectors, title
 
 VECTOR_SUFFIXES = (".jsonl", ".jsonl.gz")
 
@@ -24,7 +25,7 @@ MAX_VERSION_DIGITS = 5
 
 def main(arguments: list[str] | None = None) -> int:
     """Run a command. Returns 1 if a vector failed or none was run, and 2 for bad input."""
-    parser = argparse.ArgumentParser(prog="python -m walrusmq.protocol", description=__doc__.partition(": ")[2])
+    parser = argparse.ArgumentParser(prog="python -m support.wire_vectors", description=__doc__.partition(": ")[2])
     commands = parser.add_subparsers(dest="command", required=True)
     check = commands.add_parser("check", help="run test vectors through the codecs, both ways")
     check.add_argument(

@@ -8,13 +8,13 @@ import re
 from pathlib import Path
 
 from walrusmq.broker.data_folder import IDENTITY_NAME, KAFKAS_IDENTITY_NAME
-from walrusmq.broker.settings.from_kafka.given import Entry, KafkaSetup
-from walrusmq.broker.settings.from_kafka.ports import ports_in
-from walrusmq.broker.settings.from_kafka.start_line import is_untouched
 from walrusmq.broker.settings.listeners import LISTEN, PLAINTEXT, Settings
 from walrusmq.broker.settings.sources import IMAGE_ORIGIN, Source
 from walrusmq.broker.settings.typed_values import ALL_INTERFACES
 from walrusmq.broker.settings.value_types import LOOPBACK
+from walrusmq.kafka_images.settings.given import Entry, KafkaSetup
+from walrusmq.kafka_images.settings.ports import ports_in
+from walrusmq.kafka_images.settings.start_line import is_untouched
 from walrusmq.runtime.address import Address
 from walrusmq.runtime.saved_text import UnreadableText, read_text
 from walrusmq.runtime.sockets import is_wildcard

@@ -8,8 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
+from support.wire_vectors.json_form import differences
+
 from walrusmq.protocol.errors import CorruptMessage, InvalidRecord
-from walrusmq.protocol.json_form import differences
 from walrusmq.protocol.records.batch import Producer, Record, RecordBatch, decode_batch, decode_batches, encode_batch
 from walrusmq.protocol.records.compression import Codec
 from walrusmq.protocol.records.header import CONTROL, LOG_APPEND_TIME, TRANSACTIONAL

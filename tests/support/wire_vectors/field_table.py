@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from typing import Any
 
 from construct import FormatField
+from support.wire_vectors.json_form import present_fields
 
-from walrusmq.protocol.json_form import present_fields
 from walrusmq.protocol.layout import StructAdapter, layout
 from walrusmq.protocol.primitives import (
     ZERO_UUID,

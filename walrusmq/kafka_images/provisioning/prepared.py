@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 import logging
 
-from walrusmq.broker import formatted_users
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.metadata.topic_ids import new_topic_id
 from walrusmq.broker.metadata.topics import DEFAULT_COUNT, TopicPlanner
 from walrusmq.broker.metadata.users import setting
 from walrusmq.broker.settings import SettingError, Settings
+from walrusmq.kafka_images.provisioning import formatted_users
 from walrusmq.protocol.errors import DuplicateResource, KafkaError, TopicAlreadyExists
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig
 from walrusmq.runtime import shared_files

@@ -6,8 +6,8 @@ import hashlib
 import re
 import socket
 
-from walrusmq.broker.settings.from_kafka.given import Entry, KafkaSetup
-from walrusmq.broker.settings.from_kafka.ports import Port, ports_in
+from walrusmq.kafka_images.settings.given import Entry, KafkaSetup
+from walrusmq.kafka_images.settings.ports import Port, ports_in
 from walrusmq.runtime.address import Address, is_loopback
 
 VOTERS = "controller.quorum.voters"

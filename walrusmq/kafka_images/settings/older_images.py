@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from walrusmq.broker.settings.from_kafka.given import KafkaSetup
+from walrusmq.kafka_images.settings.given import KafkaSetup
 from walrusmq.runtime.saved_text import unquoted
 
 #: Each one is a command of its own at the start.

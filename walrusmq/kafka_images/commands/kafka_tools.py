@@ -1,6 +1,7 @@
 """Stand-ins for the tools that health checks and set-up scripts call in Kafka's images. Only our image installs them.
 
-Run as ``python -m walrusmq.cli.kafka_tools NAME ARGUMENTS``. An option that isn't here is an error, never ignored.
+Run as ``python -m walrusmq.kafka_images.commands.kafka_tools NAME ARGUMENTS``.
+An unsupported option is an error, never ignored.
 """
 
 from __future__ import annotations
@@ -16,8 +17,8 @@ from click.exceptions import Exit
 
 from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.commands import Failed, Group, command, report, tell
-from walrusmq.cli.kafka_start import kafka_server_start, kafka_storage
 from walrusmq.cli.topics import config_option, existing
+from walrusmq.kafka_images.commands.kafka_start import kafka_server_start, kafka_storage
 from walrusmq.runtime.dialing import dial_blocking
 
 #: How long ``nc -z`` waits without ``-w``.

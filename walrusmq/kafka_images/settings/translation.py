@@ -7,21 +7,21 @@ import re
 from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
-from walrusmq.broker.settings.from_kafka import image, start_line
-from walrusmq.broker.settings.from_kafka.given import MAX_NAMED, Entry, Fate, KafkaSetup, kafkas_variables
-from walrusmq.broker.settings.from_kafka.older_images import ListedTopic, imply_advertised_listener, listed_topics
-from walrusmq.broker.settings.from_kafka.ports import imply_controller_listener, imply_listeners, name_advertised_hosts
-from walrusmq.broker.settings.from_kafka.protection import (
+from walrusmq.broker.settings.listeners import OVERRIDE
+from walrusmq.broker.settings.sources import KAFKAS_NAMES, SWITCH_VARIABLE, Setting, SettingError, Source
+from walrusmq.broker.settings.value_types import LOOPBACK
+from walrusmq.broker.settings.without_effect import SETTINGS_WITHOUT_EFFECT
+from walrusmq.kafka_images.settings import image, start_line
+from walrusmq.kafka_images.settings.given import MAX_NAMED, Entry, Fate, KafkaSetup, kafkas_variables
+from walrusmq.kafka_images.settings.older_images import ListedTopic, imply_advertised_listener, listed_topics
+from walrusmq.kafka_images.settings.ports import imply_controller_listener, imply_listeners, name_advertised_hosts
+from walrusmq.kafka_images.settings.protection import (
     asks_for_security,
     refuse_misspelt_protection,
     refuse_protection_without_listeners,
     translate_protection,
 )
-from walrusmq.broker.settings.from_kafka.quorum import translate_quorum
-from walrusmq.broker.settings.listeners import OVERRIDE
-from walrusmq.broker.settings.sources import KAFKAS_NAMES, SWITCH_VARIABLE, Setting, SettingError, Source
-from walrusmq.broker.settings.value_types import LOOPBACK
-from walrusmq.broker.settings.without_effect import SETTINGS_WITHOUT_EFFECT
+from walrusmq.kafka_images.settings.quorum import translate_quorum
 
 #: Where a setting has several names, the first that is given wins, as in Kafka.
 SYNONYMS = (

@@ -6,15 +6,15 @@ import os
 import re
 from typing import NamedTuple
 
-from walrusmq.broker.settings.from_kafka import jaas
-from walrusmq.broker.settings.from_kafka.given import Entry, KafkaSetup, dotted, secret_in, unreadable
-from walrusmq.broker.settings.from_kafka.ports import Port, ports_in
 from walrusmq.broker.settings.listeners import OVERRIDE, PLAINTEXT, PROTOCOL_MAP
 from walrusmq.broker.settings.logins import MECHANISMS, TOKEN_MECHANISM, mechanisms_in
 from walrusmq.broker.settings.protection import maps_to_protection
 from walrusmq.broker.settings.sources import KAFKAS_NAMES, OWN_USERS, SettingError, Source, shown
 from walrusmq.broker.settings.value_types import PROTOCOLS
 from walrusmq.broker.settings.without_effect import KEYSTORE_ADVICE, TRUSTSTORE_ADVICE
+from walrusmq.kafka_images.settings import jaas
+from walrusmq.kafka_images.settings.given import Entry, KafkaSetup, dotted, secret_in, unreadable
+from walrusmq.kafka_images.settings.ports import Port, ports_in
 from walrusmq.runtime.saved_text import UnreadableText, read_text, unquoted
 
 #: Where the images of Apache and Confluent look for the files that ``*_FILENAME`` and ``*_CREDENTIALS`` name.

@@ -16,6 +16,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+from support.wire_vectors.json_form import differences, field_at, from_json, to_json
+
 from walrusmq.protocol.codec import Codec, codec
 from walrusmq.protocol.errors import KafkaError, MalformedMessage, UnencodableMessage
 from walrusmq.protocol.frames import (
@@ -26,7 +28,6 @@ from walrusmq.protocol.frames import (
     request_header_version,
     response_header_version,
 )
-from walrusmq.protocol.json_form import differences, field_at, from_json, to_json
 from walrusmq.protocol.layout import build, parse
 from walrusmq.protocol.messages import API_BY_KEY, MESSAGES_BY_NAME
 from walrusmq.protocol.messages.headers import RequestHeader
@@ -85,7 +86,7 @@ def _check_of(vector: Vector) -> Callable[[str, Vector], Iterator[str]]:
     if "requestFrame" in vector:
         return _check_frames
     if "batch" in vector:
-        from walrusmq.protocol.record_vectors import check_record_batches
+        from support.wire_vectors.record_vectors import check_record_batches
 
         return check_record_batches
     return _check_primitive if "type" in vector else _check_message

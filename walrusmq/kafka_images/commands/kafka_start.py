@@ -93,14 +93,18 @@ SCRIPTS = {
 
 def install() -> None:
     """Put the stand-ins into the image. Services run as any user, and edit Kafka's scripts and samples."""
-    from walrusmq.broker.settings.from_kafka.start_line import SAMPLE
+    from walrusmq.kafka_images.settings.start_line import SAMPLE
 
     def put(path: str, text: str, mode: int) -> None:
         os.makedirs(os.path.dirname(path), exist_ok=True)
         Path(path).write_text(text)
         os.chmod(path, mode)
 
-    put(STAND_IN, '#!/bin/sh\nexec /opt/walrusmq/bin/python -I -m walrusmq.cli.kafka_tools "$0" "$@"\n', 0o755)
+    put(
+        STAND_IN,
+        '#!/bin/sh\nexec /opt/walrusmq/bin/python -I -m walrusmq.kafka_images.commands.kafka_tools "$0" "$@"\n',
+        0o755,
+    )
     links = [f"{folder}/kafka-{name}.sh" for name in TOOLS for folder in ("/opt/kafka/bin", "/usr/local/bin")]
     links += [f"/usr/bin/kafka-{name}" for name in TOOLS]
     links += [f"/usr/bin/{name}" for name in ("cub", "dub", "nc") if shutil.which(name) is None]
@@ -140,9 +144,9 @@ def run_program(words: Sequence[str]) -> None:
 @click.argument("words", nargs=-1, type=click.UNPROCESSED, metavar="[-daemon] FILE [--override NAME=VALUE]...")
 def kafka_server_start(words: tuple[str, ...]) -> int:
     """Run a broker. This is WalrusMQ."""
-    from walrusmq.broker.settings.from_kafka import start_line
     from walrusmq.broker.settings.sources import IMAGE_VARIABLE, SWITCH_VARIABLE, SettingError, is_switched_on
     from walrusmq.cli import main
+    from walrusmq.kafka_images.settings import start_line
 
     _refuse_lost_protection()
     try:
@@ -223,10 +227,10 @@ def format_storage(config: str, add_scram: tuple[str, ...]) -> None:
     """Note the users for the first start. A folder that a node has used stays as it is."""
     if not add_scram:
         return
-    from walrusmq.broker import formatted_users
     from walrusmq.broker.data_folder import IDENTITY_NAME
     from walrusmq.broker.settings import SettingError, Settings
-    from walrusmq.broker.settings.from_kafka import start_line
+    from walrusmq.kafka_images.provisioning import formatted_users
+    from walrusmq.kafka_images.settings import start_line
 
     users: formatted_users.Users = {}
     for name, credential in map(_scram_user, add_scram):

@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from walrusmq.broker.settings.from_kafka.given import KafkaSetup
 from walrusmq.broker.settings.listeners import PLAINTEXT, PROTOCOL_MAP
 from walrusmq.broker.settings.sources import Source
 from walrusmq.broker.settings.typed_values import ALL_INTERFACES, plain_text
 from walrusmq.broker.settings.value_types import LOOPBACK, PLAIN_SCHEMES, AddressText, ListenersText, NamedAddress
+from walrusmq.kafka_images.settings.given import KafkaSetup
 from walrusmq.runtime.address import Address
 
 _LISTENERS = ListenersText(AddressText(bare_port_host=LOOPBACK))

@@ -1,0 +1,10 @@
+"""Lets a deployment that was written for Kafka's container images (Apache's, Bitnami's, Confluent's) run WalrusMQ.
+
+The package has one part for each stage of a container's start:
+
+1. ``commands`` replaces Kafka's shell scripts, such as ``kafka-server-start.sh`` and ``kafka-topics.sh``.
+2. ``settings`` translates ``KAFKA_*`` variables and ``server.properties`` into our settings, for `Settings.load`.
+3. ``provisioning`` creates the users and topics that the deployment lists, for `Node.start`.
+
+The rest of WalrusMQ imports this package only at the few places that pyproject.toml lists.
+"""
