@@ -5,33 +5,29 @@ A generated part goes between ``<!-- generated: NAME -->`` and ``<!-- end -->``;
 
 from __future__ import annotations
 
+import inspect
 import re
 import sys
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 
+import click
+
+from walrusmq import cli
 from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.settings import SETTINGS
+from walrusmq.broker.settings.node_settings import SECTIONS
 from walrusmq.broker.settings.sources import Setting, TopicConfig
-from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
+from walrusmq.broker.settings.topic_defaults import EFFECTIVE_DEFAULTS, TOPIC_CONFIGS
 from walrusmq.broker.settings.value_types import Fixed
 from walrusmq.broker.settings.without_effect import MEANING, SETTINGS_WITHOUT_EFFECT, TOPIC_CONFIGS_WITHOUT_EFFECT
+from walrusmq.cli.settings_command import SettingOption, SettingsCommand
 from walrusmq.metrics.catalogue import CATALOGUE, Metric
 from walrusmq.metrics.kafka_names import KAFKA_CATALOGUE
 from walrusmq.protocol.messages import API_BY_KEY
 
 DOCS = Path(__file__).parent
 BLOCK = re.compile(r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->)", re.DOTALL)
-#: The sections of the settings page. A setting goes into the first whose pattern matches the start of its name.
-SUBJECTS = {
-    "The node and its addresses": r"data|node|health|broker|ready|listen|advertised|(gateway|internal|http)\.(?!sec)",
-    "The cluster": r"cluster\.|drain|join|lease\.|replica\.|repair\.|feature\.|scrub\.|segment\.copy|auto\.leader",
-    "TLS, logins and ACLs": r"ssl\.|sasl\.|first\.|login\.|super\.|allow\.everyone|.*(auth|security)",
-    "Groups, queues and transactions": r"group\.|offset|errors\.|transaction|max\.(groups|transactions)",
-    "The object store": r"remote\.|restore",
-    "Connections and memory": r"max\.|socket\.|fetch\.|connections\.",
-    "Topics, the disk and the log": r"",
-}
 GROUP_BOUND = re.compile(r"The (lowest|highest) value of the group config")
 #: The allowed values that the settings page leaves out. A wrong value gets an error that names them.
 OBVIOUS_VALUES = re.compile(
@@ -77,6 +73,8 @@ def clients() -> str:
 
 
 def default(setting: Setting) -> str:
+    if setting.name in EFFECTIVE_DEFAULTS:
+        return EFFECTIVE_DEFAULTS[setting.name]
     text = setting.render(setting.default)
     return "unset" if text is None else f"`{text}`" if text else "empty"
 
@@ -124,15 +122,17 @@ def names(of: Iterable[Setting | TopicConfig]) -> str:
 
 
 def settings() -> str:
-    """Each setting of a node by subject, except for those that `topic_configs` and `group_bounds` list."""
+    """Each setting of a node by section, except for those that `topic_configs` and `group_bounds` list."""
     listed = {config.node_config for config in TOPIC_CONFIGS.values()}
-    rows: dict[str, list[tuple[str, ...]]] = {subject: [] for subject in SUBJECTS}
-    for name, setting in sorted(SETTINGS.items()):
-        if name not in listed and not GROUP_BOUND.match(setting.meaning):
-            subject = next(subject for subject, pattern in SUBJECTS.items() if re.match(pattern, name))
-            marks = "ᴷ" * setting.is_kafkas + "ᴿ" * setting.is_changeable
-            rows[subject].append((f"`{name}`{marks}", default(setting), meaning(setting.meaning, setting)))
-    return "\n".join(f"### {subject}\n\n{table(('setting', 'default', 'meaning'), rows[subject])}" for subject in rows)
+
+    def rows(section: Iterable[Setting]) -> Iterator[tuple[str, ...]]:
+        for setting in section:
+            if setting.name not in listed and not GROUP_BOUND.match(setting.meaning):
+                marks = "ᴷ" * setting.is_kafkas + "ᴿ" * setting.is_changeable
+                yield f"`{setting.name}`{marks}", default(setting), meaning(setting.meaning, setting)
+
+    header = ("setting", "default", "meaning")
+    return "\n".join(f"### {title}\n\n{table(header, rows(section))}" for title, section in SECTIONS.items())
 
 
 def group_bounds() -> str:
@@ -154,10 +154,73 @@ def kafka_metrics() -> str:
     return metrics(KAFKA_CATALOGUE)
 
 
+def commands() -> str:
+    """Each command with its flags. The flags for connecting are listed once, since most commands have them."""
+    root = click.Context(cli.commands, info_name=cli.PROGRAM)
+    every = {context.command_path: context for context in subcommands(root)}
+    connection = [row for row in flags(every["walrusmq topics list"]) if row in flags(every["walrusmq put"])]
+    connection = [row for row in connection if row[0] != "`--json`"]
+    summary = ((f"[`{name}`](#walrusmq-{name})", entry.meaning) for name, entry in cli.COMMANDS.items())
+    parts = [table(("command", "purpose"), summary), "## Connection flags\n", table(("flag", "meaning"), connection)]
+    return "\n".join([*parts, *(part for context in every.values() for part in command_parts(context, connection))])
+
+
+def subcommands(parent: click.Context) -> Iterator[click.Context]:
+    """A context for each visible command below ``parent``, at any depth, in the order of the help."""
+    if isinstance(parent.command, click.Group):
+        for name in parent.command.list_commands(parent):
+            command = parent.command.get_command(parent, name)
+            if not command.hidden:
+                context = click.Context(command, parent, info_name=name)
+                yield context
+                yield from subcommands(context)
+
+
+def command_parts(context: click.Context, connection: list[tuple[str, str]]) -> Iterator[str]:
+    """The paragraphs about one command: its heading, description, usage, flags and examples."""
+    command, path = context.command, context.command_path
+    yield f"{'#' * len(path.split())} {path}\n"
+    yield help_as_markdown(command.help) + "\n"
+    if not isinstance(command, click.Group):
+        yield f"Usage: `{' '.join([path, *command.collect_usage_pieces(context)])}`\n"
+    rows = flags(context)
+    if set(connection) <= set(rows):
+        rows = [row for row in rows if row not in connection]
+        yield "It accepts the [connection flags](#connection-flags).\n"
+    if isinstance(command, SettingsCommand):
+        yield "It accepts each [setting](settings.md) `x.y.z` as the flag `--x-y-z`.\n"
+    elif command.epilog:
+        yield help_as_markdown(command.epilog) + "\n"
+    if rows:
+        yield table(("flag", "meaning"), rows)
+    if examples := getattr(command, "examples", ""):
+        yield f"```text\n{inspect.cleandoc(examples)}\n```\n"
+
+
+def flags(context: click.Context) -> list[tuple[str, str]]:
+    """The table rows for a command's visible flags, except for the flags of settings."""
+    options = (each for each in context.command.params if isinstance(each, click.Option))
+    records = (each.get_help_record(context) for each in options if not isinstance(each, SettingOption))
+    return [(f"`{names}`", help_as_markdown(text)) for names, text in filter(None, records)]
+
+
+def help_as_markdown(text: str) -> str:
+    """Format the flags in a help text as code, and escape the characters that Markdown would interpret."""
+
+    def convert(match: re.Match[str]) -> str:
+        code, flag, special = match.groups()
+        return code or (f"`{flag}`" if flag else f"\\{special}")
+
+    text = re.sub(r"\[(\d+)<=x<=(\d+)\]", r"Allowed: \1 to \2.", inspect.cleandoc(text))
+    text = re.sub(r"\x08\n((?:.+\n?)+)", lambda block: f"```text\n{block[1].rstrip()}\n```\n", text)  # click's verbatim
+    return re.sub(r"(```[^`]+```|`[^`]+`)|(--[a-z][\w-]*)|([*<\\])", convert, text)
+
+
 GENERATORS: dict[str, Callable[[], str]] = {
     function.__name__: function
     for function in (
         apis,
+        commands,
         topic_configs,
         topic_configs_without_effect,
         settings_without_effect,

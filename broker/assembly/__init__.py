@@ -1,7 +1,9 @@
-"""The steps of building a node that need several packages. Only the node uses them.
+"""The steps of starting and stopping a node that involve several packages. Only `Node` uses them.
 
-``client_ports`` opens the listeners and the gateway. ``logins`` sets up logins and the first user.
-``listed_users`` follows the lists of a set-up for Kafka, and ``entrances`` says who gets in at each port.
-``coordinators`` starts the coordinators of groups and transactions. ``prepared`` creates the users and topics of a
-set-up for Kafka. ``schema_registry`` starts that registry and its port.
+- ``client_ports`` opens the listeners and the gateway.
+- ``logins`` sets up authentication, and creates the first user.
+- ``entrances`` describes the authentication that each port requires, and warns about unprotected ports.
+- ``coordinators`` starts the coordinators of groups and transactions.
+- ``schema_registry`` starts the schema registry and its HTTP port.
+- ``draining`` moves the node's work to other nodes before a shutdown.
 """

@@ -9,7 +9,7 @@
 - ``logins`` has those for SASL and the first user.
 - ``sources`` reads flags and variables, and ``settings_file`` files. ``typed_values`` turns forms such as ``7d`` and
   ``1GB`` into Kafka's plain ones, and ``value_types`` parses those.
-- ``from_kafka`` translates a ``server.properties`` and the variables of Kafka's images, and has our image's defaults.
+- ``walrusmq.kafka_images.settings`` translates a ``server.properties`` and the variables of Kafka's images.
 - ``listeners`` works out the ports for clients, and ``principal_rules`` the user that a certificate stands for.
 - ``protection`` decides whether the node is protected, and who gets in where.
 - ``config_rows`` shows them to clients.

@@ -1,4 +1,4 @@
-"""The settings of a node: name, type, default, allowed values and meaning. The rest are in ``topic_defaults``.
+"""The settings of a node: name, type, default, allowed values and meaning. Each class is one section.
 
 The setting ``x.y.z`` is the flag ``--x-y-z``, the variable ``WALRUS_X_Y_Z``, the key ``x.y.z`` in a TOML file and the
 attribute ``x_y_z`` of :class:`Settings`. Settings that Kafka has too have Kafka's name and meaning. Sizes are held in
@@ -13,6 +13,7 @@ from typing import Literal
 from walrusmq.broker.settings.sources import (
     kafkas,
     ours,
+    section,
 )
 from walrusmq.broker.settings.store_settings import EndpointText
 from walrusmq.broker.settings.value_types import (
@@ -42,13 +43,12 @@ from walrusmq.runtime.process import share_of_segments
 LEAST_SECRET_CHARACTERS = 16
 
 
-@dataclasses.dataclass(kw_only=True, eq=False, repr=False)
-class DeclaredSettings:
-    """The values. `Settings` adds where they came from."""
+@section("The node")
+class IdentitySettings:
+    """Which node this is, and where its data is."""
 
     __slots__ = ()
 
-    # Where the node lives
     data_dir: str = ours(PathText("a folder"), "./walrus-data", "The folder that holds everything this node stores.")
     node_id: int | None = kafkas(
         Integer(0), None, "This node's id. Unset: the id stored in the data folder, or 1 in a new folder."
@@ -59,9 +59,21 @@ class DeclaredSettings:
         "The cluster's id. Unset: the id stored in the data folder, or a random one in a new folder.",
     )
     broker_rack: str | None = kafkas(Text(), None, "The rack or zone of this node, as reported to clients.")
+    ready_file: str | None = ours(
+        PathText("a file"),
+        None,
+        "A file that is written when the node is ready, and removed when it stops. It holds the process id and the "
+        "addresses as JSON.",
+    )
 
-    # Addresses (Address and HiddenText are immutable, which the linter can't know)
-    listen: Address = ours(  # noqa: RUF009
+
+@section("Addresses")
+class AddressSettings:
+    """Where the node listens, and which addresses it gives to clients."""
+
+    __slots__ = ()
+
+    listen: Address = ours(
         AddressText(bare_port_host=LOOPBACK), Address(LOOPBACK, 9092), "The address for Kafka clients."
     )
     listeners: tuple[NamedAddress, ...] | None = kafkas(
@@ -82,7 +94,7 @@ class DeclaredSettings:
         "The protocol of each name in listeners, such as INSIDE:PLAINTEXT,OUTSIDE:SSL. A protocol's own name needs "
         "no entry.",
     )
-    advertised_listener: Address | None = ours(  # noqa: RUF009
+    advertised_listener: Address | None = ours(
         AddressText(min_port=1),
         None,
         "The address advertised to clients, for example when ports are mapped. Unset: each client gets the address "
@@ -90,35 +102,43 @@ class DeclaredSettings:
         "that is 0.0.0.0. A loopback address, such as localhost:9092, is only advertised to clients on this machine "
         "or on this container's host. Other clients get the address that they used.",
     )
-    gateway_listen: Address | None = ours(  # noqa: RUF009
+    gateway_listen: Address | None = ours(
         AddressText(bare_port_host=LOOPBACK),
         None,
         "The address of the gateway: one port that answers for the whole cluster, so clients don't need any other. "
         "Unset: this node has no gateway.",
     )
-    gateway_advertised_listener: Address | None = ours(  # noqa: RUF009
+    gateway_advertised_listener: Address | None = ours(
         AddressText(min_port=1),
         None,
         "The address advertised to the gateway's clients, for example that of a load balancer. Unset: the address at "
         "which a client's connection arrived. A loopback address is treated as in advertised.listener.",
     )
-    schema_registry: bool = ours(
-        Boolean(),
-        False,
-        "Serve a schema registry with Confluent's API, on port 8081. It takes over the topic _schemas. As a flag, it "
-        "needs no value.",
-    )
-    schema_registry_listen: Address | None = ours(  # noqa: RUF009
-        AddressText(bare_port_host=LOOPBACK),
-        None,
-        "The address of the schema registry, which this turns on. Unset: port 8081, on the host of the first listener.",
-    )
-    internal_listen: Address = ours(  # noqa: RUF009
+    internal_listen: Address = ours(
         AddressText(bare_port_host=LOOPBACK),
         Address(LOOPBACK, 9093),
         "The address for other nodes. If it is 0.0.0.0, they connect to this machine's address. The default port "
         "is the listen port plus 1.",
     )
+    http_listen: Address = ours(
+        AddressText(bare_port_host=LOOPBACK),
+        Address(LOOPBACK, 9094),
+        "The address of the overview page, /metrics, /healthz and /readyz. The default port is the listen port plus 2.",
+    )
+    health_listen: Address | None = ours(
+        AddressText(bare_port_host=LOOPBACK),
+        None,
+        "An address for probes, which has only /healthz and /readyz, and never uses TLS. Unset: only http.listen has "
+        "these pages.",
+    )
+
+
+@section("The cluster")
+class ClusterSettings:
+    """How nodes find each other, detect failures, replicate, and leave."""
+
+    __slots__ = ()
+
     join: tuple[Address, ...] | None = ours(
         AddressesText(min_port=1),
         None,
@@ -131,62 +151,122 @@ class DeclaredSettings:
         "With a new data folder, found the cluster if all nodes in join answer that they have none yet. Set this on "
         "one node only. It then never founds a second cluster after it has lost its folder.",
     )
-    cluster_secret: HiddenText | None = ours(  # noqa: RUF009
+    cluster_secret: HiddenText | None = ours(
         SecretText(LEAST_SECRET_CHARACTERS),
         None,
         "The shared secret that nodes use to authenticate each other. Needed only if internal.listen can be reached "
         "from other machines: otherwise a node with logins, required certificates or ACLs makes one. "
         "Set it in the environment or in a file: other users of the machine can see flags.",
     )
-    http_listen: Address = ours(  # noqa: RUF009
-        AddressText(bare_port_host=LOOPBACK),
-        Address(LOOPBACK, 9094),
-        "The address of the overview page, /metrics, /healthz and /readyz. The default port is the listen port plus 2.",
+    lease_ms: int = ours(
+        Integer(500, 60_000),
+        3_000,
+        "How long a lease lasts after the last acknowledged heartbeat. The same on all nodes.",
     )
-    health_listen: Address | None = ours(  # noqa: RUF009
-        AddressText(bare_port_host=LOOPBACK),
-        None,
-        "An address for probes, which has only /healthz and /readyz, and never uses TLS. Unset: only http.listen has "
-        "these pages.",
+    lease_margin_ms: int = ours(
+        Integer(100, 60_000),
+        500,
+        "How much longer than lease.ms the controller waits before it declares a silent node dead. This covers "
+        "differences between clocks. The same on all nodes.",
     )
-    schema_registry_url: str | None = ours(
-        EndpointText(),
-        None,
-        "An outside schema registry, with which the overview page decodes records and shows schemas. Unset: the page "
-        "uses this cluster's own registry, if that is on.",
+    disk_timeout_ms: int = ours(
+        Integer(500, 3_600_000),
+        3_000,
+        "How long one call to the disk may take. After that the disk counts as sick, and in a cluster its node steps "
+        "aside until it works again.",
     )
-    schema_registry_username: str | None = ours(
-        Text(), None, "The user name or API key for schema.registry.url. Unset: the page doesn't log in."
+    replica_lag_time_max_ms: int = kafkas(
+        Integer(-MAX_INT64, MAX_INT64),
+        2_000,
+        "How long a leader waits for a follower before it continues without it. At least 100 ms count.",
     )
-    schema_registry_password: HiddenText | None = ours(  # noqa: RUF009
-        SecretText(1), None, "The password for schema.registry.url. Set it in the environment or in a file."
-    )
-    authorizer: str = ours(
-        Choice("none", "standard"),
-        "none",
-        "Whether clients need rights. standard: as with Kafka's StandardAuthorizer, only what the ACLs allow. Set it "
-        "and the next two settings alike on all nodes.",
-    )
-    super_users: str | None = kafkas(
-        Text(
-            "principals such as User:admin, separated by semicolons",
-            r"(?!.*,\s*User:)(\s*+User:[^;\s][^;]*+|\s*+)(;(\s*+User:[^;\s][^;]*+|\s*+))*+",
-        ),
-        None,
-        "The principals that may do everything, whatever the ACLs say: User:admin;User:CN=ops.",
-    )
-    allow_everyone_if_no_acl_found: bool = kafkas(
-        Boolean(), False, "Whether everybody may use a topic, group or other resource that no ACL is about."
-    )
-    metrics_partitions: int = ours(
+    replica_rejoin_ms: int = ours(
         Integer(0, MAX_INT32),
         10_000,
-        "The maximum number of topic partitions, and of consumer group partitions, with their own series in "
-        "/metrics/kafka. It also limits the topics in /metrics. Totals always include every partition.",
+        "How long a node must be live before it follows open segments again. This doubles each time it lags.",
+        is_changeable=True,
+    )
+    repair_delay_ms: int = ours(
+        Integer(0, MAX_INT64),
+        300_000,
+        "How long a node may be down before others copy its sealed segments. A segment with fewer than "
+        "min.insync.replicas live copies is copied at once.",
+        is_changeable=True,
+    )
+    node_draining: bool = ours(
+        Boolean(),
+        False,
+        "Stop giving this node new partitions and segments to lead. `walrusmq node drain` sets this until the node "
+        "restarts.",
+        is_changeable=True,
+    )
+    drain_on_stop_ms: int = ours(
+        Integer(0, MAX_INT32),
+        0,
+        "How long a node of a cluster may keep serving after SIGTERM. In that time it drains itself, and waits until "
+        "the others have a majority and enough copies without it. 0: it stops at once.",
+    )
+    feature_level_max: int | None = ours(
+        Integer(1, MAX_INT32),
+        None,
+        "Hold the cluster's feature level at this one or below, so that an upgrade can still be rolled back. It can't "
+        "be below the present level. Unset: the level rises as soon as all nodes support a higher one.",
+    )
+    auto_leader_rebalance_enable: bool = kafkas(
+        Boolean(),
+        True,
+        "Move idle partitions after nodes join or leave, so that all nodes lead about the same number. "
+        "Those that don't rotate return to their first assigned node.",
+    )
+    segment_copy_bytes_per_second: int = ours(
+        Integer(1, MAX_INT64),
+        50 << 20,
+        "How fast a node copies sealed segments from others, to repair them or to take them over.",
         is_changeable=True,
     )
 
-    # TLS
+
+@section("Storage")
+class StorageSettings:
+    """When topics are created and records are synced, and how often background work runs."""
+
+    __slots__ = ()
+
+    auto_create_topics_enable: bool = kafkas(Boolean(), True, "Create a topic when a client first asks for it.")
+    scrub_bytes_per_second: int = ours(
+        Integer(0, MAX_INT64),
+        2 << 20,
+        "How fast a node rereads its sealed segments, to find damage before a consumer does. 0 turns that off.",
+        is_changeable=True,
+    )
+    monitor_check_ms: int = ours(Integer(1), 10_000, "How often open segments are checked against their limits.")
+    log_retention_check_interval_ms: int = kafkas(
+        Integer(1, MAX_INT64), 300_000, "How often retention looks for segments to remove."
+    )
+    log_cleaner_backoff_ms: int = kafkas(
+        Integer(0, MAX_INT64), 15_000, "How often compaction looks for work.", is_changeable=True
+    )
+    fsync: Literal["batch", "interval", "never"] = ours(
+        Choice("batch", "interval", "never"),
+        "batch",
+        "When data is synced to disk. batch: before each acknowledgement. interval: every fsync.interval.ms. never: "
+        "when the operating system decides.",
+    )
+    fsync_interval_ms: int = ours(Integer(1), 1000, "How often files are synced if fsync is interval.")
+    producer_id_expiration_ms: int = kafkas(
+        Integer(1),
+        86_400_000,
+        "How long the sequence numbers of an idle idempotent producer are remembered.",
+        is_changeable=True,
+    )
+
+
+@section("TLS")
+class TlsSettings:
+    """The certificates, and the protocols of the ports that ``listeners`` does not cover."""
+
+    __slots__ = ()
+
     ssl_certificate_location: str | None = ours(
         PathText("a file"),
         None,
@@ -196,7 +276,7 @@ class DeclaredSettings:
     ssl_key_location: str | None = ours(
         PathText("a file"), None, "A PEM file with the certificate's key. Unset: the certificate's file has it."
     )
-    ssl_key_password: HiddenText | None = kafkas(  # noqa: RUF009
+    ssl_key_password: HiddenText | None = kafkas(
         SecretText(0), None, "The password of the key. Set it in the environment or in a file. Unset: it has none."
     )
     ssl_ca_location: str | None = ours(
@@ -230,104 +310,38 @@ class DeclaredSettings:
         "The protocol of http.listen and of the schema registry. SSL means HTTPS.",
     )
 
-    # Sessions
-    lease_ms: int = ours(
-        Integer(500, 60_000),
-        3_000,
-        "How long a lease lasts after the last acknowledged heartbeat. The same on all nodes.",
-    )
-    lease_margin_ms: int = ours(
-        Integer(100, 60_000),
-        500,
-        "How much longer than lease.ms the controller waits before it declares a silent node dead. This covers "
-        "differences between clocks. The same on all nodes.",
-    )
-    disk_timeout_ms: int = ours(
-        Integer(500, 3_600_000),
-        3_000,
-        "How long one call to the disk may take. After that the disk counts as sick, and in a cluster its node steps "
-        "aside until it works again.",
-    )
 
-    # Copies
-    replica_lag_time_max_ms: int = kafkas(
-        Integer(-MAX_INT64, MAX_INT64),
-        2_000,
-        "How long a leader waits for a follower before it continues without it. At least 100 ms count.",
-    )
-    replica_rejoin_ms: int = ours(
-        Integer(0, MAX_INT32),
-        10_000,
-        "How long a node must be live before it follows open segments again. This doubles each time it lags.",
-        is_changeable=True,
-    )
-    repair_delay_ms: int = ours(
-        Integer(0, MAX_INT64),
-        300_000,
-        "How long a node may be down before others copy its sealed segments. A segment with fewer than "
-        "min.insync.replicas live copies is copied at once.",
-        is_changeable=True,
-    )
+@section("Authorization")
+class AclSettings:
+    """Whether ACLs are enforced, and who is exempt."""
 
-    # Maintenance
-    node_draining: bool = ours(
-        Boolean(),
-        False,
-        "Stop giving this node new partitions and segments to lead. `walrusmq node drain` sets this until the node "
-        "restarts.",
-        is_changeable=True,
+    __slots__ = ()
+
+    authorizer: str = ours(
+        Choice("none", "standard"),
+        "none",
+        "Whether ACLs are enforced. standard: clients may only do what the ACLs allow, as with Kafka's "
+        "StandardAuthorizer. Use the same authorizer, super.users and allow.everyone.if.no.acl.found on all nodes.",
     )
-    drain_on_stop_ms: int = ours(
-        Integer(0, MAX_INT32),
-        0,
-        "How long a node of a cluster may keep serving after SIGTERM. In that time it drains itself, and waits until "
-        "the others have a majority and enough copies without it. 0: it stops at once.",
-    )
-    feature_level_max: int | None = ours(
-        Integer(1, MAX_INT32),
+    super_users: str | None = kafkas(
+        Text(
+            "principals such as User:admin, separated by semicolons",
+            r"(?!.*,\s*User:)(\s*+User:[^;\s][^;]*+|\s*+)(;(\s*+User:[^;\s][^;]*+|\s*+))*+",
+        ),
         None,
-        "Hold the cluster's feature level at this one or below, so that an upgrade can still be rolled back. It can't "
-        "be below the present level. Unset: the level rises as soon as all nodes support a higher one.",
+        "The principals that may do everything, whatever the ACLs say: User:admin;User:CN=ops.",
+    )
+    allow_everyone_if_no_acl_found: bool = kafkas(
+        Boolean(), False, "Whether everybody may use a topic, group or other resource that no ACL is about."
     )
 
-    # Topics and their upkeep
-    auto_create_topics_enable: bool = kafkas(Boolean(), True, "Create a topic when a client first asks for it.")
-    auto_leader_rebalance_enable: bool = kafkas(
-        Boolean(),
-        True,
-        "Move idle partitions after nodes join or leave, so that all nodes lead about the same number. "
-        "Those that don't rotate return to their first assigned node.",
-    )
-    segment_copy_bytes_per_second: int = ours(
-        Integer(1, MAX_INT64),
-        50 << 20,
-        "How fast a node copies sealed segments from others, to repair them or to take them over.",
-        is_changeable=True,
-    )
-    scrub_bytes_per_second: int = ours(
-        Integer(0, MAX_INT64),
-        2 << 20,
-        "How fast a node rereads its sealed segments, to find damage before a consumer does. 0 turns that off.",
-        is_changeable=True,
-    )
-    monitor_check_ms: int = ours(Integer(1), 10_000, "How often open segments are checked against their limits.")
-    log_retention_check_interval_ms: int = kafkas(
-        Integer(1, MAX_INT64), 300_000, "How often retention looks for segments to remove."
-    )
-    log_cleaner_backoff_ms: int = kafkas(
-        Integer(0, MAX_INT64), 15_000, "How often compaction looks for work.", is_changeable=True
-    )
 
-    # Durability
-    fsync: Literal["batch", "interval", "never"] = ours(
-        Choice("batch", "interval", "never"),
-        "batch",
-        "When data is synced to disk. batch: before each acknowledgement. interval: every fsync.interval.ms. never: "
-        "when the operating system decides.",
-    )
-    fsync_interval_ms: int = ours(Integer(1), 1000, "How often files are synced if fsync is interval.")
+@section("Consumer groups")
+class GroupSettings:
+    """The limits and timeouts of consumer groups and their committed offsets."""
 
-    # Consumer groups
+    __slots__ = ()
+
     group_min_session_timeout_ms: int = kafkas(
         Integer(1), 6000, "The shortest session timeout that a group member may ask for."
     )
@@ -393,8 +407,51 @@ class DeclaredSettings:
     offsets_topic_segment_bytes: int = kafkas(
         Integer(1_048_576), 104_857_600, "The segment.bytes of __consumer_offsets when it is created."
     )
+    max_groups_bytes: int = ours(
+        Integer(1 << 20, MAX_INT64),
+        536_870_912,
+        "The memory for consumer groups and committed offsets. Clients at one address may use at most half of what the "
+        "others leave free.",
+    )
 
-    # Limits
+
+@section("The schema registry")
+class RegistrySettings:
+    """The node's own schema registry, or an external one for the overview page."""
+
+    __slots__ = ()
+
+    schema_registry: bool = ours(
+        Boolean(),
+        False,
+        "Serve a schema registry with Confluent's API, on port 8081. It takes over the topic _schemas. As a flag, it "
+        "needs no value.",
+    )
+    schema_registry_listen: Address | None = ours(
+        AddressText(bare_port_host=LOOPBACK),
+        None,
+        "The address of the schema registry, which this turns on. Unset: port 8081, on the host of the first listener.",
+    )
+    schema_registry_url: str | None = ours(
+        EndpointText(),
+        None,
+        "An outside schema registry, with which the overview page decodes records and shows schemas. Unset: the page "
+        "uses this cluster's own registry, if that is on.",
+    )
+    schema_registry_username: str | None = ours(
+        Text(), None, "The user name or API key for schema.registry.url. Unset: the page doesn't log in."
+    )
+    schema_registry_password: HiddenText | None = ours(
+        SecretText(1), None, "The password for schema.registry.url. Set it in the environment or in a file."
+    )
+
+
+@section("Connections and memory")
+class LimitSettings:
+    """How much of the node its clients may use."""
+
+    __slots__ = ()
+
     socket_request_max_bytes: int = kafkas(
         Integer(1),
         104_857_600,
@@ -435,20 +492,8 @@ class DeclaredSettings:
         "The maximum number of bytes held in memory for all connections. Above this the node stops reading, and "
         "disconnects clients that don't read their responses. The default shrinks to fit a container's memory limit.",
     )
-    max_groups_bytes: int = ours(
-        Integer(1 << 20, MAX_INT64),
-        536_870_912,
-        "The memory for consumer groups and committed offsets. Clients at one address may use at most half of what the "
-        "others leave free.",
-    )
     max_incremental_fetch_session_cache_slots: int = kafkas(
         Integer(0), 1000, "The number of fetch sessions that are kept (KIP-227)."
-    )
-    producer_id_expiration_ms: int = kafkas(
-        Integer(1),
-        86_400_000,
-        "How long the sequence numbers of an idle idempotent producer are remembered.",
-        is_changeable=True,
     )
     max_open_files: int = dataclasses.field(
         default_factory=share_of_segments,
@@ -463,7 +508,20 @@ class DeclaredSettings:
         },
     )
 
-    # The process
+
+@section("Logs and metrics")
+class LoggingSettings:
+    """What the node reports about itself."""
+
+    __slots__ = ()
+
+    metrics_partitions: int = ours(
+        Integer(0, MAX_INT32),
+        10_000,
+        "The maximum number of topic partitions, and of consumer group partitions, with their own series in "
+        "/metrics/kafka. It also limits the topics in /metrics. Totals always include every partition.",
+        is_changeable=True,
+    )
     log_level: Literal["debug", "info", "warning", "error"] = ours(
         Choice("debug", "info", "warning", "error"),
         "info",
@@ -478,10 +536,4 @@ class DeclaredSettings:
         "Log requests that take at least this long, and where their time went. -1: off. While it is on, each request "
         "costs more CPU.",
         is_changeable=True,
-    )
-    ready_file: str | None = ours(
-        PathText("a file"),
-        None,
-        "A file that is written when the node is ready, and removed when it stops. It holds the process id and the "
-        "addresses as JSON.",
     )

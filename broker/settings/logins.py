@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import dataclasses
 import re
 
-from walrusmq.broker.settings.sources import kafkas, ours
+from walrusmq.broker.settings.sources import kafkas, ours, section
 from walrusmq.broker.settings.value_types import (
     MAX_INT32,
     MAX_INT64,
@@ -24,7 +23,7 @@ MECHANISMS = "sasl.enabled.mechanisms"
 KEYS = "sasl.oauthbearer.jwks.endpoint.url"
 
 
-@dataclasses.dataclass(kw_only=True, eq=False, repr=False)
+@section("Authentication")
 class LoginSettings:
     """They apply to all ports whose protocol is SASL_PLAINTEXT or SASL_SSL."""
 
@@ -36,7 +35,7 @@ class LoginSettings:
         "A user that the node creates at its start, if the cluster has none. It needs first.password or "
         "first.password.file.",
     )
-    first_password: HiddenText | None = ours(  # noqa: RUF009
+    first_password: HiddenText | None = ours(
         SecretText(1),
         None,
         "The password of first.user. Set it in the environment: other users of the machine can see flags.",

@@ -8,8 +8,8 @@ import os
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
+from walrusmq.broker.settings import declared
 from walrusmq.broker.settings import listeners as listening
-from walrusmq.broker.settings.declared import DeclaredSettings
 from walrusmq.broker.settings.logins import LoginSettings
 from walrusmq.broker.settings.protection import (
     Protection,
@@ -48,10 +48,26 @@ logger = logging.getLogger("walrusmq.settings")
 
 
 @dataclasses.dataclass(slots=True, kw_only=True, eq=False, repr=False)
-class Settings(DeclaredSettings, LoginSettings, ShareSettings, TransactionSettings, StoreSettings, TopicDefaults):
+class Settings(
+    declared.IdentitySettings,
+    declared.AddressSettings,
+    declared.ClusterSettings,
+    declared.StorageSettings,
+    declared.TlsSettings,
+    LoginSettings,
+    declared.AclSettings,
+    declared.GroupSettings,
+    ShareSettings,
+    TransactionSettings,
+    declared.RegistrySettings,
+    StoreSettings,
+    declared.LimitSettings,
+    declared.LoggingSettings,
+    TopicDefaults,
+):
     """The settings of one node, checked; :meth:`load` makes them from text.
 
-    Each base is a table of settings that knows no other table. Their slots are made here.
+    Each base class declares one section of settings. ``--help-all`` and the manual list the sections in this order.
     """
 
     #: The source of each non-default value, by dotted name.
@@ -352,13 +368,15 @@ class Settings(DeclaredSettings, LoginSettings, ShareSettings, TransactionSettin
                 )
 
 
-#: The node's own settings, then the defaults of topics.
-SETTINGS: dict[str, Setting] = {
-    name: Setting(name, *field.metadata["row"])
-    for field in sorted(dataclasses.fields(Settings), key=lambda field: hasattr(TopicDefaults, field.name))
-    if field.metadata
-    for name in (field.name.replace("_", "."),)
+#: The settings of each section, by its title.
+SECTIONS: dict[str, list[Setting]] = {
+    vars(base)["TITLE"]: [
+        Setting(field.name.replace("_", "."), *field.metadata["row"]) for field in dataclasses.fields(base)
+    ]
+    for base in Settings.__bases__
 }
+#: All settings that have an effect, by dotted name.
+SETTINGS: dict[str, Setting] = {setting.name: setting for section in SECTIONS.values() for setting in section}
 
 
 def find_setting(name: str) -> Setting:

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import dataclasses
-
-from walrusmq.broker.settings.sources import kafkas
+from walrusmq.broker.settings.sources import kafkas, section
 from walrusmq.broker.settings.value_types import AnyText, Boolean, ConfigType, Integer
 
 #: The topic config that lets share groups write dead letters there (KIP-1191).
 TAKES_DEAD_LETTERS = "errors.deadletterqueue.group.enable"
 
 
-@dataclasses.dataclass(kw_only=True, eq=False, repr=False)
+@section("Share groups")
 class ShareSettings:
     """The part of `Settings` for share groups."""
 

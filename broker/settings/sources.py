@@ -7,13 +7,15 @@ import datetime
 import logging
 import os
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar, dataclass_transform
 
 from walrusmq.broker.settings.typed_values import WrongValue, plain_text
 from walrusmq.broker.settings.value_types import HIDDEN, Boolean, ConfigType, Integer, UrlText, ValueType
 from walrusmq.runtime.saved_text import UnreadableText, expand_path, unquoted
+
+T = TypeVar("T")
 
 logger = logging.getLogger("walrusmq.settings")
 
@@ -136,6 +138,17 @@ class Setting(NamedTuple):
         if value is None:
             return None
         return HIDDEN if self.is_secret else self.type.render(value)
+
+
+@dataclass_transform(kw_only_default=True, eq_default=False)
+def section(title: str) -> Callable[[type[T]], type[T]]:
+    """Declare a base class of `Settings`. Its settings appear under ``title`` in ``--help-all`` and in the manual."""
+
+    def declare(cls: type[T]) -> type[T]:
+        cls.TITLE = title  # type: ignore[attr-defined]
+        return dataclasses.dataclass(cls, kw_only=True, init=False, eq=False, repr=False)
+
+    return declare
 
 
 def ours(value_type: ValueType, default: Any, meaning: str, *, is_changeable: bool = False) -> Any:

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import dataclasses
 import re
 from ipaddress import ip_address
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-from walrusmq.broker.settings.sources import ours
+from walrusmq.broker.settings.sources import ours, section
 from walrusmq.broker.settings.value_types import HIDDEN, MAX_INT64, HiddenText, Integer, SecretText, Text, UrlText
 from walrusmq.runtime.saved_text import unquoted
 
@@ -76,7 +75,7 @@ class EndpointText(UrlText):
         return text
 
 
-@dataclasses.dataclass(kw_only=True, eq=False, repr=False)
+@section("The object store")
 class StoreSettings:
     """The part of `Settings` for the object store."""
 
@@ -96,13 +95,13 @@ class StoreSettings:
     remote_storage_region: str | None = ours(
         Text("a region's name", r"(?a)[\w-]+"), None, "The region of an S3 bucket. Unset: AWS_REGION, or us-east-1."
     )
-    remote_storage_access_key: HiddenText | None = ours(  # noqa: RUF009
+    remote_storage_access_key: HiddenText | None = ours(
         KeyIdText(),
         None,
         "S3's access key id, or the name of Azure's storage account. Unset: the cloud's usual variables apply, or the "
         "machine's own identity.",
     )
-    remote_storage_secret_key: HiddenText | None = ours(  # noqa: RUF009
+    remote_storage_secret_key: HiddenText | None = ours(
         KeyText(1),
         None,
         "S3's secret key, Azure's account key, or the JSON of a Google service account. Set it in the environment or "

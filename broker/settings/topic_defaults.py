@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from typing import Any, Literal
 
-from walrusmq.broker.settings.sources import TopicConfig, kafkas, ours
+from walrusmq.broker.settings.sources import TopicConfig, kafkas, ours, section
 from walrusmq.broker.settings.value_types import (
     AS_PRODUCED,
     COMPRESSION_TYPE,
@@ -18,6 +18,14 @@ from walrusmq.broker.settings.value_types import (
     ValueType,
     WordList,
 )
+
+#: What applies while these settings aren't given, for the help and the manual. Their declared default is only the
+#: value for a single node.
+EFFECTIVE_DEFAULTS = {
+    "default.replication.factor": "3, or the number of nodes if that is lower",
+    "offsets.topic.replication.factor": "3, or the number of nodes if that is lower",
+    "min.insync.replicas": "2 with three or more replicas, otherwise 1",
+}
 
 
 def default_of(
@@ -33,7 +41,7 @@ def default_of(
     return dataclasses.field(default=default, metadata={"row": row, "topic": (name, topic_type or value_type, meaning)})
 
 
-@dataclasses.dataclass(kw_only=True, eq=False, repr=False)
+@section("Defaults for topics")
 class TopicDefaults:
     """The part of `Settings` that topics inherit."""
 
@@ -44,13 +52,12 @@ class TopicDefaults:
     default_replication_factor: int = kafkas(
         Integer(1, 32767),
         1,
-        "The number of copies for new topics, if you set it. Otherwise they get three, or one on each node of a "
-        "smaller cluster, and more as it grows.",
+        "The number of replicas of a new topic. With the default, topics gain replicas as the cluster grows to three.",
     )
     offsets_topic_replication_factor: int = kafkas(
         Short(1),
         1,
-        "The number of copies for __consumer_offsets when it is created, as far as there are nodes. If unset: three.",
+        "The number of replicas of __consumer_offsets when it is created, limited by the number of nodes.",
     )
     allow_fewer_replicas: bool = ours(
         Boolean(),
@@ -64,8 +71,8 @@ class TopicDefaults:
         "min.insync.replicas",
         Integer(1),
         1,
-        "Refuse records unless this many nodes can store them. Unless you set it, it is 2 from three copies on. "
-        "It never exceeds the copies that the cluster has nodes for.",
+        "Refuse records unless this many nodes can store them. The value is capped at the number of replicas "
+        "that the topic can have in this cluster.",
     )
     unclean_leader_election_enable: bool = default_of(
         "unclean.leader.election.enable",

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import dataclasses
-
-from walrusmq.broker.settings.sources import kafkas, ours
+from walrusmq.broker.settings.sources import kafkas, ours, section
 from walrusmq.broker.settings.value_types import MAX_INT64, Integer, Short
 
 
-@dataclasses.dataclass(kw_only=True, eq=False, repr=False)
+@section("Transactions")
 class TransactionSettings:
     """The part of `Settings` for transactions."""
 

@@ -101,6 +101,8 @@ def test_each_command_that_takes_settings_lists_every_flag_with_its_meaning(
         assert setting.meaning in out
     assert "--data-dir FOLDER " in out
     assert "--ready-file FILE " in out
+    assert " : --" not in out, "every section has a title"
+    assert "Authentication: --first-user " in out
 
 
 def test_the_short_help_lists_common_settings_and_points_to_help_all(capsys: pytest.CaptureFixture[str]) -> None:

@@ -10,6 +10,7 @@ import click
 
 from walrusmq.broker.settings import SETTINGS, Settings
 from walrusmq.broker.settings.listeners import OVERRIDE
+from walrusmq.broker.settings.node_settings import SECTIONS
 from walrusmq.broker.settings.sources import (
     CONFIG_VARIABLE,
     KAFKAS_NAMES,
@@ -18,6 +19,7 @@ from walrusmq.broker.settings.sources import (
     Source,
     unknown_setting,
 )
+from walrusmq.broker.settings.topic_defaults import EFFECTIVE_DEFAULTS
 from walrusmq.broker.settings.typed_values import unit_of
 from walrusmq.broker.settings.value_types import (
     AddressesText,
@@ -47,24 +49,6 @@ MAIN_SETTINGS = (
     "log.level",
 )
 """What most people need. The others are behind ``--help-all``."""
-
-SECTIONS = {
-    "data.dir": "The node",
-    "listen": "Addresses",
-    "ssl.certificate.location": "TLS",
-    "lease.ms": "Sessions",
-    "node.draining": "Maintenance",
-    "auto.create.topics.enable": "Topics",
-    "fsync": "Durability",
-    "group.min.session.timeout.ms": "Consumer groups",
-    "socket.request.max.bytes": "Limits",
-    "log.level": "The process",
-    "num.partitions": "Topic defaults",
-    "max.segment.entries": "Topic defaults for segments and retention",
-    "log.cleanup.policy": "Topic defaults for compaction",
-    "log.flush.interval.messages": "Topic defaults for syncing",
-}
-"""The first setting of each section of ``--help-all``."""
 
 SPELLINGS = f"""
 Each setting x.y.z is the flag --x-y-z, the variable WALRUS_X_Y_Z or the key x.y.z in a TOML file (named by --config or
@@ -161,16 +145,15 @@ def settings_command(name: str, **more: Any) -> Callable[[Callable[..., int | No
 
 
 def _setting_options() -> Iterator[SettingOption]:
-    section = ""
-    for setting in SETTINGS.values():
-        section = SECTIONS.get(setting.name, section)
-        yield SettingOption(
-            setting.name,
-            metavar=_placeholder(setting),
-            help=_help(setting),
-            section=section,
-            is_rare=setting.name not in MAIN_SETTINGS,
-        )
+    for section, settings in SECTIONS.items():
+        for setting in settings:
+            yield SettingOption(
+                setting.name,
+                metavar=_placeholder(setting),
+                help=_help(setting),
+                section=section,
+                is_rare=setting.name not in MAIN_SETTINGS,
+            )
 
 
 def _with_switch_value(words: list[str]) -> Iterator[str]:
@@ -220,5 +203,5 @@ def _placeholder(setting: Setting) -> str:
 
 
 def _help(setting: Setting) -> str:
-    default = "" if setting.default is None else f" Default: {setting.render(setting.default)}."
-    return f"{setting.meaning}{default}"
+    default = EFFECTIVE_DEFAULTS.get(setting.name) or setting.render(setting.default)
+    return setting.meaning if default is None else f"{setting.meaning} Default: {default or 'empty'}."
