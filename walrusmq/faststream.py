@@ -86,13 +86,13 @@ class WalrusBroker(KafkaBroker):
             await config.producer.connect(producer, config.fd_config._serializer, config.broker_codec)
             config.admin = AdminDriver()
             await config.admin.connect(**connection)
-        if NoteHandled not in config.broker_middlewares:
-            self.insert_middleware(NoteHandled)
+        if MarkHandled not in config.broker_middlewares:
+            self.insert_middleware(MarkHandled)
         builder = config.builder = partial(ConsumerDriver, connection)
         return builder
 
 
-class NoteHandled(BaseMiddleware[Any, Any]):
+class MarkHandled(BaseMiddleware[Any, Any]):
     """Tells a consumer's driver that a handler has returned or failed, as opposed to being cancelled."""
 
     async def after_processed(self, exc_type: type[BaseException] | None = None, *_: Any, **__: Any) -> bool:

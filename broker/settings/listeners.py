@@ -8,12 +8,11 @@ from typing import Any, NamedTuple, Protocol
 
 from walrusmq.broker.settings.sources import SettingError, Source, shown
 from walrusmq.broker.settings.value_types import PLAIN_SCHEMES, PROTOCOLS, NamedAddress
-from walrusmq.runtime.address import MAX_PORT, Address
+from walrusmq.runtime.address import MAX_PORT, REGISTRY_PORT, Address
 
 PLAINTEXT = "PLAINTEXT"
 LISTEN = "listen"
 """The name of the listener that the setting ``listen`` opens. All other names are in capitals."""
-REGISTRY_PORT = 8081
 GATEWAY = "GATEWAY"
 """The name of the gateway's port in ``listener.name.gateway.ssl...``."""
 CLIENT_LISTENER = "CLIENT"

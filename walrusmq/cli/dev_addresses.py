@@ -6,10 +6,10 @@ import json
 from collections.abc import Iterator
 from pathlib import Path
 
-from walrusmq.broker.settings.listeners import REGISTRY_PORT
 from walrusmq.broker.settings.value_types import AddressText
 from walrusmq.cli.commands import Failed
 from walrusmq.cli.ready_file import NODE_FIELDS
+from walrusmq.runtime.address import REGISTRY_PORT
 from walrusmq.runtime.files import OsFiles
 from walrusmq.runtime.saved_text import read_text
 from walrusmq.runtime.sockets import bound_socket

@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from walrusmq.broker.settings import SETTINGS, SettingError
-from walrusmq.broker.settings.listeners import REGISTRY_PORT
 from walrusmq.broker.settings.sources import BOOTSTRAP_VARIABLE, named
 from walrusmq.cli.commands import Failed, command, report
 from walrusmq.cli.dev import MAX_NODES
 from walrusmq.cli.dev_addresses import LOOPBACK, MAX_PORT, STEP
 from walrusmq.cli.registries import URL_VARIABLE
 from walrusmq.cli.terminal import SIGNALLED
+from walrusmq.runtime.address import REGISTRY_PORT
 from walrusmq.runtime.guarded_command import run_guarded
 
 if TYPE_CHECKING:

@@ -79,12 +79,9 @@ class Accumulator:
     """All records that a producer holds."""
 
     def __init__(self, batch_bytes: int, timeout_s: float, now: Callable[[], float], *, is_idempotent: bool) -> None:
-        self.wake: Callable[[bool], None] = lambda _: None
-        """Called for each new batch, and told whether a full one is waiting. The sender sets it."""
-        self.is_available: Callable[[PartitionQueue], bool] = lambda _: True
-        """Whether a partition can take records now. The sender sets it."""
-        self.on_failure: Callable[[BaseException], None] = lambda _: None
-        """Called when records fail. A transaction can't commit without them."""
+        self._wake: Callable[[bool], None] = lambda _: None
+        self._is_available: Callable[[PartitionQueue], bool] = lambda _: True
+        self._on_failure: Callable[[BaseException], None] = lambda _: None
         self.identity: ProducerIdentity | None = None if is_idempotent else ANONYMOUS
         """The identity for queues that begin a sequence. None while a new one is needed."""
         self.losses = Losses()
@@ -103,6 +100,19 @@ class Accumulator:
         self.timeout_s = timeout_s
         """How long a record may wait."""
         self._now = now
+
+    def attach(
+        self,
+        wake: Callable[[bool], None],
+        is_available: Callable[[PartitionQueue], bool],
+        on_failure: Callable[[BaseException], None],
+    ) -> None:
+        """Connect the sender's callbacks. The sender needs a running event loop, so it is created later.
+
+        ``wake`` is called for each new batch, with True if a batch should be sent without lingering. ``is_available``
+        says whether a partition has a reachable leader. ``on_failure`` is called when records fail.
+        """
+        self._wake, self._is_available, self._on_failure = wake, is_available, on_failure
 
     @property
     def size_bytes(self) -> int:
@@ -138,7 +148,7 @@ class Accumulator:
     def _is_moving(self, queue: PartitionQueue) -> bool:
         oldest = queue.in_flight or (queue.batches[0] if queue.batches else None)
         has_stalled = oldest is not None and oldest.deadline - self.timeout_s <= self._now() - STALL_S
-        return not has_stalled and self.is_available(queue)
+        return not has_stalled and self._is_available(queue)
 
     def allow(self, size_bytes: int) -> None:
         """Set the allowance."""
@@ -214,11 +224,11 @@ class Accumulator:
             queue = queues.partitions[partition_for(key, len(queues.partitions))]
         else:
             if queues.sticky is not None and queues.sticky.limit_bytes != CLOSED:
-                self.wake(True)
+                self._wake(True)
             queue = self._another_queue(queues.partitions)
         batch = queue.batches[-1] if queue.batches else None
         if batch is None or batch.size_bytes + size_bytes > batch.limit_bytes:
-            self.wake(batch is not None)
+            self._wake(batch is not None)
             if batch is not None:
                 batch.limit_bytes = CLOSED  # if it is the sticky one, a smaller record could overtake this one
             batch = self._begin_batch(queues, queue, max(self._batch_bytes, size_bytes))
@@ -235,7 +245,7 @@ class Accumulator:
             return partitions[0]
         choices = random.sample(partitions, 2)
         if not all(map(self._is_moving, choices)):
-            better = list(filter(self._is_moving, partitions)) or list(filter(self.is_available, partitions))
+            better = list(filter(self._is_moving, partitions)) or list(filter(self._is_available, partitions))
             choices = random.sample(better, min(2, len(better))) or choices
         return min(choices, key=lambda queue: (queue.in_flight is not None) + len(queue.batches))
 
@@ -249,7 +259,7 @@ class Accumulator:
         batch = self._begin_batch(queues, PartitionQueue(queues.name, -1), CLOSED)
         queues.waiting = self.unplaced[queues.name] = batch
         queues.sticky = None  # later records must not overtake this one
-        self.wake(True)
+        self._wake(True)
         return batch
 
     def seal(self, batch: Batch) -> None:
@@ -413,7 +423,7 @@ class Accumulator:
         self.losses.add(batch)
 
     def _report(self, count: int, where: str, error: BaseException) -> None:
-        self.on_failure(error)
+        self._on_failure(error)
         if not isinstance(error, TransactionAborted):  # that is no news
             verb = "wasn't" if count == 1 else "weren't"
             log.error("%s%s %s delivered: %s", counted(count, "record"), where, verb, error)

@@ -100,12 +100,20 @@ class Sender:
         self._routes = Routes(accumulator, cluster, transactions, self._routes_changed, self._end)
         self._safe_turn = guarded(self._turn, "producer", self._end)
         self._change = asyncio.Event()
-        accumulator.wake, accumulator.is_available = self._wake, self._routes.is_available
+        accumulator.attach(self._wake, self._routes.is_available, self._fail_transaction)
         if transactions is not None:
-            transactions.changed, transactions.drain = self._transaction_changed, self.drain
-            transactions.forget_idle = self._routes.forget_idle
+            transactions.attach(self)
 
-    def _transaction_changed(self) -> None:
+    def _fail_transaction(self, error: BaseException) -> None:
+        if self._transactions is not None:
+            self._transactions.fail(error)
+
+    def forget_idle_topics(self) -> None:
+        """See `Routes.forget_idle`."""
+        self._routes.forget_idle()
+
+    def transaction_changed(self) -> None:
+        """Recheck the waiting records, because the transaction has failed or accepts no more."""
         assert self._transactions is not None
         if (transaction := self._transactions.current) is not None and transaction.refusal is not None:
             self._routes.jobs.abandon(TRANSACTION)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Awaitable, Callable
 from uuid import uuid4
 
@@ -69,7 +70,7 @@ class ShareMember:
 
     async def run(self, outages: Outages, changed: Callable[[], None]) -> None:
         """Send heartbeats for good. Raises an error that waiting won't mend."""
-        pause_s = self._interval_s
+        pause_s, backoff = self._interval_s, Backoff(FIRST_PAUSE_S, math.inf)
         while True:
             await asyncio.sleep(pause_s)
             before = self.assigned
@@ -84,9 +85,10 @@ class ShareMember:
             outages.end(HEARTBEATS)
             if self.assigned != before:
                 changed()
-            is_new = self._epoch == JOIN or (bool(before) and not self.assigned)
-            pause_s = FIRST_PAUSE_S if is_new else self._interval_s if self.assigned else 2 * pause_s
-            pause_s = min(pause_s, self._interval_s)
+            if self.assigned:
+                backoff.reset()
+            is_settled = bool(self.assigned) and self._epoch != JOIN
+            pause_s = self._interval_s if is_settled else min(backoff.advance_s(), self._interval_s)
 
     async def _beat(self) -> None:
         response = await self._send(self._epoch)

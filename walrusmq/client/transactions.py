@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
+from typing import Protocol
 
 from walrusmq.client.accumulator import Accumulator
 from walrusmq.client.backoff import RequestBackoff
@@ -76,6 +77,16 @@ class Transaction:
     began_at: float = field(default_factory=perf_counter)
 
 
+class BatchSender(Protocol):
+    """The methods of the producer's `Sender` that transactions call."""
+
+    async def drain(self) -> None: ...
+
+    def forget_idle_topics(self) -> None: ...
+
+    def transaction_changed(self) -> None: ...
+
+
 class Transactions:
     """At most one transaction is in use, and at most one is with the broker. They differ only during `begin`."""
 
@@ -91,11 +102,7 @@ class Transactions:
         """The one that the user has begun, and not yet left."""
         self._last: Transaction | None = None
         """The one that has begun last. Its commit can be repeated until the next one begins."""
-        self.drain: Callable[[], Awaitable[None]]
-        """Waits until no record is pending. The sender sets this and the next two."""
-        self.forget_idle: Callable[[], None]
-        self.changed: Callable[[], None]
-        """Called when records can no longer be accepted or sent."""
+        self._sender: BatchSender
         self._cluster = cluster
         self._accumulator = accumulator
         self._identity = self.requests.identity
@@ -104,7 +111,10 @@ class Transactions:
         self._fenced: Fenced | None = None
         self._starting = asyncio.Lock()
         self._ending: asyncio.Task[BaseException | None] | None = None
-        accumulator.on_failure = self.fail
+
+    def attach(self, sender: BatchSender) -> None:
+        """Connect the sender, before the first transaction. It needs a running event loop, so it is created later."""
+        self._sender = sender
 
     async def start(self) -> None:
         """Take over the transactional id. The broker ends the open transaction of its last producer."""
@@ -140,7 +150,7 @@ class Transactions:
             for each in consumed:
                 await each.enter()
             await self._make_way()
-            self.forget_idle()
+            self._sender.forget_idle_topics()
             if self._accumulator.identity is None:  # sequence numbers can only start again in a new epoch
                 self.current = Transaction((), is_known=True, outcome=Outcome.ABORTED)
                 await self._make_way()
@@ -188,7 +198,7 @@ class Transactions:
             transaction.cause = cause
             transaction.refusal = cause if isinstance(cause, TransactionAborted) else _aborted(cause)
             self._accumulator.allow(0)
-            self.changed()
+            self._sender.transaction_changed()
 
     async def send_offsets(self, offsets: GroupOffsets) -> None:
         """Add a group's offsets. Unless that is known to have succeeded, the transaction can't commit."""
@@ -237,7 +247,7 @@ class Transactions:
     async def _prepare(self, transaction: Transaction) -> None:
         for each in transaction.consumed:
             await each.capture_offsets()
-        await self.drain()
+        await self._sender.drain()
         for each in transaction.consumed:
             await self._send_consumed(transaction, each)
 
@@ -305,7 +315,7 @@ class Transactions:
     def _stop_accepting(self, transaction: Transaction) -> None:
         transaction.is_accepting = False
         self._accumulator.allow(0)
-        self.changed()
+        self._sender.transaction_changed()
 
     def leave(self, transaction: Transaction) -> None:
         """The user is done with a transaction. Unless its commit is under way, it is aborted in the background."""
@@ -364,7 +374,7 @@ class Transactions:
                 if transaction.outcome is None:
                     await self._commit(transaction, timeout_s)
                 if transaction.outcome is not Outcome.COMMITTED:
-                    await self.drain()  # an older broker would store a late batch after the marker
+                    await self._sender.drain()  # an older broker would store a late batch after the marker
                     if transaction.is_known:
                         await self.requests.abort(timeout_s)
                     if _code_of(transaction.cause) in OLD_EPOCH:  # nobody has fenced it, so its timeout took the epoch

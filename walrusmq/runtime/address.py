@@ -8,6 +8,8 @@ from typing import NamedTuple
 #: The longest DNS name (RFC 1035).
 MAX_HOST_LENGTH = 255
 MAX_PORT = 65_535
+#: The port on which clients expect a schema registry.
+REGISTRY_PORT = 8081
 
 HostPort = tuple[str, int]
 

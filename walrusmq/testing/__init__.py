@@ -13,8 +13,8 @@ In the child process:
 - ``child_main`` answers the messages, from the objects that are ``hosted`` there.
 - ``local_broker`` and ``local_cluster`` share their ``local_controls``. Like an ``existing`` broker, which is read
   over the ``wire``, they have ``contents``.
-- A ``host`` runs one node, with its ``broker_thread``, ``disk`` and ``clock``. The ``network`` links the hosts.
-  ``security`` gives them users, TLS and ACLs. ``logs`` keeps their noise out of reports.
+- A ``host`` runs one node, with its ``broker_thread``, ``disk``, ``clock`` and ``reserved_ports``. The ``network``
+  links the hosts. ``security`` gives them users, TLS and ACLs. ``logs`` keeps their noise out of reports.
 - Inside a node: ``faults``, ``refusals``, ``records``, ``topics``, ``groups``, ``shares``, ``transactions``,
   ``maintenance``, ``copies``.
 

@@ -114,9 +114,9 @@ def lost_connection(request: Request, after: str, times: int | None) -> Fault:
 
 def lost_commit_response(times: int | None) -> Fault:
     """A fault that lets commits happen, and closes the connection instead of responding."""
-    fault = Fault("lose_commit_response()", api_named("EndTxn").key, times, cut_off_after)
-    fault._applies = lambda request: bool(request.committed)
-    return fault
+    return Fault(
+        "lose_commit_response()", api_named("EndTxn").key, times, cut_off_after, lambda request: request.committed
+    )
 
 
 def api_named(request: str) -> Api:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 from collections.abc import Callable, Coroutine, Mapping
 from concurrent.futures import Future
 from typing import Any, TypeVar, cast
@@ -12,13 +11,13 @@ from walrusmq.broker.data_folder import DataFolder
 from walrusmq.broker.node import Node
 from walrusmq.broker.settings import Settings
 from walrusmq.runtime.address import Address
-from walrusmq.runtime.sockets import bound_sockets
 from walrusmq.runtime.system import system
 from walrusmq.testing.broker_thread import RESPONSE_TIMEOUT_S, BrokerThread
 from walrusmq.testing.clock import Clock
 from walrusmq.testing.disk import TemporaryDisk, TemporaryFolder
 from walrusmq.testing.errors import NOT_RUNNING, Forked
 from walrusmq.testing.faults import FaultPlan
+from walrusmq.testing.reserved_ports import ReservedPorts
 from walrusmq.testing.security import OWN_LISTENER, Security
 
 __tracebackhide__ = True
@@ -59,7 +58,7 @@ def _defaults_besides(environment: Mapping[str, str]) -> Mapping[str, object]:
 class Host:
     """Starts, kills and restarts one node in its own thread. Any other thread may call it."""
 
-    def __init__(self, settings: Mapping[str, object], clock: Clock) -> None:
+    def __init__(self, settings: Mapping[str, object], clock: Clock, security: Security) -> None:
         """``settings`` have dotted names. The entry ``environment`` has a container's variables, if there is one."""
         settings = dict(settings)
         self._environment = cast(Mapping[str, str], settings.pop("environment", {}))
@@ -68,7 +67,7 @@ class Host:
             self.settings.setdefault("schema.registry.listen", ANY_PORT)
         self.clock = clock
         self.plan = FaultPlan()
-        self.security = Security()
+        self.security = security
         self.thread: BrokerThread | None = None
         self.folder: TemporaryFolder | None = None
         self.node: Node | None = None
@@ -88,7 +87,7 @@ class Host:
         """Set once a test has asked for the schema registry. A restart reuses it."""
         self._fate = "killed"
         self._disk = TemporaryDisk()
-        self._reserved: list[socket.socket] = []
+        self._reserved = ReservedPorts()
 
     @property
     def is_starting(self) -> bool:
@@ -162,8 +161,7 @@ class Host:
             thread.run(self._end(Node.kill))
         finally:
             self.addresses, self.registry_address = {}, None
-            while self._reserved:
-                self._reserved.pop().close()
+            self._reserved.release()
             thread.stop()
             folder.remove()
             self.security.close()
@@ -210,7 +208,7 @@ class Host:
         if node is not None and node.registry.port is not None:
             self.registry_address = node.registry.port.address
         elif self.registry_address is None:
-            self.registry_address = self._free_address()
+            self.registry_address = self._reserved.reserve()
         if node is not None and node.registry.port is None:
             opening = thread.submit(node.registry.open(self.registry_address))
             if not thread.is_paused:
@@ -264,22 +262,10 @@ class Host:
         folder.close()
 
     def _reserve_addresses(self) -> None:
-        """Pick free ports and hold them until ``close``, so that no other test gets them while the node is down.
-
-        A socket that is bound but doesn't listen holds a port. Only Linux lets the node listen there at the same time.
-        """
+        """Pick free ports and hold them until ``close``, so that no other test gets them while the node is down."""
         for name in ("listen", "internal.listen"):
             if system.can_reserve_ports and self.settings.get(name) == ANY_PORT:
-                self.addresses[name] = str(self._free_address())
-
-    def _free_address(self) -> Address:
-        holders = bound_sockets("127.0.0.1", 0)
-        self._reserved += holders
-        address = Address(*holders[0].getsockname())
-        if not system.can_reserve_ports:
-            for holder in holders:
-                holder.close()
-        return address
+                self.addresses[name] = str(self._reserved.reserve())
 
     async def _end(self, end: Callable[[Node], Coroutine[Any, Any, None]]) -> None:
         """Stop or kill the node, if there is one, and return once its files are closed."""

@@ -26,6 +26,7 @@ class LocalBroker(LocalControls):
     def __init__(
         self,
         clock: Clock | None = None,
+        security: Security | None = None,
         /,
         *,
         port: int = 0,
@@ -36,9 +37,10 @@ class LocalBroker(LocalControls):
         **settings: object,
     ) -> None:
         dotted = {name.replace("_", "."): value for name, value in settings.items()}
-        self._host = Host({"listen": f"127.0.0.1:{port}", **dotted}, clock or Clock())
+        self._host = Host(
+            {"listen": f"127.0.0.1:{port}", **dotted}, clock or Clock(), security or Security(users, tls, acls)
+        )
         self._port = port
-        self._host.security = Security(users, tls, acls)
         self._hosts = (self._host,)
         self._network = Network(self._hosts)
         self._asserts_faults_used = assert_faults_used

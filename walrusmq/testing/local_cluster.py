@@ -24,6 +24,7 @@ from walrusmq.testing.local_controls import FAILOVER_TIMEOUT_S, LocalControls, U
 from walrusmq.testing.logs import without_logs
 from walrusmq.testing.network import Link, Network, at_once
 from walrusmq.testing.results import Group
+from walrusmq.testing.security import Security
 from walrusmq.testing.waits import POLL_S
 from walrusmq.testing.wire import OverTheWire
 
@@ -52,7 +53,7 @@ class LocalCluster(LocalControls):
         self, clock: Clock | None = None, /, *, nodes: int = 3, ports: Sequence[int] = (), **settings: Any
     ) -> None:
         self._ports = tuple(ports) or (0,) * nodes
-        self._settings = {**QUICK, **settings}
+        self._settings: dict[str, Any] = {**QUICK, **settings}
         self._stack = ExitStack()
         self._thread: BrokerThread | None = None
         self._hosts = ()
@@ -71,8 +72,9 @@ class LocalCluster(LocalControls):
     def start(self) -> None:
         if self.brokers:
             raise RuntimeError("this cluster is already running")
+        security = Security(self._settings.get("users"), bool(self._settings.get("tls")), self._settings.get("acls"))
         brokers = self._last_brokers = tuple(
-            LocalBroker(self.clock, port=port, **self._settings) for port in self._ports
+            LocalBroker(self.clock, security, port=port, **self._settings) for port in self._ports
         )
         for broker in brokers[1:] if "schema_registry_listen" in self._settings else ():
             broker._host.settings["schema.registry.listen"] = ANY_PORT  # only one node can have a fixed port
@@ -81,7 +83,6 @@ class LocalCluster(LocalControls):
             stack.callback(_close_all, network.hosts)
             for broker in brokers:
                 broker._network = network
-                broker._host.security = brokers[0]._host.security
                 broker._host.open()
             with _without_warnings(network.hosts if len(brokers) > 2 else ()):  # that two nodes are too few
                 network.start(network.hosts)

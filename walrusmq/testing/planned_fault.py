@@ -20,7 +20,14 @@ Request = Literal[
 class Fault:
     """A planned failure for one request type. As a context manager, it cancels itself on exit."""
 
-    def __init__(self, text: str, api_key: int, times: int | None, effect: Callable[..., Any]) -> None:
+    def __init__(
+        self,
+        text: str,
+        api_key: int,
+        times: int | None,
+        effect: Callable[..., Any],
+        applies: Callable[[Any], bool] = lambda _: True,
+    ) -> None:
         if times is not None and times < 1:
             raise ValueError(f"times must be at least 1, not {times}")
         self._text = text
@@ -30,7 +37,7 @@ class Fault:
         self.used = 0
         """How often it has happened."""
         self.effect = effect
-        self._applies: Callable[[Any], bool] = lambda _: True
+        self._applies = applies
         self._is_cancelled = False
         self._turns = itertools.count()
 

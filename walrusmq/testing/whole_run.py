@@ -10,10 +10,9 @@ from typing import Any, cast
 
 import pytest
 
-from walrusmq.runtime.address import MAX_PORT
+from walrusmq.runtime.address import MAX_PORT, REGISTRY_PORT
 from walrusmq.testing.broker import Broker
 
-REGISTRY_PORT = 8081
 #: Tells child processes, such as xdist's workers, that their parent already serves this port.
 SERVED_PORT_VARIABLE = "_WALRUS_PYTEST_PORT"
 

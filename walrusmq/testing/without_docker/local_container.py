@@ -14,6 +14,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import IO, Any, NamedTuple
 
 from walrusmq import __version__
+from walrusmq.runtime.address import REGISTRY_PORT
 from walrusmq.schemas.formats import require
 from walrusmq.testing.broker import Broker
 from walrusmq.testing.without_docker import needs_docker
@@ -21,7 +22,6 @@ from walrusmq.testing.without_docker.files import Files
 from walrusmq.testing.without_docker.ports import LOOPBACK, Ports, port_number
 from walrusmq.testing.without_docker.start_script import variables_of
 
-REGISTRY_PORT = 8081
 #: Those of our image's stand-ins for Kafka's tools that only talk to the broker.
 TOOLS = ("kafka-topics", "kafka-broker-api-versions", "kafka-cluster", "kafka-metadata-quorum")
 TOOL_TIMEOUT_S = 60.0

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import re
-import socket
 from collections.abc import Mapping
 
-from walrusmq.runtime.sockets import bound_sockets
-from walrusmq.runtime.system import system
+from walrusmq.testing.reserved_ports import ReservedPorts
 from walrusmq.testing.without_docker import needs_docker
 
 #: What Docker reports for a local engine. Tests' certificates are made for this name.
@@ -30,23 +28,19 @@ class Ports:
 
     def __init__(self, published: Mapping[str, int | None]) -> None:
         self._local = {port_number(inner): port_number(outer) for inner, outer in published.items() if outer}
-        self._reserved: list[socket.socket] = []
+        self._reserved = ReservedPorts()
         #: The container's ports on which the broker listens. Empty until `move_listeners` has run.
         self.served: set[int] = set()
 
     def local(self, port: int) -> int:
         """The local port. A free one is held until `release`, so that no other test gets it during a restart."""
         if port not in self._local:
-            self._reserved += (holders := bound_sockets(LOOPBACK, 0))
-            self._local[port] = holders[0].getsockname()[1]
-            if not system.can_reserve_ports:
-                self.release()
+            self._local[port] = self._reserved.reserve().port
         return self._local[port]
 
     def release(self) -> None:
         """Give the free ports back."""
-        while self._reserved:
-            self._reserved.pop().close()
+        self._reserved.release()
 
     def move_listeners(self, variables: Mapping[str, str]) -> dict[str, str]:
         """Return the variables with each listener moved to its local port, which it also advertises."""
