@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import sys
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -312,6 +313,7 @@ class Consumer(Blocking[AsyncConsumer], Generic[K, V]):
 
     def _close(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
         self._refuse_in_listener()
+        self._client._closing_during(sys.exception())  # the client's thread can't see this thread's exception
         super()._close(close)
 
     def _read(self, read: Callable[[], Coroutine[Any, Any, R]]) -> R:

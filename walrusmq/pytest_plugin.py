@@ -155,6 +155,23 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         )
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_call(item: pytest.Item) -> None:
+    """Make ``caplog`` wait for the broker's log records, which can arrive later than the broker's responses."""
+    fixtures = getattr(item, "funcargs", {})
+    if "caplog" not in fixtures or (controls := sys.modules.get("walrusmq.testing.controls")) is None:
+        return
+    broker = next((each for each in fixtures.values() if issubclass(type(each), controls.Controls)), None)
+    original = type(fixtures["caplog"])
+    if broker is not None and isinstance(getattr(original, "handler", None), property):
+
+        def handler(caplog: object) -> object:  # caplog's text, records and messages all come from this property
+            broker._handle.wait_for_log()
+            return original.handler.fget(caplog)
+
+        fixtures["caplog"].__class__ = type(original.__name__, (original,), {"handler": property(handler)})
+
+
 @pytest.hookimpl(hookwrapper=True)  # the newer kind of wrapper would break every run of an older pytest
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Generator[None, Any, None]:
     """Show the broker's log, topics and groups when a test fails."""

@@ -415,6 +415,9 @@ def test_an_open_transaction_is_named_and_not_copied(source: Broker, target: Bro
         producer.send("t", "b")
         code, said = copy("t")
         assert (code, "an open transaction holds back the rest of t-0, from offset 1" in said) == (1, True)
+        code, said = copy("t", "--allow-differences")
+        assert (code, "an open transaction holds back" in said) == (0, True)
+        assert copy("missing", "--allow-differences")[0] == 1
     assert [each.value for each in target.records("t")] == [b"a"]
 
 

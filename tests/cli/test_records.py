@@ -114,6 +114,15 @@ def test_nothing_is_sent_from_a_file_with_a_bad_line(run: Run, flags: list[str],
     assert b"unsent" not in run("topics", "list")
 
 
+def test_on_request_only_the_content_of_json_lines_is_sent(run: Run, broker: Broker) -> None:
+    lines = b'{"key": "a", "value": "v", "partition": 2, "timestamp": 5, "note": 1}\n{"key": "b"}\n'
+    words = "produce", "content", "--json", "--content-only"
+    assert b'line 2 has no "value"' in run(*words, given=lines, code=1)
+    run(*words, "--missing-value", "tombstone", given=lines, code=0)
+    found = [(each.key, each.value, each.partition, each.timestamp > 5) for each in broker.records("content")]
+    assert found == [(b"a", b"v", 0, True), (b"b", None, 0, True)]
+
+
 def test_only_produce_creates_a_topic_and_it_says_so(run: Run, broker: Broker) -> None:
     for words in (["consume"], ["consume", "-g", "g", "-f"], ["get"]):
         assert b"there is no topic ordrs" in run(*words, "ordrs", code=1)

@@ -2,12 +2,14 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
+from contextlib import closing, suppress
 
 import pytest
 from aiokafka import AIOKafkaConsumer
 from aiokafka.coordinator.assignors.range import RangePartitionAssignor
 from support.waiting import PROCESS_PATIENCE_S, until
 
+from walrusmq import blocking
 from walrusmq.client import Admin, BrokerError, Consumer, Producer, TopicPartition, group
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
@@ -251,3 +253,35 @@ async def test_an_offset_in_an_open_transaction_is_waited_for_without_a_rebalanc
         pending.clear()
         assert (await consumer.getone()).partition == 0
         assert consumer._member.generation == generation
+
+
+@pytest.mark.parametrize("raises", [False, True])
+@pytest.mark.parametrize("ending", ["with", "close", "blocking close"])
+async def test_on_request_closing_commits_the_last_record_unless_it_raised(
+    bootstrap: str, topic: str, ending: str, raises: bool
+) -> None:
+    def handle(record: object) -> None:
+        if raises:
+            raise LookupError(record)
+
+    def read_blocking() -> None:
+        with closing(blocking.Consumer(bootstrap, topic, group=topic, commit_last_record=True)) as consumer:
+            consumer.start()
+            handle([consumer.getone() for _ in range(2)])
+
+    await fill(bootstrap, topic, 3, partitions=1)
+    consumer = quick(bootstrap, topic, commit_last_record=True)
+    with suppress(LookupError):
+        if ending == "with":
+            async with consumer:
+                handle([await consumer.getone() for _ in range(2)])
+        elif ending == "close":
+            await consumer.start()
+            try:
+                handle([await consumer.getone() for _ in range(2)])
+            finally:
+                await consumer.close()
+        else:
+            await asyncio.to_thread(read_blocking)
+    async with Admin(bootstrap) as admin:
+        assert await admin.group_offsets(topic) == {(topic, 0): 1 if raises else 2}

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import copy
 import enum
+import logging
 import os
 import pickle
 import signal
 import socket
 import subprocess
 import sys
+import time
 import urllib.request
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -232,3 +234,26 @@ def test_the_registrys_url_has_a_name_that_is_exempt_from_the_proxy(walrus, monk
     assert walrus.schema_registry_url.startswith(f"http://{host}:")
     with urllib.request.urlopen(f"{walrus.schema_registry_url}/subjects", timeout=PROCESS_PATIENCE_S) as response:
         assert response.read().strip() == b"[]"
+
+
+def send_a_bad_frame(broker: Broker) -> None:
+    with socket.create_connection(("127.0.0.1", broker.port)) as connection:
+        connection.sendall(b"\xff" * 8)
+        assert connection.recv(1) == b""
+
+
+def test_caplog_has_the_brokers_log_even_if_that_arrives_late(walrus: Broker, caplog, monkeypatch) -> None:
+    add_record = child.LOG.add_record
+    monkeypatch.setattr(child.LOG, "add_record", lambda *entry: (time.sleep(0.05), add_record(*entry)))
+    caplog.set_level(logging.INFO, "walrusmq")
+    send_a_bad_frame(walrus)
+    assert any(each.name.startswith("walrusmq.") and "127.0.0.1" in each.message for each in caplog.records)
+
+
+def test_a_log_handler_that_raises_does_not_cut_the_broker_off(walrus: Broker, caplog, monkeypatch) -> None:
+    caplog.set_level(logging.INFO, "walrusmq")
+    with monkeypatch.context() as patch:
+        patch.setattr(caplog.handler, "emit", lambda _: 1 / 0)
+        send_a_bad_frame(walrus)
+        assert "a log handler raised ZeroDivisionError" in walrus.log
+    assert walrus.records("none") == []

@@ -109,7 +109,7 @@ def test_a_failure_report_shows_the_brokers_state(tmp_path: Path) -> None:
         "    assert False\n"
     )
     said = report(tmp_path)
-    assert re.search(r"(?s)_ test_it_logs _.*- Captured walrus log call -+\n[^\n]* walrusmq", said)
+    assert re.search(r"(?s)_ test_it_logs _.*- Captured log call -+\n[^\n]* walrusmq", said)
     assert "topics and records: order (1); groups: none" in said
     assert ">: this broker was killed" in said
     assert "topics and records: none; groups: none; brokers[1] is down" in said

@@ -111,13 +111,14 @@ def test_all_patches_while_a_child_starts(walrus):
     asyncio.run(patched())
 
 
-def test_the_captured_log_and_output_stay_the_tests_own(walrus, caplog, capfd):
+def test_the_brokers_log_goes_to_caplog_and_not_to_the_output(walrus, caplog, capfd):
     caplog.set_level(logging.DEBUG, "walrusmq")
     walrus.stop()
     walrus.start()
     asyncio.run(use(walrus))
     assert " INFO walrusmq" in walrus.log
-    assert (caplog.messages, *capfd.readouterr()) == ([], "", "")
+    assert caplog.messages[0] in walrus.log
+    assert capfd.readouterr() == ("", "")
 
 
 def test_nest_asyncio_which_cannot_be_undone(walrus):

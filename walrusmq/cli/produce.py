@@ -57,6 +57,7 @@ def _headers(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> Hea
 @click.option("--file", type=TypedFile("rb"), help="Send this file as one record.")
 @click.option("--tombstone", is_flag=True, help="Send no value. In a compacted topic this deletes the key.")
 @click.option("--json", "as_json", is_flag=True, help="Read a dump by `consume --json`, kcat or rpk, and print JSON.")
+@click.option("--content-only", is_flag=True, help="For --json: ignore all fields but the key, value and headers.")
 @click.option("--repartition", is_flag=True, help="Choose partitions by key, instead of keeping those of the dump.")
 @click.option(
     "--missing-value", type=click.Choice(("tombstone", "empty")), help="What a record without a value is in rpk's dump."
@@ -76,6 +77,7 @@ async def produce(
     file: BinaryIO | None,
     tombstone: bool,
     as_json: bool,
+    content_only: bool,
     repartition: bool,
     missing_value: str | None,
     compression: str,
@@ -95,8 +97,10 @@ async def produce(
         raise click.UsageError("choose one: values, --file or --tombstone")
     if key_separator and (key is not None or file or tombstone or (as_json and not values)):
         raise click.UsageError("--key-separator can't be combined with --key, --file, --tombstone or JSON input")
-    if (repartition or missing_value) and (sources or not as_json):
-        raise click.UsageError("--repartition and --missing-value are for a dump: add --json, and pipe the dump in")
+    if (content_only or repartition or missing_value) and (sources or not as_json):
+        raise click.UsageError(
+            "--content-only, --repartition and --missing-value are for a dump: add --json, and pipe the dump in"
+        )
     if schema is not None and as_json and not sources:
         raise click.UsageError("--schema reads one JSON value per line, and --json reads dumps: leave --json out")
     if schema is None and (message is not None or has_registry_options()):
@@ -122,7 +126,8 @@ async def produce(
             await target.prepare(0)
             await deliveries.send(number, target.placed(sent))
         if not given:
-            await _send_input(Syntax(topic, os.fsencode(separator), as_json, missing_value, encode), target, deliveries)
+            syntax = Syntax(topic, os.fsencode(separator), as_json, missing_value, encode, content_only)
+            await _send_input(syntax, target, deliveries)
     show_result(
         as_json, {"topic": topic, "records": deliveries.count}, f"sent {count(deliveries.count, 'record')} to {topic}"
     )

@@ -73,9 +73,11 @@ class DumpReader:
     """Turns lines into records. An object may take several lines, as rpk and jq print it.
 
     ``missing_value`` says what a record of rpk's without a value is: ``"tombstone"`` or ``"empty"``.
+    With ``content_only``, that holds for any record, and all fields but the key, value and headers are ignored.
     """
 
-    def __init__(self, missing_value: str | None = None) -> None:
+    def __init__(self, missing_value: str | None = None, *, content_only: bool = False) -> None:
+        self._content_only = content_only
         self._missing_value = missing_value
         self._begun = bytearray()
         self._depth = 0
@@ -137,7 +139,10 @@ class DumpReader:
     def _from_fields(self, fields: Fields, text: str) -> Sent:
         is_kcats = "payload" in fields and fields.keys() >= PLACE
         is_rpks = list(fields)[-len(RPK_LAST_FIELDS) :] == RPK_LAST_FIELDS and "topic" in fields
-        if not (known := KCAT_FIELDS if is_kcats else OUR_FIELDS).issuperset(fields):
+        known = KCAT_FIELDS if is_kcats else OUR_FIELDS
+        if self._content_only and INCOMPLETE.keys().isdisjoint(fields):
+            fields = {name: each for name, each in fields.items() if name in known and name not in NUMBERS}
+        if not known.issuperset(fields):
             unknown = next(name for name in fields if name not in known)
             if unknown in INCOMPLETE and fields.keys() >= PLACE:
                 raise BadRecord(INCOMPLETE[unknown])
@@ -158,7 +163,7 @@ class DumpReader:
         return Sent(_bytes(fields, "key", errors), value, headers, partition, timestamp_ms)
 
     def _for_missing_value(self, is_rpks: bool) -> bytes | None:
-        if not is_rpks:
+        if not (is_rpks or (self._content_only and self._missing_value)):
             raise OtherJson('has no "value" (a tombstone needs "value": null)')
         if self._missing_value is None:
             raise BadRecord(

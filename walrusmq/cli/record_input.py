@@ -36,6 +36,7 @@ class Syntax(NamedTuple):
     missing_value: str | None = None
     encode: Callable[[bytes], bytes] | None = None
     """With a schema: turns a value's JSON into its bytes."""
+    content_only: bool = False
 
 
 class LineReader:
@@ -44,7 +45,7 @@ class LineReader:
     def __init__(self, syntax: Syntax) -> None:
         self._syntax = syntax
         self._lines = LineSplitter()
-        self._dump = DumpReader(syntax.missing_value) if syntax.as_json else None
+        self._dump = DumpReader(syntax.missing_value, content_only=syntax.content_only) if syntax.as_json else None
         self._first_line = 0
         """Where the latest record begins."""
 

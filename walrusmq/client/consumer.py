@@ -7,6 +7,7 @@ import contextlib
 import logging
 import re
 import ssl
+import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from types import TracebackType
 from typing import Any, Generic, Literal, Self, TypeVar
@@ -91,6 +92,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         isolation_level: IsolationLevel = "read_committed",
         enable_auto_commit: bool = True,
         auto_commit_interval_ms: int = 5_000,
+        commit_last_record: bool = False,
         assignors: Sequence[str] = DEFAULT_ASSIGNORS,
         on_assigned: Listener | None = None,
         on_revoked: Listener | None = None,
@@ -113,6 +115,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         if isinstance(bootstrap_servers, Iterator):  # it is read more than once
             bootstrap_servers = list(bootstrap_servers)
         self._group_id = group
+        self._commits_last_record = commit_last_record
         self._isolation = isolation_of(isolation_level)
         self._is_plain = key_deserializer is None and value_deserializer is None and tracer is None
         self._reset_to = None if auto_offset_reset == "error" else timestamp_of(auto_offset_reset)
@@ -191,6 +194,9 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             return
         self._listeners.refuse_inside()
         self._cluster.check_caller()
+        self._closing_during(sys.exception())
+        if self._commits_last_record and self._reader is not None and self._group is not None:
+            self._reader.progress.finish()
         async with self._closing:
             if self._reader is not None:
                 self._reader.fetcher.end(Closed("the consumer is closed"))
@@ -200,6 +206,11 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             finally:
                 self._group = None
                 await self._disconnect()
+
+    def _closing_during(self, error: BaseException | None) -> None:
+        """Ignore ``commit_last_record`` during an exception, which may have interrupted the work on that record."""
+        if error is not None:
+            self._commits_last_record = False
 
     async def _disconnect(self) -> None:
         if self._watching is not None:
@@ -219,9 +230,11 @@ class Consumer(AsyncioOnly, Generic[K, V]):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
+        self._closing_during(error)
         if error is None and self._reader is not None:
             self._reader.progress.finish_loop()
-            if self._group is not None and self._settings.auto_commit_interval_ms is not None:
+            commits = self._group is not None and self._settings.auto_commit_interval_ms is not None
+            if commits and not self._commits_last_record:
                 self._warn_of_unfinished(self._reader)
         await self.close()
 

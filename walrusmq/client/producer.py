@@ -72,6 +72,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         acks: str | int = "all",
         transactional_id: str | None = None,
         transaction_timeout_ms: int = 60_000,
+        finish_unknown_commits: bool = False,
         compression_type: str | None = "lz4",
         linger_ms: int = 0,
         batch_bytes: int = 512 << 10,
@@ -122,7 +123,11 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             if self._acks != -1:
                 raise ValueError('transactions need acks="all"')
             self._transactions = Transactions(
-                self._cluster, self._accumulator, transactional_id, transaction_timeout_ms
+                self._cluster,
+                self._accumulator,
+                transactional_id,
+                transaction_timeout_ms,
+                finish_unknown_commits=finish_unknown_commits,
             )
         self._sender: Sender | None = None
         self._is_closed = False

@@ -90,7 +90,15 @@ class BatchSender(Protocol):
 class Transactions:
     """At most one transaction is in use, and at most one is with the broker. They differ only during `begin`."""
 
-    def __init__(self, cluster: Cluster, accumulator: Accumulator, transactional_id: str, timeout_ms: int) -> None:
+    def __init__(
+        self,
+        cluster: Cluster,
+        accumulator: Accumulator,
+        transactional_id: str,
+        timeout_ms: int,
+        *,
+        finish_unknown_commits: bool,
+    ) -> None:
         if not isinstance(transactional_id, str) or not 0 < len(transactional_id.encode()) <= MAX_ID_BYTES:
             raise ValueError(f"transactional_id must be a string of 1 to {MAX_ID_BYTES} bytes")
         if not isinstance(timeout_ms, int) or not 0 < timeout_ms <= MAX_TIMEOUT_MS:
@@ -103,6 +111,7 @@ class Transactions:
         self._last: Transaction | None = None
         """The one that has begun last. Its commit can be repeated until the next one begins."""
         self._sender: BatchSender
+        self._finishes_unknown_commits = finish_unknown_commits
         self._cluster = cluster
         self._accumulator = accumulator
         self._identity = self.requests.identity
@@ -169,7 +178,8 @@ class Transactions:
     async def _make_way(self) -> None:
         """Wait until the broker has ended the last transaction, or raise as that one's commit would."""
         last, problem = self._last, None
-        if self._fenced is None and last is not None and last.is_in_doubt and not last.consumed:
+        must_ask_caller = self._fenced is None and not self._finishes_unknown_commits
+        if must_ask_caller and last is not None and last.is_in_doubt and not last.consumed:
             if self._ending is not None and not self.requests.is_commit_late:  # its caller was cancelled a moment ago
                 await asyncio.wait([self._ending])
             is_prompt = last.outcome is Outcome.COMMITTED and not self.requests.is_commit_late

@@ -18,6 +18,7 @@ from _thread import RLock
 from collections import deque
 from collections.abc import Iterable
 from contextlib import suppress
+from logging import WARNING, LogRecord, getLogger
 from typing import Any
 
 import walrusmq
@@ -58,27 +59,44 @@ class Log:
     """The latest of what this process's brokers have logged."""
 
     def __init__(self) -> None:
-        self._entries: deque[tuple[int, str]] = deque(maxlen=MAX_LOG_ENTRIES)
+        self._entries: deque[tuple[int, str, bool]] = deque(maxlen=MAX_LOG_ENTRIES)
+        """Each entry's position and text, and whether the test's log handlers have received it."""
         self._reported = 0
         self.position = 0
         """The number of entries so far."""
 
-    def add(self, text: str) -> None:
-        """Keep an entry. Without pytest, which would put it into a report, print it too."""
-        self._entries.append((self.position, text))
+    def add_record(self, record: LogRecord, text: str) -> None:
+        """Pass a broker's log record to this process's handlers, as if it had been logged here, and keep its text."""
+        is_wanted, is_handled = record.levelno >= WARNING, False
+        try:
+            logger = getLogger(record.name)
+            if logger.isEnabledFor(record.levelno):
+                is_wanted = True
+                if logger.hasHandlers():
+                    logger.handle(record)
+                    is_handled = True
+        except Exception as error:  # the test's handler must not end the thread that reads the child's messages
+            text += f"a log handler raised {error!r}\n"
+        if is_wanted:
+            self.add(text, is_handled=is_handled)
+
+    def add(self, text: str, *, is_handled: bool = False) -> None:
+        """Keep an entry. Also print it, unless a log handler has received it or pytest will report it."""
+        self._entries.append((self.position, text, is_handled))
         self.position += 1
-        if "walrusmq.pytest_plugin" not in sys.modules:
+        if not is_handled and "walrusmq.pytest_plugin" not in sys.modules:
             with suppress(Exception):  # the test may have closed or replaced the stream; the entry is kept anyway
                 sys.stderr.write(text)
 
-    def since(self, start: int, end: int = sys.maxsize) -> str:
+    def since(self, start: int) -> str:
         """The text from an earlier `position` on."""
-        return "".join(text for position, text in self._entries.copy() if start <= position < end)
+        return "".join(text for position, text, _ in self._entries.copy() if start <= position)
 
     def unreported(self) -> str:
-        """The text since the last call."""
+        """The text since the last call that no log handler has received. pytest reports the rest by itself."""
         start, self._reported = self._reported, self.position
-        return self.since(start, self._reported) if start < self._reported else ""
+        entries = self._entries.copy() if start < self._reported else ()
+        return "".join(text for at, text, is_handled in entries if start <= at < self._reported and not is_handled)
 
 
 LOG = Log()
@@ -190,6 +208,8 @@ class Child:
             self._outgoing.put(encode(Kind.TIME, number, dumps(patched_now_ms())))
         elif kind is Kind.LOG:
             LOG.add(body.decode())
+        elif kind is Kind.LOG_RECORD:
+            LOG.add_record(*loads(body))
         elif kind is Kind.FOLDERS:
             self._folder_patterns.add(loads(body))
 

@@ -53,7 +53,7 @@ def main() -> NoReturn:
     incoming, outgoing = claim_pipes()
     parent = Parent(outgoing)
     sys.stdout = sys.stderr = parent
-    logging.basicConfig(format=LOG_FORMAT, force=True)
+    logging.basicConfig(format=LOG_FORMAT, handlers=[LogForwarder(parent)], force=True)
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Jupyter and some editors interrupt all children of a process
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     server, status = Server(parent), 128 + signal.SIGTERM
@@ -80,7 +80,7 @@ class Parent(io.TextIOBase):
 
     def send(self, kind: Kind, number: int = 0, body: bytes = b"") -> None:
         """Queue a message. This never blocks, so a node keeps serving while its test is suspended."""
-        if kind not in (Kind.LOG, Kind.HEARTBEAT) or self._outgoing.qsize() < MAX_UNSENT:
+        if kind not in (Kind.LOG, Kind.LOG_RECORD, Kind.HEARTBEAT) or self._outgoing.qsize() < MAX_UNSENT:
             self._outgoing.put(encode(kind, number, body))
 
     def write(self, text: str) -> int:
@@ -105,6 +105,24 @@ class Parent(io.TextIOBase):
         with suppress(OSError):  # the parent is gone, which the end of the input shows too
             while True:
                 write_all(self._pipe, self._outgoing.get())
+
+
+class LogForwarder(logging.Handler):
+    """Sends log records to the parent, which passes them to the test's own handlers, such as pytest's ``caplog``."""
+
+    def __init__(self, parent: Parent) -> None:
+        super().__init__()
+        self._parent = parent
+
+    def emit(self, record: logging.LogRecord) -> None:
+        try:
+            text = (self.format(record) + "\n").encode(errors="backslashreplace").decode()
+            # Arguments and tracebacks can't always be pickled. Formatting has left their text in the record.
+            plain = {name: value for name, value in vars(record).items() if type(value) in (str, int, float)}
+            portable = logging.makeLogRecord({**plain, "msg": record.message})
+            self._parent.send(Kind.LOG_RECORD, body=pickle.dumps((portable, text)))
+        except Exception:
+            self.handleError(record)
 
 
 class Server:
@@ -183,7 +201,8 @@ class Server:
             for name in os.environ.keys() - environment.keys() - {"SYSTEMROOT"}:  # Windows' sockets need that one
                 del os.environ[name]
             os.environ.update({name: str(text) for name, text in environment.items() if os.environ.get(name) != text})
-            logging.getLogger("walrusmq").setLevel(min(log_level or logging.DEBUG, logging.WARNING))
+            # The test may turn INFO on after the start, so the parent always gets those records, and filters them.
+            logging.getLogger("walrusmq").setLevel(min(log_level or logging.DEBUG, logging.INFO))
             tempfile.tempdir = temporary if isinstance(temporary, str) and os.path.isdir(temporary) else None
             pattern = glob.escape(os.path.join(tempfile.gettempdir(), FOLDER_PREFIX)) + "*"
             if pattern not in self._folder_patterns:

@@ -32,6 +32,8 @@ class Kind(IntEnum):
     """To the parent: a glob pattern for the folders that it must remove if the child dies."""
     HEARTBEAT = 7
     """To the parent: the child is still running."""
+    LOG_RECORD = 8
+    """To the parent: a pickled ``logging.LogRecord``, and its formatted text."""
 
 
 class Reference(NamedTuple):

@@ -45,6 +45,7 @@ NAMES_SCHEMAS_TOPIC = re.compile(r"(?<![\w.-])_schemas\b", re.ASCII)
 )
 @click.option("--from-registry", metavar="URL,...", help="Copy this schema registry too. May have NAME:PASSWORD@.")
 @click.option("--to-registry", metavar="URL,...", help="The schema registry that gets the schemas, with their ids.")
+@click.option("--allow-differences", is_flag=True, help="Exit with 0 even if the target differs from the source.")
 @json_option
 async def copy(
     topics: tuple[str, ...],
@@ -55,6 +56,7 @@ async def copy(
     replicas: int | None,
     from_registry: str | None,
     to_registry: str | None,
+    allow_differences: bool,
     as_json: bool,
 ) -> int:
     """Copy topics and their groups from one cluster to another.
@@ -74,7 +76,7 @@ async def copy(
     if schemas and not (topics or is_all or follow or groups):
         await schemas.run()
         show_result(as_json, {"schemas": schemas.copied, "notes": list(progress.notes)}, schemas.summary())
-        return FAILED if progress.has_failed else 0
+        return FAILED if progress.has_failed and not allow_differences else 0
     if schemas and SCHEMAS_TOPIC in topics:
         raise click.UsageError(f"copy either the topic {SCHEMAS_TOPIC} or --from-registry, not both")
     if bool(topics) == is_all:
@@ -117,7 +119,7 @@ async def copy(
     if schemas and not as_json:
         progress.say(schemas.summary())
     show_result(as_json, result, transfer.summary())
-    return 0 if is_equal and not progress.has_failed else FAILED
+    return 0 if allow_differences or (is_equal and not progress.has_failed) else FAILED
 
 
 def _servers() -> tuple[str, str]:
