@@ -92,6 +92,13 @@ class Node:
     ``start`` raises OSError for an address that can't be listened on, SettingError for bad TLS files, and the errors of
     ``data_folder`` for a folder that can't be used. A test may give it ``files``, a ``clock``, a ``bucket``, and a
     ``new_route`` that injects faults.
+
+    Args:
+        settings: The node's settings, from ``Settings.load``. The node keeps its own copy.
+        files: Replaces the operating system's file calls, for tests.
+        clock: Replaces the system's clock, for tests.
+        new_route: Connects each request type to its handler. Tests replace it to inject faults.
+        bucket: Replaces the object store that the settings name, for tests.
     """
 
     def __init__(

@@ -7,12 +7,13 @@ from walrusmq import __version__
 
 project = html_title = "WalrusMQ"
 release = __version__
-extensions = ["myst_parser", "sphinx.ext.autodoc"]
+extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon"]
 default_role = "py:obj"
 highlight_language = "none"
 maximum_signature_line_length = 100
 myst_heading_anchors = 4
 autodoc_default_options = {"members": True, "member-order": "bysource"}
+autodoc_mock_imports = ["docker", "testcontainers"]
 html_theme = "furo"
 html_show_copyright = False
 

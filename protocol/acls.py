@@ -78,6 +78,15 @@ class Acl(NamedTuple):
     These take a principal, such as ``User:alice`` or just ``alice``, and one resource: ``topic``, ``group``,
     ``transactional_id`` or ``cluster=True``. The name ``*`` stands for all. With ``prefixed``, a name stands for all
     that begin with it. They raise ValueError for an unknown operation, and unless there is exactly one resource.
+
+    Args:
+        resource_type: The kind of resource, such as a topic or a group.
+        name: The resource's name.
+        pattern_type: Whether ``name`` is a whole name or a prefix.
+        principal: The client's identity, such as ``User:alice``.
+        host: The client's IP address. A rule for all addresses has ``*``.
+        operation: The action, such as reading or writing.
+        permission: Whether the rule allows or denies the action.
     """
 
     resource_type: ResourceType
@@ -189,7 +198,17 @@ class Acl(NamedTuple):
 
 
 class AclFilter(NamedTuple):
-    """Selects rules. None and ANY match everything. ``AclFilter(*rule)`` matches just that rule."""
+    """Selects rules. None and ANY match everything. ``AclFilter(*rule)`` matches just that rule.
+
+    Args:
+        resource_type: The kind of resource, such as a topic or a group.
+        name: The resource's name.
+        pattern_type: Whether ``name`` is a whole name or a prefix. ``MATCH`` selects all rules that apply to the name.
+        principal: The client's identity, such as ``User:alice``.
+        host: The client's IP address. A rule for all addresses has ``*``.
+        operation: The action, such as reading or writing.
+        permission: Whether the rule allows or denies the action.
+    """
 
     resource_type: ResourceType = ResourceType.ANY
     name: str | None = None

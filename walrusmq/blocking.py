@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import inspect
 import sys
 import threading
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
@@ -117,6 +118,17 @@ def arguments_of(make: Callable[P, object]) -> Callable[[Callable[..., None]], C
     return lambda constructor: constructor
 
 
+def described_like(original: type) -> Callable[[R], R]:
+    """Append the list of arguments from an asyncio client's docstring to the docstring of a blocking client."""
+
+    def describe(wrapper: R) -> R:
+        _, heading, arguments = inspect.cleandoc(original.__doc__ or "").partition("\n\nArgs:\n")
+        wrapper.__doc__ = inspect.cleandoc(wrapper.__doc__ or "") + heading + arguments
+        return wrapper
+
+    return describe
+
+
 def waiting(method: Callable[Concatenate[C, P], Coroutine[Any, Any, R]]) -> Callable[Concatenate[Blocking[C], P], R]:
     """Wrap a coroutine method of the asyncio client as a blocking method."""
 
@@ -192,6 +204,7 @@ def passing_on(method: Callable[Concatenate[C, P], R]) -> Callable[Concatenate[B
     return call
 
 
+@described_like(client.Producer)
 class Producer(Blocking[AsyncProducer]):
     """Sends records to topics. See `walrusmq.client.Producer`.
 
@@ -283,6 +296,7 @@ class Producer(Blocking[AsyncProducer]):
             raise
 
 
+@described_like(client.Consumer)
 class Consumer(Blocking[AsyncConsumer], Generic[K, V]):
     """Reads records from topics. See `walrusmq.client.Consumer`.
 
@@ -386,6 +400,7 @@ class Consumer(Blocking[AsyncConsumer], Generic[K, V]):
             self._run(work)
 
 
+@described_like(client.ShareConsumer)
 class ShareConsumer(Blocking[AsyncShareConsumer], Generic[K, V]):
     """A worker in a share group. See `walrusmq.client.ShareConsumer`."""
 
@@ -473,6 +488,7 @@ class ShareConsumer(Blocking[AsyncShareConsumer], Generic[K, V]):
         )
 
 
+@described_like(client.Admin)
 class Admin(Blocking[client.Admin]):
     """Manages topics, consumer groups and nodes. See `walrusmq.client.Admin`.
 

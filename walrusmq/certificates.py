@@ -39,7 +39,12 @@ class CertificateError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class KeyPair:
-    """The PEM files of a certificate and of its key."""
+    """The PEM files of a certificate and of its key.
+
+    Args:
+        certificate: The certificate's path.
+        key: The private key's path.
+    """
 
     certificate: Path
     key: Path
@@ -47,16 +52,19 @@ class KeyPair:
 
 @dataclass(frozen=True, slots=True)
 class Certificates:
-    """The files that `make_certificates` has made or kept."""
+    """The files that `make_certificates` has made or kept.
+
+    Args:
+        ca: The certificate that nodes and clients must trust.
+        node: The certificate and key that all nodes use.
+        clients: Each client's certificate and key, by its name. The principal of ``alice`` is ``User:CN=alice``.
+        written: The files that this call has created or replaced.
+    """
 
     ca: Path
-    """The certificate that nodes and clients must trust."""
     node: KeyPair
-    """For all nodes."""
     clients: dict[str, KeyPair]
-    """By name. The principal of ``alice`` is ``User:CN=alice``."""
     written: tuple[Path, ...]
-    """The files that are new."""
 
     def settings(self) -> dict[str, str]:
         """The settings that give a node these files."""
@@ -77,11 +85,17 @@ def make_certificates(
 ) -> Certificates:
     """Write what the folder lacks: a CA, one certificate for all nodes, and one for each client.
 
-    ``hosts`` are the names and IP addresses at which clients reach the nodes. The default is this machine's loopback.
-    The nodes' certificate is replaced if it lacks one of them, and keeps the hosts that it had. ``renew`` replaces it
-    and those of ``clients`` in any case. The CA and all keys stay. Only their owner can read the keys.
+    An existing CA and existing keys are never replaced. Only the files' owner can read the keys.
 
     Raises CertificateError, OSError, and ImportError without the extra.
+
+    Args:
+        folder: Where the files are stored. It is created if it is missing.
+        hosts: The names and IP addresses at which clients reach the nodes. The default is this machine's loopback. If
+            the nodes' certificate lacks one of them, it is reissued for both the old and the new hosts.
+        clients: The names of the clients that need a certificate.
+        days: How long new certificates are valid.
+        renew: Whether to reissue the certificates of the nodes and of ``clients`` even if they exist.
     """
     try:
         from cryptography import x509

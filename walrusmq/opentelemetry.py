@@ -28,7 +28,10 @@ Attributes = dict[str, str | int | bool]
 class Tracing:
     """Pass this as ``tracer`` to a producer or a consumer. The trace context travels in the records' headers.
 
-    Spans follow OpenTelemetry's conventions for messaging. They go to the global provider, unless you pass another.
+    Spans follow OpenTelemetry's conventions for messaging.
+
+    Args:
+        tracer_provider: The provider that gets the spans. The default is OpenTelemetry's global provider.
     """
 
     def __init__(self, tracer_provider: trace.TracerProvider | None = None) -> None:

@@ -20,12 +20,17 @@ ALL_RULES = AclFilter()
 
 
 class Quota(NamedTuple):
-    """The limits for a user, a client id, or one client id of a user. None is a part that they don't depend on."""
+    """The limits for a user, a client id, or one client id of a user.
+
+    Args:
+        user: The user's name, or None if the quota applies regardless of the user.
+        client_id: The client id, or None if the quota applies regardless of the client id.
+        limits: The limits under Kafka's names, such as ``producer_byte_rate``.
+    """
 
     user: str | None
     client_id: str | None
     limits: dict[str, float]
-    """By Kafka's names, such as ``producer_byte_rate``."""
 
 
 async def list_acls(self: Any, matching: AclFilter = ALL_RULES) -> list[Acl]:

@@ -18,9 +18,14 @@ MAX_FAILURES = 1000
 
 
 class RecordMetadata(NamedTuple):
-    """Where a record has been stored. ``timestamp`` is in ms since 1970.
+    """Where a record has been stored.
 
-    ``offset`` is -1 if the broker didn't report it: with ``acks=0``, or if it only said that the record is a duplicate.
+    Args:
+        topic: The topic's name.
+        partition: The partition's number, counted from 0.
+        offset: The record's offset. It is -1 with ``acks=0``, or if the broker only said that the record is a
+            duplicate.
+        timestamp: The record's time, in ms since 1970.
     """
 
     topic: str

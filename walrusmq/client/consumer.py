@@ -53,29 +53,60 @@ class Consumer(AsyncioOnly, Generic[K, V]):
     ...         print(record.value)
     b'hello'
 
-    ``async for record in consumer`` runs forever, and waits for new records. With ``pattern``, it also reads the topics
-    whose whole names match that regular expression, including those that are created later.
+    ``async for record in consumer`` runs forever, and waits for new records. If the brokers go away, the consumer logs
+    a warning within five seconds, and resumes when they are back.
 
-    ``auto_offset_reset`` says where to begin, and where to resume if the next record has been deleted: ``"earliest"``,
-    ``"latest"``, or a time (a datetime, or ms since 1970). With ``"error"``, reading begins at the earliest record, and
-    a deleted one raises a BrokerError.
+    With ``group``, the members of the group divide the partitions among them, and reading resumes where the group left
+    off. Only *handled* records are committed. A record counts as handled once you ask for the next record, or call
+    `commit`. The three rebalance callbacks may be plain or async functions.
 
-    Records of a transaction arrive once it has committed, and those of aborted ones never do. With
-    ``isolation_level="read_uncommitted"``, all arrive at once.
-
-    If the brokers go away, that is logged within five seconds, and reading resumes when they are back. If the outage
-    lasts for ``unreachable_timeout_ms``, the consumer raises the underlying error. With None, it never gives up.
-
-    ``key_deserializer`` and ``value_deserializer`` turn bytes into your own types. They aren't called for nulls.
-
-    With ``group``, the members of the group share the partitions, and reading resumes where the group left off. A
-    record is handled when you come back for the next one, or call `commit`. Handled records are committed every
-    ``auto_commit_interval_ms``, when a partition moves to another member, and on close. ``on_assigned``, ``on_revoked``
-    and ``on_lost`` are called as partitions come and go, and may await anything. With ``group_instance_id``, a restart
-    within ``session_timeout_ms`` keeps the partitions.
-
-    ``group_protocol`` is ``"classic"``, or ``"consumer"`` for that of KIP-848. ``"auto"`` takes the latter if the
-    broker has it, unless you set ``assignors``, ``session_timeout_ms`` or ``group_instance_id``.
+    Args:
+        bootstrap_servers: The address of a broker, as ``host:port``. Pass several as a list, or with commas between
+            them.
+        *topics: The topics to read, each as a separate argument.
+        pattern: Also read the topics whose whole names match this regular expression, including topics that are created
+            later.
+        group: The consumer group to join. Without a group, the consumer reads all partitions and commits nothing.
+        group_protocol: ``"classic"``, or ``"consumer"`` for the protocol of KIP-848. ``"auto"`` chooses ``"consumer"``
+            if the broker supports it, unless you set ``assignors``, ``session_timeout_ms`` or ``group_instance_id``.
+        group_instance_id: Makes the member static, so that a restart within ``session_timeout_ms`` keeps its
+            partitions.
+        key_deserializer: Converts each key from bytes. It isn't called for a null key.
+        value_deserializer: Converts each value from bytes. It isn't called for a null value.
+        auto_offset_reset: Where to begin without a committed offset, and where to resume if the next record has been
+            deleted: ``"earliest"``, ``"latest"``, or a time (a datetime, or ms since 1970). With ``"error"``, reading
+            begins at the earliest record, and a deleted record raises a BrokerError.
+        isolation_level: With ``"read_committed"``, a transaction's records arrive only once it has committed.
+            ``"read_uncommitted"`` also returns the records of open and aborted transactions.
+        enable_auto_commit: Whether to commit handled records periodically, when a partition moves to another member,
+            and on close. If False, only `commit` and transactions commit.
+        auto_commit_interval_ms: The time between periodic commits.
+        commit_last_record: Whether closing counts the closing task's last record as handled, unless an exception is in
+            progress. A record is then skipped if you catch its exception and close afterwards.
+        assignors: The strategies that divide the partitions among the members, in order of preference:
+            ``"cooperative-sticky"``, ``"sticky"``, ``"range"`` or ``"roundrobin"``. With ``group_protocol="consumer"``,
+            pass ``["uniform"]`` or ``["range"]``.
+        on_assigned: Called with newly assigned partitions, before their first record is returned.
+        on_revoked: Called with the partitions that the member is about to give up, also on close. It may commit.
+        on_lost: Called with the member's partitions if the group has dropped the member, so that it is too late to
+            commit. The default is ``on_revoked``.
+        session_timeout_ms: How long the group waits for a heartbeat before it drops the member, in the classic
+            protocol.
+        heartbeat_interval_ms: The time between heartbeats, whose responses tell the member of a rebalance. In the
+            consumer protocol, the broker may ask for a shorter time.
+        rebalance_timeout_ms: How long a rebalance waits for the records in progress, and for each callback.
+        unreachable_timeout_ms: How long an outage of the brokers may last before the consumer raises its error. None
+            means no limit.
+        request_timeout_ms: How long to wait for a broker's response. It also limits the retries of a lookup or a
+            commit.
+        client_id: The client's name in the brokers' logs, metrics and quotas.
+        ssl_context: Turns TLS on. It holds the trusted CAs, and the client's certificate if the broker requires one.
+        sasl_mechanism: How to authenticate: ``"PLAIN"``, ``"SCRAM-SHA-256"``, ``"SCRAM-SHA-512"`` or ``"OAUTHBEARER"``.
+        sasl_plain_username: The user name for PLAIN and SCRAM. Without a name or a token, the client doesn't use SASL.
+        sasl_plain_password: The password for PLAIN and SCRAM.
+        sasl_oauth_token_provider: The token for OAUTHBEARER, a function that returns a fresh token, or an object with a
+            ``token()`` method. The function or method may be async.
+        tracer: Creates tracing spans for records. See `walrusmq.opentelemetry.Tracing`.
     """
 
     def __init__(

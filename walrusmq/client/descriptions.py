@@ -18,7 +18,15 @@ log = logging.getLogger("walrusmq.client")
 
 
 class PartitionDescription(NamedTuple):
-    """A partition, its leader (-1 if it has none), and the nodes that store it."""
+    """A partition, and the nodes that store it.
+
+    Args:
+        partition: The partition's number, counted from 0.
+        leader: The leader's node id, or -1 if there is no leader.
+        leader_epoch: A number that rises with each change of leader.
+        replicas: The ids of the nodes that store the partition.
+        in_sync: The ids of the in-sync replicas.
+    """
 
     partition: int
     leader: int
@@ -28,7 +36,14 @@ class PartitionDescription(NamedTuple):
 
 
 class TopicDescription(NamedTuple):
-    """A topic with its partitions, in order."""
+    """A topic with its partitions.
+
+    Args:
+        name: The topic's name.
+        topic_id: The topic's UUID. A topic that is deleted and created again gets a new id.
+        is_internal: Whether the brokers keep their own state in the topic, as in ``__consumer_offsets``.
+        partitions: The partitions, ordered by number.
+    """
 
     name: str
     topic_id: bytes
@@ -37,7 +52,14 @@ class TopicDescription(NamedTuple):
 
 
 class Config(NamedTuple):
-    """A setting with its value. ``is_default`` is false if it was set for this topic or group."""
+    """A setting of a topic or a group.
+
+    Args:
+        name: Kafka's name for the setting, such as ``retention.ms``.
+        value: The value as text. None if it is unset or secret.
+        is_default: False if the value was set for this topic or group.
+        documentation: The broker's description of the setting.
+    """
 
     name: str
     value: str | None
@@ -46,7 +68,13 @@ class Config(NamedTuple):
 
 
 class ClusterDescription(NamedTuple):
-    """The nodes of a cluster. Kafka names any node as the controller, and forwards requests internally."""
+    """The nodes of a cluster.
+
+    Args:
+        cluster_id: The cluster's unique id.
+        controller_id: The controller's node id. Apache Kafka names any broker here, and forwards requests internally.
+        nodes: Each node's ``node_id``, ``host``, ``port`` and ``rack``.
+    """
 
     cluster_id: str | None
     controller_id: int
@@ -54,7 +82,15 @@ class ClusterDescription(NamedTuple):
 
 
 class MemberDescription(NamedTuple):
-    """A member of a group, with the partitions that it reads."""
+    """A member of a group, with the partitions that it reads.
+
+    Args:
+        member_id: The member's id within its group.
+        instance_id: The ``group_instance_id`` of a static member, or None.
+        client_id: The name that the client has given itself.
+        host: The address from which the client connects.
+        partitions: The partitions that are assigned to the member.
+    """
 
     member_id: str
     instance_id: str | None
@@ -64,7 +100,16 @@ class MemberDescription(NamedTuple):
 
 
 class GroupDescription(NamedTuple):
-    """A consumer group. ``state`` is Kafka's name for it, such as ``Stable`` or ``Empty``."""
+    """A consumer group or a share group.
+
+    Args:
+        group: The group's name.
+        state: Kafka's name for the state, such as ``Stable`` once partitions are assigned, or ``Empty`` without
+            members.
+        assignor: The strategy that divides the partitions among the members.
+        coordinator: The id of the node that coordinates the group.
+        members: The current members.
+    """
 
     group: str
     state: str
@@ -99,20 +144,31 @@ class ShareGroupDescription(GroupDescription):
 
 
 class SharePosition(NamedTuple):
-    """Where a share group is in a partition. A number is None if the broker doesn't know it yet."""
+    """Where a share group is in a partition. A number is None if the broker doesn't know it yet.
+
+    Args:
+        start_offset: The offset before which all records are finished.
+        backlog: How many offsets from the start offset on are unfinished. Kafka calls this the lag.
+        in_flight: How many records are locked by workers. Apache Kafka doesn't report this.
+    """
 
     start_offset: int | None
-    """All records before it are done."""
     backlog: int | None
-    """How many offsets from there on aren't done. Kafka calls this the lag."""
     in_flight: int | None = None
-    """How many of them are locked by a worker. Apache Kafka doesn't say."""
 
 
 class TransactionDescription(NamedTuple):
-    """A transactional id, and its latest transaction. ``state`` is Kafka's name for it, such as ``Ongoing``.
+    """A transactional id, and its latest transaction.
 
-    ``started_ms`` is when an open transaction began, in ms since 1970. It is None if none is open.
+    Args:
+        transactional_id: The id that the producer was configured with.
+        state: Kafka's name for the transaction's state, such as ``Ongoing``.
+        producer_id: The number that the broker has assigned to the producer.
+        producer_epoch: The producer's current epoch. Requests with an older epoch are fenced.
+        timeout_ms: How long a transaction may stay open.
+        started_ms: When the open transaction began, in ms since 1970. None if no transaction is open.
+        coordinator: The id of the node that coordinates the transaction.
+        partitions: The partitions that are part of the transaction.
     """
 
     transactional_id: str

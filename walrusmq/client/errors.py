@@ -28,7 +28,10 @@ class ClientError(PicklableError):
 class ConnectError(ClientError):
     """A node can't be reached, or the server isn't a Kafka broker.
 
-    ``reason`` is one of the ``*`` constants of this class, and ``address`` is the node's ``host:port``.
+    Args:
+        reason: One of this class's constants, such as `REFUSED`.
+        address: The node's ``host:port``. Empty if the error isn't about one node.
+        message: What went wrong, and what to do about it.
     """
 
     NAME = "name"
@@ -70,7 +73,10 @@ def none_reached(problems: list[ConnectError]) -> ConnectError:
 class BrokerError(ClientError):
     """A broker refused a request.
 
-    ``code`` is Kafka's error code, ``what`` says what was refused, and ``message`` is the broker's text, if any.
+    Args:
+        code: Kafka's error code.
+        what: The action that was refused.
+        message: The broker's explanation, if it sent one.
     """
 
     def __init__(self, code: int, what: str, message: str | None = None) -> None:
@@ -108,8 +114,13 @@ class Closed(ClientError):
 class Unreadable(ClientError):
     """A record can't be read: its batch is damaged, its codec isn't installed, or a deserializer raised.
 
-    ``topic``, ``partition`` and ``offset`` say where it is. Skip it with `Consumer.seek`. A `ShareConsumer` has
-    released it, and can go on.
+    Skip the record with `Consumer.seek`. A `ShareConsumer` has already released the record, and can go on.
+
+    Args:
+        topic: The topic's name.
+        partition: The partition's number, counted from 0.
+        offset: The record's offset in its partition.
+        message: Why the record can't be read.
     """
 
     def __init__(self, topic: str, partition: int, offset: int, message: str) -> None:
@@ -148,7 +159,15 @@ class OutcomeUnknown(ClientError):
 
 
 class FailedAcknowledgement(NamedTuple):
-    """What a `ShareConsumer` couldn't do. ``answer`` is ``"accept"``, ``"release"``, ``"reject"`` or ``"renew"``."""
+    """An acknowledgement from a `ShareConsumer` that the broker hasn't confirmed.
+
+    Args:
+        topic: The topic's name.
+        partition: The partition's number, counted from 0.
+        offset: The record's offset in its partition.
+        answer: ``"accept"``, ``"release"``, ``"reject"`` or ``"renew"``.
+        error: Why the acknowledgement failed.
+    """
 
     topic: str
     partition: int
@@ -158,10 +177,13 @@ class FailedAcknowledgement(NamedTuple):
 
 
 class NotAcknowledged(ClientError):
-    """The brokers haven't confirmed some answers of a `ShareConsumer`, so those records may be delivered again.
+    """The brokers haven't confirmed some acknowledgements of a `ShareConsumer`, so those records may come again.
 
-    ``count`` says how many, and ``failures`` lists the first 10,000. If a connection was lost, an answer may have been
-    stored all the same.
+    If a connection was lost, the broker may have stored an acknowledgement without confirming it.
+
+    Args:
+        failures: The first 10,000 acknowledgements that failed.
+        count: How many acknowledgements failed in all.
     """
 
     def __init__(self, failures: Sequence[FailedAcknowledgement], count: int) -> None:

@@ -29,6 +29,10 @@ class TopicPartition(NamedTuple):
 
     >>> print(TopicPartition("orders", 0))
     orders-0
+
+    Args:
+        topic: The topic's name.
+        partition: The partition's number, counted from 0.
     """
 
     topic: str

@@ -30,9 +30,16 @@ Moment = str | int | datetime.datetime
 
 
 class Segment(NamedTuple):
-    """A part of a partition's log, as WalrusMQ stores it. ``end_offset`` is None while it is open.
+    """A part of a partition's log, as WalrusMQ stores it.
 
-    ``leader`` is the node that leads or led it, and ``nodes`` are those that store it.
+    Args:
+        partition: The partition's number, counted from 0.
+        number: The segment's id within its partition.
+        leader: The id of the node that leads the segment, or led it until it was sealed.
+        first_offset: The offset at which the segment begins.
+        end_offset: The offset after the last record. None while the segment is still open for writes.
+        size_bytes: The size of the segment's batches.
+        nodes: The ids of the nodes that store the segment.
     """
 
     partition: int

@@ -50,15 +50,37 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
     Records of one partition are stored in the order of the calls, and only once, even after retries. With ``acks`` 1 or
     0, a broker that fails may lose records, and a retry may store some twice.
 
-    ``linger_ms`` is how long a record may wait for others. ``batch_bytes`` and ``max_buffer_bytes`` limit a batch and
-    the whole buffer; if stalled partitions fill it, the others get a quarter more.
-    A record that can't be delivered within ``delivery_timeout_ms`` fails.
+    Keys and values are bytes or strings, unless you pass serializers. None is sent as a null.
 
-    Keys and values are bytes or strings. ``key_serializer`` and ``value_serializer`` can convert other types. None is
-    sent as a null.
-
-    With a ``transactional_id``, all records are sent inside a `transaction`. Starting fences any earlier producer with
-    that id. The broker aborts a transaction that stays open for ``transaction_timeout_ms``.
+    Args:
+        bootstrap_servers: The address of a broker, as ``host:port``. Pass several as a list, or with commas between
+            them.
+        key_serializer: Converts each key to bytes or a string. It isn't called for None.
+        value_serializer: Converts each value to bytes or a string. It isn't called for None.
+        acks: Which replicas must have a record before it is acknowledged: ``"all"`` in-sync replicas, or 1 for the
+            leader. With 0, the broker sends no acknowledgement.
+        transactional_id: Turns transactions on, so that all records must be sent inside a `transaction`. Starting
+            fences any earlier producer with the same id.
+        transaction_timeout_ms: How long a transaction may stay open before the broker aborts it.
+        finish_unknown_commits: After `OutcomeUnknown`, let the next transaction first retry the unanswered commit,
+            instead of raising an error. You then never learn the outcome, and sending the records again may duplicate
+            them.
+        compression_type: ``"lz4"``, ``"gzip"``, ``"snappy"``, ``"zstd"`` or None. snappy and zstd need the extra
+            ``codecs``.
+        linger_ms: How long a record may wait for more records to fill its batch.
+        batch_bytes: The size limit of a batch before compression, at most 1 MiB. A larger record gets its own batch.
+        max_buffer_bytes: The limit for all undelivered records. If stalled partitions fill the buffer, the other
+            partitions may exceed the limit by a quarter.
+        delivery_timeout_ms: How long a record may take to be acknowledged, including retries, before it fails.
+        request_timeout_ms: How long to wait for the response to one request.
+        client_id: The client's name in the brokers' logs, metrics and quotas.
+        ssl_context: Turns TLS on. It holds the trusted CAs, and the client's certificate if the broker requires one.
+        sasl_mechanism: How to authenticate: ``"PLAIN"``, ``"SCRAM-SHA-256"``, ``"SCRAM-SHA-512"`` or ``"OAUTHBEARER"``.
+        sasl_plain_username: The user name for PLAIN and SCRAM. Without a name or a token, the client doesn't use SASL.
+        sasl_plain_password: The password for PLAIN and SCRAM.
+        sasl_oauth_token_provider: The token for OAUTHBEARER, a function that returns a fresh token, or an object with a
+            ``token()`` method. The function or method may be async.
+        tracer: Creates tracing spans for records. See `walrusmq.opentelemetry.Tracing`.
     """
 
     _watch: Watch | None = None

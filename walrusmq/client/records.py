@@ -26,13 +26,22 @@ HeadersLike = Mapping[str, bytes | str | None] | Iterable[tuple[str, bytes | str
 
 
 class Record(NamedTuple, Generic[K, V]):
-    """A record as a consumer gets it. ``timestamp`` is in ms since 1970.
+    """A record as a consumer gets it.
 
     Key and value are bytes, or what the consumer's deserializers return: ``Record[str, Order]``.
 
     >>> record = Record("orders", 0, 7, 1_700_000_000_000, b"key", b"value", (("source", b"docs"),))
     >>> record.offset, record.header("source"), record.datetime.year
     (7, b'docs', 2023)
+
+    Args:
+        topic: The topic's name.
+        partition: The partition's number, counted from 0.
+        offset: The record's offset in its partition.
+        timestamp: The record's time, in ms since 1970.
+        key: The record's key, or None.
+        value: The record's value, or None for a tombstone.
+        headers: Pairs of a name and a value, in order. A name may be repeated.
     """
 
     topic: str

@@ -47,11 +47,15 @@ class Registered(NamedTuple):
 
 
 class SchemaRegistry:
-    """Asks a schema registry. Threads and event loops may share it, and it needs no closing.
+    """A client for a schema registry. Threads and event loops may share it, and it needs no closing.
 
-    ``urls`` has one address or several, which are tried in turn, each for up to ``request_timeout_ms``. The login is
-    ``username`` and ``password``, or ``NAME:PASSWORD@`` in a URL, or a bearer ``token`` or a function that returns one.
-    Requests run on threads. They raise RegistryError, or RegistryUnavailable if a retry may succeed.
+    Args:
+        urls: One URL or several, which are tried in turn. A URL may contain ``NAME:PASSWORD@``.
+        username: The user name for HTTP basic authentication.
+        password: That user's password.
+        token: A bearer token, or a function that returns one, instead of a user name and a password.
+        ssl_context: The TLS settings for ``https`` URLs. The default trusts the system's CAs.
+        request_timeout_ms: How long to wait for each URL.
     """
 
     def __init__(

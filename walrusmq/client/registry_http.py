@@ -26,7 +26,13 @@ BUSY = (408, 429)
 
 
 class RegistryError(ClientError):
-    """A schema registry refused a request. ``status`` is HTTP's, and ``code`` the registry's own, such as 40401."""
+    """A schema registry refused a request.
+
+    Args:
+        message: What went wrong.
+        status: The HTTP status, or 0 if there is none.
+        code: The registry's error code, such as 40401, or 0 if there is none.
+    """
 
     def __init__(self, message: str, status: int = 0, code: int = 0) -> None:
         super().__init__(message)

@@ -50,14 +50,16 @@ async def _parsed(registry: SchemaRegistry, text: SchemaText, count_map_entries:
 class SchemaSerializer(LoadingSerializer):
     """A producer's ``key_serializer`` or ``value_serializer`` for Avro, JSON Schema and Protobuf.
 
-    ``registry`` is a URL, or a `SchemaRegistry` with a login. ``schema`` is a file's path, a schema's text, a dict, or
-    a generated Protobuf class. Before a topic's first record, it is registered with its imports in ``TOPIC-value``,
-    ``TOPIC-key`` or ``subject``. With ``auto_register=False``, it must be there already. Without a schema, the version
-    that is the subject's latest at that time is used.
-
-    ``message`` names the Protobuf message that dicts stand for, if that isn't the file's first one.
-    ``count_map_entries`` says how all readers number a nested message that follows a map; see `SchemaDeserializer`.
-    A value that doesn't fit raises DoesNotFit, which names the field. A refused schema raises RegistryError.
+    Args:
+        registry: The schema registry's URL, or a `SchemaRegistry` if it needs authentication.
+        schema: A file's path, a schema's text, a dict, or a generated Protobuf class. The default is the version that
+            is the subject's latest when the first record is sent.
+        subject: The schema's subject. The default is ``TOPIC-value`` or ``TOPIC-key``.
+        auto_register: Whether to register the schema and its imports before a topic's first record. If False, they must
+            be registered already.
+        message: The Protobuf message that dicts are encoded as. The default is the file's first message.
+        count_map_entries: How all readers number a nested Protobuf message that follows a map. See
+            `SchemaDeserializer`.
     """
 
     def __init__(
@@ -173,14 +175,17 @@ class Unknown(NamedTuple):
 class SchemaDeserializer(LoadingDeserializer):
     """A consumer's ``key_deserializer`` or ``value_deserializer``. It reads each record with the schema that it names.
 
-    ``registry`` is a URL, or a `SchemaRegistry` with a login. Values come as dicts, or whatever else the schema says.
-    ``into`` is a generated Protobuf class, or a function that converts each value.
-
-    ``count_map_entries`` matters only for a nested Protobuf message that follows a ``map<K, V>``. Pass True if the
-    writers count the map's hidden entry in its position, as Python's do, or False if they don't, as Java's mostly.
-
     A record that names no known schema, or doesn't fit it, is `Unreadable`. If the registry is down, the consumer
     waits as it does for brokers, and then raises SchemaUnavailable.
+
+    Args:
+        registry: The schema registry's URL, or a `SchemaRegistry` if it needs authentication.
+        into: A generated Protobuf class, or a function that converts each decoded value. By default, values are dicts,
+            lists and other plain types.
+        count_map_entries: Matters only for a nested Protobuf message that is declared after a ``map<K, V>``. A record
+            identifies its message by position, and each map declares a hidden message for its entries. Pass True if the
+            writers count those hidden messages, as Python's serializers do, or False if they don't, like most of
+            Java's.
     """
 
     def __init__(

@@ -58,19 +58,40 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
     ...         break
     b'resize' 1
 
-    **A new share group begins at the end of its topics**, unless you pass ``auto_offset_reset="earliest"``. That sets
-    the group's config ``share.auto.offset.reset``, so it holds for all members, and needs the right to alter the
-    group's configs. It doesn't move a group that has begun: `Admin.reset_share_group` does.
-
-    A group that this consumer creates hides the records of open and aborted transactions. ``isolation_level`` sets the
-    group's ``share.isolation.level`` for any group. Both need the same right; without it, the first only warns.
+    **A new share group begins at the end of its topics**, unless you pass ``auto_offset_reset="earliest"``.
 
     Each record is locked for this worker, for 30 seconds by default. Answer it with `accept`, `release` or `reject`,
     or let `process` do that. A record without an answer goes to another worker when its lock expires. After five
     deliveries, the group gives it up, which is logged. Records are fetched only while you wait for them, and no more
     than you ask for.
 
-    The other arguments are those of `Consumer`. The broker must be WalrusMQ, or Kafka 4.2 or later.
+    The broker must be WalrusMQ, or Kafka 4.2 or later.
+
+    Args:
+        bootstrap_servers: The address of a broker, as ``host:port``. Pass several as a list, or with commas between
+            them.
+        *topics: The topics to read, each as a separate argument.
+        group: The share group to join.
+        auto_offset_reset: Where a new group begins. This sets the group's config ``share.auto.offset.reset`` for all
+            members, and needs the right to alter the group's configs. To move a group that has already begun, use
+            `Admin.reset_share_group`.
+        isolation_level: Sets the group's config ``share.isolation.level``, which needs the same right. By default, an
+            existing group keeps its level, and a new group gets ``"read_committed"``. If the right for that default is
+            missing, the consumer only logs a warning.
+        key_deserializer: Converts each key from bytes. It isn't called for a null key.
+        value_deserializer: Converts each value from bytes. It isn't called for a null value.
+        unreachable_timeout_ms: How long an outage of the brokers may last before the consumer raises its error. None
+            means no limit.
+        request_timeout_ms: How long to wait for a broker's response. It also limits the retries of a lookup or a
+            commit.
+        client_id: The client's name in the brokers' logs, metrics and quotas.
+        ssl_context: Turns TLS on. It holds the trusted CAs, and the client's certificate if the broker requires one.
+        sasl_mechanism: How to authenticate: ``"PLAIN"``, ``"SCRAM-SHA-256"``, ``"SCRAM-SHA-512"`` or ``"OAUTHBEARER"``.
+        sasl_plain_username: The user name for PLAIN and SCRAM. Without a name or a token, the client doesn't use SASL.
+        sasl_plain_password: The password for PLAIN and SCRAM.
+        sasl_oauth_token_provider: The token for OAUTHBEARER, a function that returns a fresh token, or an object with a
+            ``token()`` method. The function or method may be async.
+        tracer: Creates tracing spans for records. See `walrusmq.opentelemetry.Tracing`.
     """
 
     def __init__(

@@ -31,6 +31,15 @@ class Broker(Controls):
     milliseconds, so coroutines may call them too. Those two have awaitable forms, which end in ``_async``.
 
     As a node of a `Cluster`, it shows the partitions that it leads and the groups that it coordinates.
+
+    Args:
+        port: The port for clients. 0 picks a free port.
+        users: Passwords by user name. Clients must then authenticate, and `client_config` returns the arguments that
+            they need.
+        tls: Whether the port uses TLS. The certificates are created for you.
+        acls: Access rules. Clients may then do only what these rules allow.
+        assert_faults_used: Whether the end of the with block fails if a planned fault hasn't happened.
+        **settings: Any settings of ``walrusmq serve``, with underscores for dots, such as ``num_partitions=3``.
     """
 
     _noun = "broker"
@@ -47,14 +56,6 @@ class Broker(Controls):
         assert_faults_used: bool = False,
         **settings: object,
     ) -> None:
-        """Clients connect to ``port``; 0 takes a free one.
-
-        ``users`` maps names to passwords, and makes clients log in. ``tls`` encrypts the port. With ``acls``, clients
-        may do only what these rules allow. ``client_config`` gives the arguments that a client then needs.
-
-        ``settings`` are those of ``walrusmq serve``, with underscores for dots: ``Broker(num_partitions=3)``. With
-        ``assert_faults_used``, the end of the with block fails if a planned fault hasn't happened.
-        """
         warn_of_data_dir(settings)
         security = {"users": checked_users(users), "tls": bool(tls), "acls": checked_acls(acls)}
         handle = Handle(("broker", {"port": port, "assert_faults_used": assert_faults_used, **security, **settings}))

@@ -29,15 +29,16 @@ class Cluster(Controls):
     ...     cluster.leader("orders").kill()
 
     It has the methods of a `Broker`, for all nodes together. After a fault, they wait for the failover.
+
+    Args:
+        nodes: The number of nodes, from 1 to 9.
+        ports: Each node's port for clients. By default, free ports are picked.
+        **settings: The other arguments of `Broker`, including ``users``, ``tls`` and ``acls``. They apply to all nodes.
     """
 
     _noun = "cluster"
 
     def __init__(self, nodes: int = 3, *, ports: Sequence[int] = (), **settings: Any) -> None:
-        """Clients connect to ``ports``, one for each node; by default, free ports are chosen.
-
-        ``settings`` apply to all nodes, as for ``Broker``. So do ``users``, ``tls`` and ``acls``.
-        """
         if not 1 <= nodes <= MAX_NODES:
             raise ValueError(f"a cluster has 1 to {MAX_NODES} nodes here, not {nodes}")
         if ports and len(ports) != nodes:

@@ -22,10 +22,13 @@ class WalrusMQContainer(DockerContainer):
 
     Clients on this machine connect to `get_bootstrap_server`. Clients in containers of the same network connect to port
     9092 of one of its aliases. Both can do so at the same time. Topics may ask for more copies than there are nodes.
+
+    Args:
+        image: The name of the Docker image.
+        **kwargs: Passed on to testcontainers' ``DockerContainer``.
     """
 
     def __init__(self, image: str = "walrusmq", **kwargs: Any) -> None:
-        """``kwargs`` are those of ``DockerContainer``."""
         super().__init__(image, **kwargs)
         # Clients are told this port, so it must be known before the start, and stay the same after a restart.
         self._host_port = _free_port()

@@ -18,7 +18,15 @@ Request = Literal[
 
 
 class Fault:
-    """A planned failure for one request type. As a context manager, it cancels itself on exit."""
+    """A planned failure for one request type. As a context manager, it cancels itself on exit.
+
+    Args:
+        text: The call that planned the fault, such as `Broker.fail`, for error messages.
+        api_key: Kafka's number for the request type.
+        times: How many requests the fault affects. None means all, until it is cancelled.
+        effect: Runs in place of the request's handler.
+        applies: Says whether the fault affects a given request of that type.
+    """
 
     def __init__(
         self,

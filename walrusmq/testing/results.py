@@ -12,29 +12,39 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """A consumer in a group."""
+    """A consumer in a group.
+
+    Args:
+        group: The group's name.
+        id: The member id that the broker assigned.
+        client_id: The name that the client has given itself.
+        partitions: The partitions that are assigned to the member.
+    """
 
     group: str
     id: str
-    """The member id that the broker assigned."""
     client_id: str
     partitions: tuple[TopicPartition, ...]
-    """Its assigned partitions."""
 
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """A snapshot of a consumer group or a share group."""
+    """A snapshot of a consumer group or a share group.
+
+    Args:
+        name: The group's name.
+        state: Kafka's name for the state, such as ``Stable`` once partitions are assigned, or ``Empty`` without
+            members.
+        members: The current members.
+        offsets: The committed offsets. Each is the offset of the next record to read. For a share group, these are the
+            start offsets: all records before them are done.
+        is_share_group: False for a consumer group.
+    """
 
     name: str
     state: str
-    """Kafka's name for the state: ``Stable`` once partitions are assigned, ``Empty`` without members."""
     members: tuple[Member, ...]
     offsets: Mapping[TopicPartition, int]
-    """The committed offsets. Each is the offset of the next record to read.
-
-    For a share group, these are the start offsets: all records before them are done.
-    """
     is_share_group: bool = False
 
     @property
