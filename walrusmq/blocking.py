@@ -140,7 +140,7 @@ def waiting(method: Callable[Concatenate[C, P], Coroutine[Any, Any, R]]) -> Call
 
 
 class DeliveryFuture(Future[client.RecordMetadata]):
-    """A delivery that threads can wait for. As with a delivery, `flush` raises only errors that nobody has seen."""
+    """A future for a record's delivery. Once you retrieve its error, `flush` no longer raises that error."""
 
     def __init__(self, delivery: client.Delivery, thread: ClientThread | None = None) -> None:
         super().__init__()
@@ -237,7 +237,7 @@ class Producer(Blocking[AsyncProducer]):
 
     @contextmanager
     def transaction(self, *consumers: Consumer[Any, Any]) -> Iterator[None]:
-        """Commit all records of the block, and those that ``consumers`` have returned. Or else none of them.
+        """Atomically commit the records that the block sends, and the offsets of the records that ``consumers`` read.
 
         >>> with Producer("localhost:9092", transactional_id="till") as producer, producer.transaction():
         ...     sale = producer.enqueue("sales", b"tea")
@@ -252,7 +252,7 @@ class Producer(Blocking[AsyncProducer]):
                 self._end_transaction(partial(self._client._abort_for, error))
             self._client._send_back()
             raise
-        if self._in_use is transaction or self._thread is None:  # else the block has ended it
+        if self._in_use is transaction or self._thread is None:  # otherwise the block has already ended it
             self.commit_transaction()
 
     def begin_transaction(self, *consumers: Consumer[Any, Any]) -> None:
@@ -279,7 +279,7 @@ class Producer(Blocking[AsyncProducer]):
         return None if self._client._transactions is None else self._client._transactions.in_use
 
     def _end_transaction(self, end: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """After Ctrl-C, the consumers must be in the right place before the program reads on."""
+        """Commit or abort. Even after Ctrl-C, rewind the consumers if necessary before the program reads on."""
         transaction = self._in_use
 
         async def leave() -> None:
@@ -331,7 +331,7 @@ class Consumer(Blocking[AsyncConsumer], Generic[K, V]):
         super()._close(close)
 
     def _read(self, read: Callable[[], Coroutine[Any, Any, R]]) -> R:
-        """Get records. If Ctrl-C strikes while they are on their way, they come next."""
+        """Run one read. If Ctrl-C keeps its records from reaching the caller, the next read returns them."""
         self._refuse_in_listener()
         self._client._record_caller(threading.current_thread())
         return self._run(read(), partial(self._client._give_back, threading.current_thread()))
@@ -419,7 +419,7 @@ class ShareConsumer(Blocking[AsyncShareConsumer], Generic[K, V]):
         self.commit()
 
     def _close(self, close: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """A thread can't be cancelled, so `process` finishes its records first, and returns."""
+        """Let `process` finish its running handlers before closing, because their threads can't be cancelled."""
 
         async def finish_and_close() -> None:
             try:
@@ -450,7 +450,7 @@ class ShareConsumer(Blocking[AsyncShareConsumer], Generic[K, V]):
     def batches(
         self, max_records: int = DEFAULT_MAX_RECORDS, *, idle_timeout_ms: int | None = None
     ) -> Iterator[list[ShareRecord[K, V]]]:
-        """Take records in lists."""
+        """Yield lists of records. See `walrusmq.client.ShareConsumer.batches`."""
         return iterate(
             self._client.batches(max_records, idle_timeout_ms=idle_timeout_ms), lambda step: self._run(step())
         )

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 __all__ = ["CertificateError", "Certificates", "KeyPair", "make_certificates"]
 
 LOCAL_HOSTS = ("localhost", "127.0.0.1", "::1")
-#: The most that Apple's systems accept.
+#: The longest validity that Apple's systems accept.
 DEFAULT_DAYS = 825
 MAX_DAYS = 36_500
 CA_DAYS = 3650
@@ -143,7 +143,7 @@ class _Issuer:
         self._sign(builder.add_extension(identifier, critical=False), key, self._files.certificate)
 
     def issue(self, pair: KeyPair, name: str, hosts: x509.SubjectAlternativeName | None) -> None:
-        """Only a certificate with hosts can be a server's. A node also uses its own as a client of other nodes."""
+        """Issue a client certificate. With ``hosts``, it is also a server certificate, because a node needs both."""
         from cryptography import x509
         from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
 
@@ -183,7 +183,7 @@ class _Issuer:
         self._write(path, builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM), 0o644)
 
     def _write(self, path: Path, content: bytes, mode: int) -> None:
-        """Nobody sees a part of the file, and nobody else can read it before it has its mode."""
+        """Write a file atomically. Only the owner can read it until it is complete and has its mode."""
         descriptor, aside = tempfile.mkstemp(dir=path.parent, prefix=f".{path.name}.")
         try:
             with open(descriptor, "wb") as file:

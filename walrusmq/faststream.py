@@ -1,7 +1,8 @@
 """A FastStream broker that runs on WalrusMQ's clients. Needs the extra ``faststream``.
 
 FastStream's Kafka broker already has routers, middlewares, AsyncAPI and a test client. This module keeps all that, and
-replaces only the three aiokafka clients underneath. Each driver here has the methods that FastStream calls.
+replaces only the three aiokafka clients underneath. Each *driver* here wraps one of our clients in the aiokafka methods
+that FastStream calls.
 """
 
 from __future__ import annotations
@@ -116,7 +117,7 @@ class AdminDriver(AdminService):
         return [CreateResult(topic.name, await self._create(topic)) for topic in topics]
 
     async def _create(self, topic: Any) -> BrokerError | None:
-        """Return a refusal, which FastStream logs."""
+        """Create a topic unless it exists. An error is returned instead of raised, and FastStream logs it."""
         try:
             await self.admin_client.create_topic(
                 topic.name, partitions=topic.num_partitions, replication_factor=topic.replication_factor
@@ -217,7 +218,8 @@ class ConsumerDriver:
     async def stop(self) -> None:
         """Close the consumer at the first unhandled record of each partition, so that it commits no more.
 
-        The consumer can't know which that is: FastStream reads ahead for its workers, and drops messages as it stops.
+        The consumer can't tell by itself which records are handled, because FastStream reads ahead for its workers, and
+        drops messages when it stops.
         """
         try:
             with contextlib.suppress(ClientError):  # it is closed or has failed, so it commits nothing
@@ -231,10 +233,10 @@ class ConsumerDriver:
             if unhandled := self._unhandled[where]:
                 self._consumer.seek(where, min(unhandled))
             elif self._has_handler and (offset := self._consumer.position(where)) is not None:
-                self._consumer.seek(where, offset)  # the last record counts, though no next one was asked for
+                self._consumer.seek(where, offset)  # this marks the last record as handled
 
     def mark_handled(self, record: Any, *, has_handler: bool) -> None:
-        """Without a handler, the caller has only just got the record. The consumer tracks it from there."""
+        """Stop tracking a record. Without a handler, the user has only just got it, and the consumer tracks it."""
         self._unhandled[TopicPartition(record.topic, record.partition)].discard(record.offset)
         self._has_handler = has_handler
 
@@ -277,7 +279,7 @@ async def _tell(listener: Any, method: str, partitions: object) -> None:
 
 @contextlib.contextmanager
 def _aiokafka_errors() -> Iterator[None]:
-    """FastStream logs these and waits before it tries again. After any other error it would retry in a busy loop."""
+    """Convert errors to aiokafka's, which FastStream logs and backs off from. Others would cause a busy loop."""
     try:
         yield
     except Closed as error:

@@ -31,7 +31,7 @@ class AsWritten:
 
 sys.meta_path.insert(0, AsWritten)
 
-#: The options that are flags as well as entries of the ini file. Each has the name of its value, or None for a switch.
+#: The options that are both flags and ini entries. Each has its metavar (None for a switch) and its help text.
 OPTIONS = {
     "walrus_containers": (None, "let testcontainers' KafkaContainer and RedpandaContainer start WalrusMQ, not Docker"),
     "walrus_port": ("PORT", "serve the whole run with one broker on this port of localhost, such as 9092"),

@@ -2,6 +2,11 @@
 
 They work with any broker since Kafka 3.0. Share groups need Kafka 4.2.
 `SchemaSerializer` and `SchemaDeserializer` connect them to a schema registry.
+
+A produced record goes from ``producer`` into the ``accumulator``, from which the ``sender`` sends it in a ``batch``. A
+consumed record goes from the ``fetcher`` into ``positions``, from which the ``reader`` hands it to the ``consumer``.
+``group`` keeps a consumer in its group, and the ``share_*`` modules make up the share consumer. Every client reaches
+the brokers through its ``cluster``, which owns each ``connection``.
 """
 
 from __future__ import annotations

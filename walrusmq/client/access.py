@@ -1,4 +1,4 @@
-"""The admin client's calls for access rules and quotas. `Admin` takes them as its methods."""
+"""The admin client's calls for ACLs and quotas. Each public function becomes a method of `Admin`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from walrusmq.protocol.messages.describe_acls import DescribeAclsRequest
 from walrusmq.protocol.messages.describe_client_quotas import DescribeClientQuotasRequest, EntityData
 
 DEFAULT = "<default>"
-"""In place of a user or a client id: each one that has no quota of its own. Kafka's tools print it like this."""
+"""The name of the default quota, for users or client ids that have no quota of their own. Kafka's tools print it so."""
 ALL_RULES = AclFilter()
 
 
@@ -34,7 +34,7 @@ class Quota(NamedTuple):
 
 
 async def list_acls(self: Any, matching: AclFilter = ALL_RULES) -> list[Acl]:
-    """The access rules, or those that a filter selects, in order."""
+    """Return the sorted access rules that match a filter, or all rules."""
     response = await _ask(self, "listing ACLs", DescribeAclsRequest(**_filter_fields(matching)))
     check(response.error_code, "listing ACLs", response.error_message)
     return sorted(_rule(resource, rule) for resource in response.resources for rule in resource.acls)
@@ -59,7 +59,7 @@ async def create_acls(self: Any, rules: Iterable[Acl]) -> None:
 
 
 async def delete_acls(self: Any, rules: Iterable[Acl | AclFilter]) -> list[Acl]:
-    """Remove these access rules, and all that these filters select. Returns those that there were."""
+    """Remove the given rules, and all rules that the given filters match. Returns the removed rules."""
     request = DeleteAclsRequest(filters=[DeleteAclsFilter(**_filter_fields(AclFilter(*each))) for each in rules])
     results = (await _ask(self, "removing ACLs", request)).filter_results
     removed = [each for result in results for each in result.matching_acls]

@@ -2,6 +2,9 @@
 
 Each partition has one batch in flight at a time. This keeps its records in order across retries, and lets batches grow
 while the broker is busy.
+
+The `Producer` adds records, and the `Sender` removes batches. To *place* a record is to choose its partition, which has
+to wait until the topic's metadata is known. An *identity* is an idempotent producer's id and epoch.
 """
 
 from __future__ import annotations
@@ -39,7 +42,7 @@ class TopicQueue:
         """The records that have no partition yet."""
         self.used_at = 0.0
         self.problem: ClientError | None = None
-        """Why the last metadata response didn't let all records go on."""
+        """Why some of the topic's records are still waiting after the last Metadata response."""
 
     def batches(self) -> list[Batch]:
         """All batches that aren't done."""
@@ -48,9 +51,9 @@ class TopicQueue:
 
 
 class ValueRun:
-    """Values with no key or headers that follow the last record of a batch, within the same millisecond.
+    """Consecutive records without keys or headers, which are added to one batch within the same millisecond.
 
-    The producer appends to it directly. The accumulator does the bookkeeping for all of them when the run ends.
+    For speed, the producer appends their values directly. The accumulator updates its counters when the run ends.
     """
 
     __slots__ = (
@@ -83,10 +86,13 @@ class Accumulator:
         self._is_available: Callable[[PartitionQueue], bool] = lambda _: True
         self._on_failure: Callable[[BaseException], None] = lambda _: None
         self.identity: ProducerIdentity | None = None if is_idempotent else ANONYMOUS
-        """The identity for queues that begin a sequence. None while a new one is needed."""
+        """The identity that a queue gets when it starts at sequence number 0.
+
+        None until the broker has assigned one.
+        """
         self.losses = Losses()
         self.allowance_bytes = 0
-        """Counts down with each record. While it is positive, the producer needn't check anything else."""
+        """How many more bytes the producer may add before it checks its state and the buffer's limit again."""
         self.run: ValueRun | None = None
         self._reserved_bytes = 0
         """The buffered bytes plus the allowance."""
@@ -132,7 +138,7 @@ class Accumulator:
         return any(batch.deadline <= deadline for batch in self._unfinished)
 
     def is_held_up_by_others(self, topic: str, partition: int | None, key: bytes | None) -> bool:
-        """Whether some partition has stalled, while the one for this record hasn't."""
+        """Whether some partition has stalled, but the partition that this record would go to hasn't."""
         since = self._now() - STALL_S
         if not self.holds_records_from(since):
             return False
@@ -151,7 +157,7 @@ class Accumulator:
         return not has_stalled and self._is_available(queue)
 
     def allow(self, size_bytes: int) -> None:
-        """Set the allowance."""
+        """Set `allowance_bytes`. With 0, the producer runs all its checks for the next record."""
         self._end_run()
         self._reserved_bytes = self.size_bytes + size_bytes
         self.allowance_bytes = size_bytes
@@ -187,7 +193,7 @@ class Accumulator:
     def add_keyed(
         self, topic: str, timestamp_ms: int, key: bytes, value: bytes, headers: bytes = NO_HEADERS
     ) -> Delivery:
-        """Like `add`, for a record with a key and a value. It is faster if their batch is there already."""
+        """Like `add`, but faster for a record with a key and a value whose partition has an open batch."""
         size_bytes = RECORD_OVERHEAD_BYTES + len(key) + len(value) + len(headers) - len(NO_HEADERS)
         queues = self.topics.get(topic)
         if queues is not None and queues.waiting is None and self.run is None and (partitions := queues.partitions):
@@ -204,7 +210,7 @@ class Accumulator:
         return self.add(topic, None, (timestamp_ms, key, value, headers), size_bytes)
 
     def begin_run(self, batch: Batch, timestamp_ms: int) -> None:
-        """Let values follow the record that was just added to this batch."""
+        """Start a `ValueRun` after the record that was just added to this batch."""
         self.run = ValueRun(batch, timestamp_ms, min(self.allowance_bytes, batch.limit_bytes - batch.size_bytes))
 
     def _end_run(self) -> None:
@@ -230,7 +236,8 @@ class Accumulator:
         if batch is None or batch.size_bytes + size_bytes > batch.limit_bytes:
             self._wake(batch is not None)
             if batch is not None:
-                batch.limit_bytes = CLOSED  # if it is the sticky one, a smaller record could overtake this one
+                # If the full batch stayed open for keyless records, a smaller record could overtake this record.
+                batch.limit_bytes = CLOSED
             batch = self._begin_batch(queues, queue, max(self._batch_bytes, size_bytes))
             queue.batches.append(batch)
             if queue.in_flight is None:
@@ -263,15 +270,15 @@ class Accumulator:
         return batch
 
     def seal(self, batch: Batch) -> None:
-        """Let a batch take no more records."""
+        """Close a batch, so that no more records are added to it."""
         self._end_run()
         batch.limit_bytes = CLOSED
 
     def place(self, topic: str, topic_id: bytes, count: int) -> bool:
         """Learn a topic's id and partition count, and place the records that were waiting for them.
 
-        If it is a new topic with an old name, all records are placed anew. That can't be done while some are in flight,
-        because later ones would overtake them: then the result is False.
+        If the topic was deleted and created again, all its records are placed again. While batches are in flight, that
+        would reorder records, so nothing is done and the result is False.
         """
         self._end_run()
         queues, batches = self.topics[topic], []
@@ -291,10 +298,10 @@ class Accumulator:
         return True
 
     def _begin_anew(self, queue: PartitionQueue, topic_id: bytes, count: int) -> list[Batch]:
-        """Give a queue to a new topic, and take out its batches.
+        """Reuse a queue for a re-created topic. Returns the batches whose records must be placed again.
 
-        Requests name topics, so a batch that was sent may be in the new topic already. It stays as it is, so that the
-        broker recognizes the duplicate.
+        Produce requests identify topics by name, so a batch that was sent may already be stored in the new topic. That
+        batch stays in the queue unchanged, so that the broker recognizes its retry as a duplicate.
         """
         batches = list(queue.batches)
         queue.batches.clear()
@@ -358,7 +365,11 @@ class Accumulator:
         self.ready[queue] = None
 
     def split(self, batch: Batch, culprits: Mapping[int, ClientError]) -> None:
-        """Fail the culprits in a refused batch, by index, and requeue the rest in two halves: there may be more."""
+        """Fail the records that the broker has blamed for refusing a batch.
+
+        ``culprits`` has their errors by index. The other records are requeued as two halves, so that further refusals
+        narrow down any other bad record.
+        """
         queue = batch.queue
         others = [index for index in range(batch.count) if index not in culprits]
         halves = [half for half in (others[: len(others) // 2], others[len(others) // 2 :]) if half]
@@ -375,7 +386,7 @@ class Accumulator:
             self._report(len(culprits), f" for {queue}", next(iter(culprits.values())))
 
     def succeed(self, batch: Batch, base_offset: int, log_append_time: int) -> None:
-        """The broker has stored a batch."""
+        """Finish a batch that the broker has stored, and advance its partition's sequence number."""
         queue = batch.queue
         queue.sequence = (queue.sequence + batch.count) & MAX_SEQUENCE
         if base_offset >= 0:
@@ -384,7 +395,7 @@ class Accumulator:
         batch.succeed(base_offset, log_append_time)
 
     def fail(self, batch: Batch, error: Exception) -> None:
-        """Give up on a batch that has been taken. If an attempt may have stored it, its sequence numbers are spent."""
+        """Fail the batch that is in flight. If the broker may have stored it, its sequence numbers can't be reused."""
         if batch.attempts or batch.may_be_stored:
             self.reset_sequences(batch.queue)
         self._finish(batch)
@@ -424,7 +435,7 @@ class Accumulator:
 
     def _report(self, count: int, where: str, error: BaseException) -> None:
         self._on_failure(error)
-        if not isinstance(error, TransactionAborted):  # that is no news
+        if not isinstance(error, TransactionAborted):  # the transaction reports its own abort
             verb = "wasn't" if count == 1 else "weren't"
             log.error("%s%s %s delivered: %s", counted(count, "record"), where, verb, error)
 

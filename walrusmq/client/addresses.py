@@ -1,4 +1,4 @@
-"""Broker addresses, as people and tools write them. No I/O."""
+"""Parses ``bootstrap_servers``, in the many ways in which people and tools write broker addresses. No I/O."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ class Address(NamedTuple):
 
     @property
     def needs_tls(self) -> bool:
-        """Whether the scheme says so, as ``SSL`` and ``SASL_SSL`` do."""
+        """Whether the scheme asks for TLS, as ``SSL`` and ``SASL_SSL`` do."""
         return not _SECURE_WORDS.isdisjoint(re.split("[^a-z]", self.scheme.lower()))
 
     @property
     def needs_login(self) -> bool:
-        """Whether the scheme says so, as ``SASL_PLAINTEXT`` does."""
+        """Whether the scheme asks for SASL authentication, as ``SASL_PLAINTEXT`` does."""
         return "sasl" in self.scheme.lower()
 
     def __str__(self) -> str:
@@ -56,7 +56,7 @@ def parse_addresses(servers: str | Iterable[str]) -> list[Address]:
 
 
 def plain_addresses(servers: str) -> str:
-    """The form that every Kafka client takes, for tools that use neither TLS nor a login. Raises ValueError.
+    """Normalize addresses to ``host:port,host:port``. Raises ValueError if one needs TLS or authentication.
 
     >>> plain_addresses("PLAINTEXT://[::1]:19092, 9192,")
     '[::1]:19092,127.0.0.1:9192'
@@ -69,7 +69,7 @@ def plain_addresses(servers: str) -> str:
 
 
 def _parse(text: str) -> Address:
-    if "@" in text:  # don't repeat it: it may hold a password
+    if "@" in text:  # the error must not quote the address, which may hold a password
         raise ValueError("an address can't hold a user name or password: give only host:port")
     scheme, _, rest = text.strip("\"'").rpartition("://")
     host, port = _split(rest.removesuffix("/"))

@@ -53,12 +53,12 @@ NEWER_GROUPS = (
     (69, 0, ConsumerGroupDescribeRequest, described_consumer_group),
     (77, 1, ShareGroupDescribeRequest, described_share_group),
 )
-"""The other kinds of groups: the API and the version that describe each, its request, and how to read the result."""
+"""How to describe each non-classic kind of group: the API key, version, request class and result converter."""
 NOT_CHANGED_YET = frozenset({ErrorCode.NOT_CONTROLLER, ErrorCode.THROTTLING_QUOTA_EXCEEDED})
 """A change that is refused with one of these is sent again."""
 STILL_LOADING = frozenset({ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE})
 HAS_MEMBERS = frozenset({ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION, ErrorCode.REBALANCE_IN_PROGRESS})
-"""How a coordinator refuses a commit from outside a group that isn't empty."""
+"""The errors with which a coordinator refuses a non-member's commit while the group has members."""
 
 R = TypeVar("R")
 
@@ -144,8 +144,8 @@ class Admin(AsyncioOnly):
     ) -> Any:
         """Send any request from `walrusmq.protocol.messages`, and return the response without checking it for errors.
 
-        It goes to a node by its id, to the leader of a topic's partition, to the coordinator of a group, or else to any
-        node. The version is the latest that the client and the broker have in common, unless you choose it. The
+        The request goes to the node with the id ``node``, the leader of the partition ``leader``, the coordinator of
+        the group ``coordinator``, or else to any node. ``version`` defaults to the latest that both sides support. The
         request isn't retried.
 
         >>> from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
@@ -163,7 +163,7 @@ class Admin(AsyncioOnly):
         return await self._cluster.ask_node(node, request, version=version)
 
     async def _retry(self, what: str, attempt: Callable[[], Awaitable[R]], codes: Container[int] = ()) -> R:
-        """Repeat an attempt that fails for want of a connection, or with one of these error codes."""
+        """Call ``attempt``, and retry after a connection error or one of these error codes."""
         backoff = RequestBackoff(self._cluster.request_timeout_s)
         while True:
             try:
@@ -174,7 +174,11 @@ class Admin(AsyncioOnly):
                 await backoff.wait(what, error)
 
     async def _change(self, what: str, request: Any, results: Callable[[Any], list[Any]]) -> Any:
-        """Ask for one change, and return its result. Any node takes it, except in a cluster with ZooKeeper."""
+        """Send a request that changes one resource, and return that resource's result.
+
+        The request goes to any node first. A cluster with ZooKeeper then answers NOT_CONTROLLER, so the retry goes to
+        the controller.
+        """
         needs_controller = False
 
         async def attempt() -> Any:
@@ -251,7 +255,7 @@ class Admin(AsyncioOnly):
 
     @bounded
     async def alter_replicas(self, topic: str, replicas: int | Literal["auto"]) -> None:
-        """Set how many copies a topic has. ``"auto"`` is three, or one on each node of a smaller cluster.
+        """Set a topic's replication factor. ``"auto"`` means three, or the number of nodes if there are fewer.
 
         The cluster chooses the nodes, and copies the records in the background. Apache Kafka has no equivalent.
 
@@ -266,7 +270,7 @@ class Admin(AsyncioOnly):
             )
 
     async def _wait_for_leaders(self, name: str, partitions: int) -> None:
-        """Kafka answers before the partitions can be used."""
+        """Wait until all partitions have leaders. Kafka confirms their creation before they can be used."""
         what = f"waiting for the leaders of {name}"
 
         async def attempt() -> None:
@@ -324,7 +328,7 @@ class Admin(AsyncioOnly):
         (0, None)
         """
         if not (segments := await find_segments(self._cluster, topic)):
-            await self.describe_topics(topic)  # a Kafka that lacks the request still knows whether the topic exists
+            await self.describe_topics(topic)  # raises if the topic doesn't exist
         return segments
 
     @bounded
@@ -363,7 +367,7 @@ class Admin(AsyncioOnly):
         found = the_one(await ask(DescribeGroupsRequest(groups=[group])), f"group {group}")
         coordinator = await self._cluster.coordinator(group)
         code = found.error_code or (ErrorCode.GROUP_ID_NOT_FOUND if found.group_state == "Dead" else 0)
-        if code == ErrorCode.GROUP_ID_NOT_FOUND:  # it may be of a newer kind
+        if code == ErrorCode.GROUP_ID_NOT_FOUND:  # DescribeGroups only finds classic groups
             connection = await self._retry("describing a group", lambda: self._cluster.connection(coordinator))
             for api_key, version, request, described in NEWER_GROUPS:
                 if connection.offers(api_key, version):

@@ -1,4 +1,4 @@
-"""The admin client's calls for share groups and for the configs of groups. `Admin` takes them as its methods."""
+"""The admin client's calls for share groups and group configs. The functions with ``self`` are methods of `Admin`."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def _known(number: int) -> int | None:
 async def reset_share_group(
     self: Any, group: str, offsets: Mapping[TopicPartition, int] | Moment, *topics: str
 ) -> None:
-    """Let a share group without members begin anew: at these offsets, or at a point in time in these topics.
+    """Reset an empty share group to these offsets, or to a point in time in these topics.
 
     All records from there on are delivered again. The group is created if it doesn't exist.
 
@@ -86,7 +86,7 @@ async def reset_share_group(
 
 
 async def delete_share_group_offsets(self: Any, group: str, *topics: str) -> None:
-    """Make a share group without members forget these topics. If it reads one again, it begins as a new group does."""
+    """Delete an empty share group's offsets for these topics. The group then reads them as a new group would."""
     if not topics:
         raise ValueError("name the topics to forget")
     what = f"deleting offsets of share group {group}"

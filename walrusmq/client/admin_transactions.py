@@ -1,4 +1,4 @@
-"""The admin client's calls for transactions, and for counting records among them. `Admin` takes them as its methods."""
+"""The admin client's calls for transactions and for counting records. Each function is a method of `Admin`."""
 
 from __future__ import annotations
 
@@ -53,8 +53,8 @@ async def count_records(
 ) -> dict[TopicPartition, int]:
     """How many records lie between two offsets of each partition, such as a group's offset and the end.
 
-    Markers and aborted records don't count. But finding them takes reading, so a span of over 1,000 offsets, or
-    one that can't be read, counts by its offsets.
+    Transaction markers and aborted records don't count. Finding them requires reading the log, so every offset is
+    counted if a span has over 1,000 offsets, or can't be read.
 
     >>> async with Admin("localhost:9092") as admin:
     ...     await admin.create_topic("letters", partitions=1)

@@ -1,4 +1,4 @@
-"""Background jobs that are retried until they succeed, such as connecting to a node. Only one of each kind runs."""
+"""Runs a client's background work, such as connecting to a node, and makes sure that its errors are reported."""
 
 from __future__ import annotations
 
@@ -18,8 +18,9 @@ log = logging.getLogger("walrusmq.client")
 class BackgroundJobs:
     """Runs jobs concurrently, so that an unreachable node doesn't block the others.
 
-    ``then`` is called after each job, and reruns it if necessary. ``on_problem`` is called after a ClientError. Any
-    other error is a bug in the client, and goes to ``fail``.
+    Each job has a number, and only one job with that number runs at a time. ``whose`` names the client in the log.
+    ``then`` is called after each job, and starts the job again if necessary. ``on_problem`` is called after a
+    ClientError. Any other error is a bug in the client, and is passed to ``fail``.
     """
 
     def __init__(
@@ -39,7 +40,8 @@ class BackgroundJobs:
 
     def run(self, job: int, work: Callable[[], Awaitable[object]]) -> None:
         """Start a job, unless it is already running."""
-        if job not in self._tasks or self._tasks[job].done():  # one that is cancelled before it starts stays listed
+        # A task that is cancelled before it starts never removes itself from the table.
+        if job not in self._tasks or self._tasks[job].done():
             self._tasks[job] = asyncio.create_task(self._do(job, work))
 
     async def _do(self, job: int, work: Callable[[], Awaitable[object]]) -> None:
@@ -81,7 +83,7 @@ class BackgroundJobs:
 
 
 def watched(work: Coroutine[Any, Any, None], whose: str, fail: Callable[[BaseException], None]) -> asyncio.Task[None]:
-    """Start a task that runs as long as its client. Whatever ends it goes to ``fail``."""
+    """Start a task that should run as long as its client. If it raises or is cancelled, ``fail`` is called."""
 
     def ended(task: asyncio.Task[None]) -> None:
         if task.cancelled():

@@ -1,4 +1,4 @@
-"""The pauses between a client's attempts."""
+"""The backoff with which the clients retry a request until its deadline."""
 
 from __future__ import annotations
 

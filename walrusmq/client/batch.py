@@ -49,7 +49,7 @@ class Delivery:
 
     __slots__ = ("batch", "index")
 
-    # The accumulator sets both. A constructor would add a quarter to the cost of a record.
+    # The accumulator sets both fields. A constructor would make each record 25% more expensive.
     batch: Batch
     index: int
 
@@ -100,7 +100,7 @@ class Delivery:
 
 
 class Losses:
-    """The failed records whose deliveries nobody has looked at."""
+    """Counts the failed records whose errors the user hasn't retrieved, so that `flush` can raise them."""
 
     def __init__(self) -> None:
         self.count = 0
@@ -117,7 +117,7 @@ class Losses:
             self._last_error = batch.error
 
     def see(self, batch: Batch, index: int) -> None:
-        """The user has looked at one record's error. That says nothing about the rest of its batch."""
+        """Mark one record's error as retrieved. The other records of its batch still count."""
         if index not in batch.seen:
             batch.seen.add(index)
             self.count -= 1
@@ -125,7 +125,7 @@ class Losses:
                 self._batches.pop(batch, None)
 
     def first_error(self) -> BaseException | None:
-        """The error of the first such record, if there is one."""
+        """The error of the first record that still counts, if there is one."""
         batches = list(self._batches)  # the users of a blocking producer call `see` from other threads
         return batches[0].error if batches else self._last_error if self.count else None
 
@@ -136,7 +136,7 @@ class ProducerIdentity(NamedTuple):
     producer_id: int
     epoch: int
     attributes: int = 0
-    """The flag for its batches, if it is transactional."""
+    """The attribute bits for the producer's batches: the transactional flag, or 0."""
 
 
 ANONYMOUS = ProducerIdentity(-1, -1)
@@ -190,14 +190,14 @@ class Batch:
     )
 
     seen: set[int]
-    """The records whose error the user has looked at. Only a failed batch has it."""
+    """The indexes of the records whose error the user has retrieved. This is set only once the batch has failed."""
 
     def __init__(self, queue: PartitionQueue, deadline: float, limit_bytes: int) -> None:
         self.queue = queue
         self.is_done = False
         self.error: BaseException | None = None
         self.losses: Losses | None = None
-        """What counts the records, if the batch has failed."""
+        """The `Losses` that counts this batch's records, if the batch has failed."""
         self.watchers: list[Callable[[], None]] = []
         self.deadline = deadline
         self.limit_bytes = limit_bytes
@@ -210,7 +210,9 @@ class Batch:
         self.moved: list[Delivery] | None = None
         """Where each record is now, if the batch has been split or its records were placed anew."""
         self.may_create = True
-        """Whether the records may create their topic: not once it has been seen to exist since they were accepted."""
+        """Whether the topic may be auto-created for these records. This becomes False once the topic is known to exist,
+        so that a retry doesn't re-create a deleted topic.
+        """
         self.attempts = 0
         self.problem: ClientError | None = None
         """Why the last attempt failed."""
@@ -219,7 +221,7 @@ class Batch:
         """Whether an attempt ended without an answer, so that the broker may have the records."""
         self.base_offset = -1
         self.timestamps: list[int] = []
-        """Set when the batch is done, so that its records can be dropped."""
+        """Each record's timestamp. They are copied here on success, so that the records can be freed."""
 
     @property
     def found_no_topic(self) -> bool:
@@ -237,7 +239,7 @@ class Batch:
         return self.packed
 
     def succeed(self, base_offset: int, log_append_time: int) -> None:
-        """The records are stored. ``log_append_time`` is -1 if they keep their own timestamps."""
+        """Mark the batch as stored. ``log_append_time`` is -1 if the records keep their own timestamps."""
         self.base_offset = base_offset
         self.timestamps = timestamps_of(self.records) if log_append_time < 0 else [log_append_time] * self.count
         self.finish()
@@ -251,7 +253,7 @@ class Batch:
         self.watchers.clear()
 
     def split(self, groups: Iterable[Iterable[int]]) -> list[Batch]:
-        """Move the records to new batches. Each group has the indexes for one of them, and none may be left out."""
+        """Move the records to new batches, one for each group of indexes. Every record must be in a group."""
         records, parts = one_by_one(self.records), []
         self.moved = [Delivery() for _ in records]
         for group in groups:

@@ -1,4 +1,7 @@
-"""The thread of the blocking clients, and calls into it that can't hang."""
+"""The thread in which a blocking client runs its event loop.
+
+A call that this loop could never answer raises an error instead of hanging.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,10 @@ R = TypeVar("R")
 
 
 class ThreadPerJob(ThreadPoolExecutor):
-    """Runs name lookups and listeners. A real pool takes no work once the program is ending, when clients close."""
+    """An executor for DNS lookups and rebalance callbacks, which starts a thread for each job.
+
+    A real pool refuses work once the program is exiting, but clients still need to flush and close then.
+    """
 
     def submit(self, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> Future[R]:
         future: Future[R] = Future()
@@ -43,7 +49,10 @@ class ThreadPerJob(ThreadPoolExecutor):
 
 
 class Call(Generic[R]):
-    """One coroutine on its way through the loop. It has a plain lock, which a signal handler can't deadlock on."""
+    """A coroutine that another thread waits for.
+
+    The wait uses a plain lock, because a Future's internal lock could deadlock with a signal handler.
+    """
 
     def __init__(self, work: Coroutine[Any, Any, R]) -> None:
         self.work = work
@@ -56,7 +65,7 @@ class Call(Generic[R]):
         self.task.add_done_callback(lambda _: self.ended.release())
 
     def abandon(self) -> None:
-        """Nobody waits for the result any more."""
+        """Cancel the call, because its caller has stopped waiting."""
         if self.task is None:
             self.work.close()
         else:
@@ -70,7 +79,11 @@ class Call(Generic[R]):
 
 
 class ClientThread(LoopThread):
-    """A running loop. Under gevent, threads are greenlets of one real thread, so all clients there share one."""
+    """Runs a client's event loop.
+
+    Under gevent, all threads are greenlets of one real thread, which can run only one loop. So the clients share that
+    loop there.
+    """
 
     _by_loop: dict[asyncio.AbstractEventLoop, ClientThread] = {}  # noqa: RUF012
 
@@ -118,7 +131,7 @@ class ClientThread(LoopThread):
         while True:
             try:
                 return self.loop.run_forever()
-            except (SystemExit, KeyboardInterrupt) as error:  # a task that raised it passes it on to its caller
+            except (SystemExit, KeyboardInterrupt) as error:  # the task's caller gets the error too
                 log.warning("%r was raised in a client's thread", error)
 
     def check_caller(self) -> None:
@@ -132,7 +145,10 @@ class ClientThread(LoopThread):
             )
 
     def wait_for(self, call: Call[R], context: contextvars.Context, undo: Callable[[], None] | None = None) -> R:
-        """Run a call. If the wait is interrupted, it is cancelled; if it has a result by then, ``undo`` is called."""
+        """Run a call, and return its result.
+
+        If Ctrl-C interrupts the wait, the call is cancelled. If the call had already succeeded, ``undo`` is called.
+        """
 
         def abandon() -> None:
             if undo is not None and call.has_result:

@@ -36,7 +36,7 @@ CONNECT_TIMEOUT_S = 4.0
 HEAD_START_S = 0.25
 """How long the first address is tried before the others."""
 GRACE_S = 1.0
-"""A call is cut off this long after its timeout. Until then, an error that names the cause may still arrive."""
+"""A call is cancelled this long after its timeout. The delay lets a more specific error arrive first."""
 MAX_TRIED_NODES = 3
 """How many nodes are tried at startup. If none is reachable, the advertised addresses are wrong."""
 CREATION_TIMEOUT_S = 5.0
@@ -122,7 +122,7 @@ class Cluster:
         self._search: asyncio.Task[Connection] | None = None
         self._coordinators: dict[tuple[int, str], int] = {}
         self._next_refresh: dict[bool, tuple[set[str], asyncio.Task[dict[str, int]]]] = {}
-        """The refreshes that haven't been sent yet, with their topics, by whether they may create them."""
+        """The pending metadata refreshes and their topics. The key says whether the refresh may auto-create topics."""
         self._tasks: set[asyncio.Task[Any]] = set()
         self._is_closed = False
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -154,7 +154,7 @@ class Cluster:
             raise Closed(f"the client belongs to the event loop that started it: {advice}")
 
     async def _learn_nodes(self) -> None:
-        """A cluster without live nodes is no reason to fail yet: the client may be here to find out why."""
+        """Fetch the list of nodes. An empty list is no error yet, because a tool may connect to diagnose just that."""
         try:
             self._apply_metadata(await self.ask(MetadataRequest(topics=[])))
         except ConnectError as error:
@@ -261,7 +261,7 @@ class Cluster:
         return await self._join(self._search)
 
     def _share(self, work: Coroutine[Any, Any, R]) -> asyncio.Task[R]:
-        """Start work that several callers may wait for. Each of them gets its error, so it needn't be logged."""
+        """Start a task that several callers may wait for. They all get its error, so asyncio must not log it."""
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -368,7 +368,7 @@ class Cluster:
         self.metadata.nodes.clear()
 
     def _name_first_connection(self) -> None:
-        """File the first connection under its node, now that the nodes are known."""
+        """Store the bootstrap connection under its node id, now that the nodes are known."""
         connection = self._connections.pop((UNKNOWN_NODE, ""), None)
         if connection is None:
             return

@@ -1,4 +1,7 @@
-"""Fetches and commits a group's offsets, and decodes its members' assignments."""
+"""The requests that fetch and commit a group's offsets, for the consumer and the admin client.
+
+It also decodes the assignments of a classic group's members.
+"""
 
 from __future__ import annotations
 
@@ -66,7 +69,11 @@ async def fetch_committed(
 async def fetch_some_committed(
     cluster: Cluster, group: str, partitions: Iterable[TopicPartition] | None, *, require_stable: bool = True
 ) -> tuple[dict[TopicPartition, Commit], dict[TopicPartition, BrokerError]]:
-    """Try once. Returns the offsets, and the partitions to ask for again, such as those in an open transaction."""
+    """Send one OffsetFetch request.
+
+    Returns the committed offsets, and the errors of the partitions that need a retry, for example because an open
+    transaction has their offsets.
+    """
     topics = None
     if partitions is not None:
         topics = [
@@ -97,7 +104,7 @@ async def fetch_some_committed(
 
 
 async def commit(cluster: Cluster, group: str, offsets: Mapping[TopicPartition, int]) -> None:
-    """Commit offsets from outside an empty group. Raises a ClientError."""
+    """Commit offsets for an empty group, without joining it. Raises a ClientError."""
     commits = [(where, NO_TOPIC_ID, offset) for where, offset in offsets.items()]
     codes = await send_commit(cluster, OffsetCommitRequest(group_id=group), commits, None)
     for where, code in zip(offsets, codes, strict=True):
@@ -110,7 +117,7 @@ async def send_commit(
     commits: Iterable[tuple[TopicPartition, bytes, int]],
     version: int | None,
 ) -> list[int]:
-    """Add partitions, with their topic ids and offsets, to a request, and send it. Returns the error code of each."""
+    """Fill a request with (partition, topic id, offset) triples, and send it. Returns each triple's error code."""
     topics: dict[bytes | str, OffsetCommitRequestTopic] = {}
     keys = []
     for (name, number), topic_id, offset in commits:

@@ -1,4 +1,10 @@
-"""Commits a group member's positions: only what was handled, only to the topic that it came from, never backwards."""
+"""Commits a group member's offsets.
+
+Three rules hold. Only records that the user has handled are committed. An offset from a deleted topic is never
+committed for a new topic of the same name. Automatic commits move backwards only after a seek.
+
+A partition is *in doubt* while it is unknown whether a transaction has committed the partition's offset.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +28,7 @@ UNKNOWN_TOPIC = frozenset({ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.UNKNOWN_TOPIC_O
 NO_MEMBER = JOIN_AGAIN | {ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.STALE_MEMBER_EPOCH, ErrorCode.FENCED_MEMBER_EPOCH}
 """After these errors, the next heartbeat makes the member join again."""
 NOT_YET = frozenset({ErrorCode.REBALANCE_IN_PROGRESS, ErrorCode.STALE_MEMBER_EPOCH})
-"""A commit may succeed once the member has caught up with its group."""
+"""After these errors, a retry may succeed once the member has finished its rebalance."""
 DOUBT_RETRY_S = 0.1
 
 log = logging.getLogger("walrusmq.client")
@@ -45,7 +51,8 @@ class Committer:
         self._turn = asyncio.Lock()
         self._pending: set[asyncio.Future[None]] = set()
         self._doubts: dict[Position, tuple[bytes, Commit, int | None]] = {}
-        """The topic id and the offset that a transaction may have committed, and where the position went back to."""
+        """For each partition in doubt: its topic id, the transaction's commit, and the offset that it was rewound to.
+        """
         self._has_doubts = asyncio.Event()
         self._knows_ids = True
         """Whether the coordinator takes commits by topic id (Kafka 4.2)."""
@@ -97,14 +104,17 @@ class Committer:
             log.warning("group %s: %s; some records may be handled again", self._member.group, error)
 
     def doubt(self, offsets: Offsets, metadata: str) -> None:
-        """A transaction may have committed these offsets. Their partitions wait until the group knows."""
+        """Pause these partitions until it is known whether a transaction has committed their offsets."""
         for position, offset in offsets.items():
             self._fetcher.hold(position, IN_DOUBT)
             self._doubts[position] = position.topic_id, Commit(offset, metadata), position.next_offset
             self._has_doubts.set()
 
     async def resolve_doubts(self) -> None:
-        """Run forever. The coordinator withholds an offset until its transaction has ended."""
+        """Keep fetching the committed offsets of the partitions in doubt, and resume each once it has an answer.
+
+        The coordinator withholds an offset until its transaction has ended, so the answer shows the outcome.
+        """
         loop, warn_at = asyncio.get_running_loop(), None
         while True:
             if not self._doubts or warn_at is None:
@@ -134,7 +144,8 @@ class Committer:
         topic_id, sent, origin = self._doubts.pop(position)
         offset = sent.offset
         if position.topic_id == topic_id and committed == sent and self._fetcher.has(position):
-            if position.next_offset == origin or (position.next_offset or 0) < offset:  # else the caller has gone on
+            # Otherwise the user has moved past the offset with a seek, which must not be undone.
+            if position.next_offset == origin or (position.next_offset or 0) < offset:
                 self._fetcher.seek(position, offset)
             position.confirm(offset)
         self._fetcher.release(position, IN_DOUBT)
@@ -143,7 +154,7 @@ class Committer:
         return {each: offset for each in self._fetcher.positions.values() if (offset := each.committable) is not None}
 
     async def _send_until_stored(self, offsets: Callable[[], Offsets]) -> None:
-        """Retry while the group rebalances."""
+        """Send a commit, and retry it while the group rebalances."""
         backoff = RequestBackoff(self._cluster.request_timeout_s)
         while True:
             generation = self._member.generation
@@ -173,7 +184,7 @@ class Committer:
                     check(code, f"committing for group {self._member.group} in {position}")
 
     async def _send_to_their_topics(self, offsets: Offsets, ids: Mapping[Position, bytes]) -> dict[Position, int]:
-        """Commit by topic id. An older broker goes by the name, so check just before that it means the same topic."""
+        """Commit by topic id. An older broker only accepts names, so first leave out the topics that were deleted."""
         if self._knows_ids and NO_TOPIC_ID not in ids.values():
             try:
                 return await self._ask(offsets, ids, FIRST_VERSION_WITH_IDS)
@@ -210,7 +221,7 @@ class Committer:
 
 
 def _is_stale(position: Position, offset: int) -> bool:
-    """Whether an offset can only come from the deleted topic, since the new one hasn't been read that far."""
+    """Whether the topic was re-created, and the offset lies beyond what was read from the new topic."""
     if is_stale := position.old_topic_id != NO_TOPIC_ID and offset > (position.next_offset or 0):
         log.warning("offset %d of %s isn't committed: the topic was deleted and created again", offset, position)
     return is_stale

@@ -23,7 +23,7 @@ TOPIC, BROKER, GROUP = 2, 4, 32
 SET, DELETE = 0, 1
 """Operations of IncrementalAlterConfigs."""
 OWN_SOURCES = frozenset({1, 8})
-"""The sources of a config that was set for its topic, or for its group."""
+"""The values of ``config_source`` which mean that a config was set for the topic or group itself."""
 
 
 def describe_request(kind: int, name: str, keys: list[str] | None = None) -> DescribeConfigsRequest:
@@ -58,7 +58,8 @@ def alter_request(kind: int, name: str, configs: Mapping[str, str | None]) -> In
 async def ensure_group_config(cluster: Cluster, group: str, name: str, value: str, argument: str | None) -> None:
     """Set a group's config unless it has this value, and wait until the nodes that are up know it.
 
-    ``argument`` is how the user has asked for it. Without one, a value that somebody has set for the group stays.
+    ``argument`` names the client's argument that asked for this value, for error messages. If it is None, the value is
+    only a default, and doesn't replace one that was set explicitly.
     """
     what, request = f"setting {name} of group {group}", describe_request(GROUP, group)
 
@@ -69,7 +70,7 @@ async def ensure_group_config(cluster: Cluster, group: str, name: str, value: st
     async def knows(node_id: int) -> bool:
         try:
             return has_it(await cluster.ask_node(node_id, request))
-        except ConnectError:  # it catches up before it leads again
+        except ConnectError:  # a node that is down learns the config before it leads again
             return True
 
     try:

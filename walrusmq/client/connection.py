@@ -44,7 +44,7 @@ CLIENT_CERTIFICATE = "it may expect a client certificate, or reject this one (ss
 WAIT_FOR_OTHERS = frozenset({11, 14})
 """JoinGroup and SyncGroup are only answered when the other members have joined."""
 RENEW_AT = 0.8
-"""After this share of a session's lifetime, the next request waits for a new login (KIP-368)."""
+"""After this fraction of a SASL session's lifetime, the connection re-authenticates before it sends more (KIP-368)."""
 SASL_HANDSHAKE = 17
 SASL_AUTHENTICATE = 36
 API_VERSIONS = 18
@@ -59,7 +59,7 @@ log = logging.getLogger("walrusmq.client")
 
 @dataclass(slots=True)
 class Unanswered:
-    """A request that a caller waits for. Its time runs once it is sent."""
+    """A request whose response a caller waits for. Its deadline is set when it is sent."""
 
     correlation_id: int
     answer: asyncio.Future[Any]
@@ -69,7 +69,7 @@ class Unanswered:
 
 
 class Held(NamedTuple):
-    """A request that waits for the end of a pause, or for a new login."""
+    """A request that can't be sent until throttling has ended, or the connection has re-authenticated."""
 
     request: Unanswered
     frame: bytes
@@ -203,14 +203,14 @@ class Connection(asyncio.BufferedProtocol):
         await login.run(exchange)
 
     def _awaits_login(self) -> bool:
-        """Whether requests have to wait for a new login. This begins one when it is due."""
+        """Whether requests must wait for re-authentication. Starts the re-authentication if it is due."""
         session = self._session
         if session is not None and self._renewing is None and self._loop.time() >= session.renew_at:
             self._renewing = self._loop.create_task(self._renew(session))
         return self._renewing is not None
 
     async def _renew(self, session: ExpiringLogin) -> None:
-        """The broker answers earlier requests first, so their time is added."""
+        """Re-authenticate. The broker answers pending requests first, so their remaining time extends the timeout."""
         now = self._loop.time()
         timeout_s = session.timeout_s + max([now, *(each.deadline for each in self._unanswered)]) - now
         try:
@@ -330,11 +330,11 @@ class Connection(asyncio.BufferedProtocol):
         self._watch_until(first.deadline)
 
     def _hear(self) -> None:
-        """Count silence from now, or from the end of a pause."""
+        """Restart the timer that warns of a silent broker. While throttled, it starts when the pause ends."""
         self._heard_at = max(self._loop.time(), self.throttled_until)
 
     def _throttle(self, pause_s: float) -> None:
-        """Send nothing for this long, and give the requests that are under way as much more time."""
+        """Send nothing for this long, and extend the deadlines of pending requests by the same time."""
         now = self._loop.time()
         added_s = now + pause_s - max(now, self.throttled_until)
         if added_s <= 0:

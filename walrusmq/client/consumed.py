@@ -1,4 +1,4 @@
-"""A consumer's part in one transaction: the offsets that it commits, and where it goes on if it doesn't commit.
+"""A consumer's part in a producer's transaction: the offsets to commit, and the rewind after an abort.
 
 A transaction covers all records that the consumer has returned since its last commit. A blocking consumer has an event
 loop of its own, so each call crosses over to the consumer's loop.
@@ -37,7 +37,7 @@ class Outcome(Enum):
 
 
 class GroupOffsets(NamedTuple):
-    """Offsets for a group, and the member that commits them. The defaults stand for somebody outside the group."""
+    """A group's offsets, and the member that commits them. With the defaults, a non-member commits."""
 
     group: str
     offsets: dict[TopicPartition, int]
@@ -48,7 +48,10 @@ class GroupOffsets(NamedTuple):
 
 
 class Consumed:
-    """While it is entered, the group takes no partition away whose records the transaction covers."""
+    """Ties a consumer to one transaction, from `enter` until `leave`.
+
+    Meanwhile, a rebalance waits before it revokes a partition whose records the transaction covers.
+    """
 
     def __init__(self, member: Membership, reader: Reader, committer: Committer) -> None:
         self._member = member
@@ -56,18 +59,20 @@ class Consumed:
         self._committer = committer
         self._offsets: dict[Position, tuple[bytes, int]] = {}
         self._metadata = ""
-        """Unique if the group may have one of the offsets already. Then only this shows whether they were committed."""
+        """The text that is committed with the offsets. It is random if the group may already have one of the same
+        offsets, because only this text can then show whether the transaction has committed.
+        """
         self._is_entered = self._is_over = False
 
     async def enter(self) -> None:
-        """Begin. Raises ValueError if the consumer can't take part."""
+        """Join the transaction. Raises ValueError if the consumer can't take part."""
         await self._run(self._enter())
 
     async def _enter(self) -> None:
         positions = self._reader.fetcher.positions.values()
         if self._is_over:
             return
-        self._is_over = True  # a consumer that is refused stays as it is
+        self._is_over = True  # if a check below fails, `leave` must not rewind the consumer
         if self._reader.is_in_transaction:
             raise ValueError("the consumer is in another transaction")
         if any(each.is_shared for each in positions):
@@ -75,7 +80,7 @@ class Consumed:
         self._is_over, self._is_entered, self._reader.is_in_transaction = False, True, True
 
     async def capture_offsets(self) -> None:
-        """The transaction covers what has been returned up to now. Raises TransactionAborted."""
+        """Fix the offsets to commit, which cover all records returned so far. Raises TransactionAborted."""
         await self._run(self._capture_offsets())
 
     async def _capture_offsets(self) -> None:
@@ -86,7 +91,9 @@ class Consumed:
                 continue
             if offset <= position.last_handed:
                 raise self._aborted(f"has gone back in {position}, so it would return records again")
-            is_replayed = position.uncommitted.start != offset  # it may have ended where the group already is
+            # Records that were read again after a seek can end exactly at the committed offset, and still need a
+            # commit.
+            is_replayed = position.uncommitted.start != offset
             if offset != position.committed or is_replayed:
                 self._offsets[position] = position.topic_id, offset
                 if position.committed in (offset, None):
@@ -94,7 +101,7 @@ class Consumed:
         self._reader.progress.finish()
 
     async def offsets(self) -> GroupOffsets:
-        """What to send now. Raises TransactionAborted if the member no longer has the partitions."""
+        """The offsets with the member's current generation. Raises TransactionAborted if it has lost a partition."""
         return await self._run(self._current_offsets())
 
     async def _current_offsets(self) -> GroupOffsets:
@@ -110,7 +117,7 @@ class Consumed:
         )
 
     def has_superseded(self, sent: GroupOffsets) -> bool:
-        """Whether the member may have been refused only because it has moved on to its next generation."""
+        """Whether the member's own rejoin may have outdated the generation in ``sent``, so that a retry can succeed."""
         return self._member.has_superseded(sent.generation)
 
     def _check(self) -> None:
@@ -126,7 +133,7 @@ class Consumed:
         return Consumed(self._member, self._reader, self._committer)
 
     def leave(self, outcome: Outcome) -> None:
-        """Go on according to the outcome. This takes effect before the consumer's next call."""
+        """Leave the transaction, and rewind unless it has committed. This happens before the consumer's next call."""
         loop = self._reader.loop
         if loop is asyncio._get_running_loop():
             self._leave(outcome)
@@ -185,7 +192,7 @@ class GroupConsumer(Protocol):
 
 
 def send_back(consumers: Iterable[GroupConsumer]) -> None:
-    """Their transaction has lost its producer. They go back as after an abort."""
+    """Rewind these consumers as after an abort, because their transaction's producer has closed or failed."""
     for each in consumers:
         with contextlib.suppress(ClientError, ValueError):  # a consumer that can't take part has nothing to undo
             each._consumed().leave(Outcome.ABORTED)

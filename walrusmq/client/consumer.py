@@ -219,7 +219,8 @@ class Consumer(AsyncioOnly, Generic[K, V]):
     async def close(self) -> None:
         """Commit what has been handled, call ``on_revoked``, leave the group, and disconnect.
 
-        The record in progress isn't committed, so the group gets it again. If you have handled it, call `commit` first.
+        The last record that you got isn't committed, so the group gets it again. If you have handled that record, call
+        `commit` first, or use ``commit_last_record``.
         """
         if self._cluster.is_forked:
             return
@@ -270,7 +271,10 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         await self.close()
 
     def _warn_of_unfinished(self, reader: Reader) -> None:
-        """The block ended well, but it may have caught an exception in the middle of a record."""
+        """Warn of records that stay uncommitted although the ``with`` block ended without an exception.
+
+        They can't be committed, because the block may have caught an exception while it handled them.
+        """
         for position in reader.fetcher.positions.values():
             if position.is_in_progress and position.committable != position.next_offset:
                 log.warning(
@@ -374,7 +378,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         async for record in records:
             if presented := self._presented([record]):
                 yield presented[0]
-            else:  # it was put back, and comes again
+            else:  # the record's schema is missing, so the record was put back and will come again
                 await self._deserializers.try_to_load(record)
 
     async def process(
@@ -428,16 +432,17 @@ class Consumer(AsyncioOnly, Generic[K, V]):
                 raise
 
     def seek(self, where: TopicPartition, offset: int) -> None:
-        """Move to this offset in one partition. A seek just past an `Unreadable` record skips no other.
+        """Move to an offset in one partition. To skip only an `Unreadable` record, pass its offset plus one.
 
-        The records that were returned before it stay uncommitted, so an aborted transaction returns them again.
+        A seek commits nothing. If a transaction aborts, the records from before the seek are returned again.
         """
         check_offset(offset)
         self._seek(self._position(where), offset, NO_TOPIC_ID)
 
     def _seek(self, position: Position, offset: int, topic_id: bytes) -> None:
         reader = self._running()
-        is_in_transaction = reader.is_in_transaction and not self._listeners.is_calling  # no retry repeats a listener
+        # An abort must not undo a rebalance callback's seek, because the callback won't run again for the retry.
+        is_in_transaction = reader.is_in_transaction and not self._listeners.is_calling
         reader.fetcher.seek_for_caller(position, offset, topic_id, is_in_transaction=is_in_transaction)
 
     @bounded
@@ -501,7 +506,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         reader = self._running()
         if self._group is None:
             raise ValueError("only members of a group can commit: pass `group`")
-        if not self._listeners.is_calling:  # a listener can't speak for the loop
+        if not self._listeners.is_calling:  # a rebalance callback can't know whether the last record is handled
             self._uses_transactions = reader.is_in_transaction
             if offsets is None:
                 reader.progress.finish()
@@ -516,7 +521,10 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         return self._position(where).next_offset
 
     async def lag(self) -> dict[TopicPartition, int]:
-        """How many records each partition has left. Beyond 1,000, markers and aborted records count too."""
+        """How many records each partition has left.
+
+        A lag above 1,000 includes transaction markers and aborted records.
+        """
         positions = self._running().fetcher.positions
         ends = await self.end_offsets(where for where, position in positions.items() if not position.is_gone)
         starts = {where: at for where, position in positions.items() if (at := position.next_offset) is not None}

@@ -1,4 +1,7 @@
-"""Asks for a number of copies of a topic, through a field that only WalrusMQ has."""
+"""The requests of `Admin.alter_replicas`, which sets a topic's replication factor (its number of *copies*).
+
+They are AlterPartitionReassignments requests with an extra field that only WalrusMQ knows.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ PASSING = frozenset({ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT, Erro
 
 
 def copies_of(replicas: object) -> int:
-    """The number in a request. Raises ValueError."""
+    """Convert the user's argument to the request's field ``copies``. Raises ValueError."""
     if replicas == "auto":
         return AUTO
     if isinstance(replicas, int) and not isinstance(replicas, bool) and 1 <= replicas <= MAX_COPIES:
@@ -30,7 +33,7 @@ def copies_of(replicas: object) -> int:
 
 
 def copies_requests(topic: str, partitions: int, copies: int) -> Iterator[AlterPartitionReassignmentsRequest]:
-    """They name no replicas, so a broker that doesn't know the field refuses them."""
+    """The requests for all partitions. Their replica lists are empty, so that other brokers refuse them."""
     for start in range(0, partitions, PARTITIONS_AT_ONCE):
         indexes = range(partitions)[start : start + PARTITIONS_AT_ONCE]
         named = [ReassignablePartition(partition_index=index, replicas=[]) for index in indexes]

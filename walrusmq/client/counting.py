@@ -1,6 +1,7 @@
-"""Counts the records between two offsets. Markers and aborted records have offsets too, but nobody reads them.
+"""Counts the records between two offsets, for a consumer's lag and for the admin client.
 
-Only the log shows where they are. So short ranges are read, and long ones count by their offsets.
+Transaction markers and aborted records have offsets too, but consumers never see them. Only reading the log shows where
+they are. So short ranges are read, and in long ranges every offset is counted.
 """
 
 from __future__ import annotations
@@ -21,19 +22,19 @@ from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 
 MAX_COUNTED_OFFSETS = 1_000
-"""In a longer range, a few markers make no difference to anybody."""
+"""Longer ranges aren't read, because a few markers hardly change their count."""
 MAX_FETCHES = 4
-"""The limit for one range of a count."""
+"""The most fetches for counting one partition's range."""
 FETCH_BYTES = 256 << 10
 FETCH_WAIT_MS = 100
-"""The records are there, but the leader may have to get them from another node."""
+"""How long a fetch may wait. The records exist already, but the leader may have to get them from another node."""
 PARTITIONS_AT_ONCE = 16
 MAX_COUNTING_S = 2.0
 """The limit on reading for one count. A node that holds some of the records may be down."""
 MAX_LAST_FETCHES = 100
 """The limit on fetches for finding where a partition's last records begin."""
 COUNTING = "counting"
-"""These fetches have their own connection, so that one that is given up holds up nothing else."""
+"""The name of a separate connection for these fetches, so that an abandoned fetch delays no other request."""
 
 log = logging.getLogger("walrusmq.client")
 
@@ -79,7 +80,7 @@ async def _gaps(cluster: Cluster, spans: Spans) -> dict[TopicPartition, Gaps]:
 
 
 async def _scan_all(partitions: list[TopicPartition], scan: Callable[[TopicPartition], Awaitable[None]]) -> None:
-    """Scan as many as can be read in time."""
+    """Call ``scan`` for as many partitions as possible within `MAX_COUNTING_S`."""
 
     async def work() -> None:
         while partitions:
@@ -108,7 +109,7 @@ class Scan:
         self._isolation = isolation
 
     async def hidden(self, start: int, end: int) -> Gaps:
-        """The markers and aborted records from ``start`` to ``end``, as far as the fetches last."""
+        """The ranges of markers and aborted records from ``start`` to ``end``. Stops early when no fetches are left."""
         found: list[tuple[int, int]] = []
         while start < end and self.fetches_left:
             self.fetches_left -= 1
@@ -123,7 +124,7 @@ class Scan:
 async def fetch_once(
     cluster: Cluster, where: TopicPartition, offset: int, isolation: int, max_bytes: int = FETCH_BYTES
 ) -> Position:
-    """A position with what one fetch returns, which may be nothing. Raises a ClientError."""
+    """Fetch once, and return a `Position` that holds the batches, if any. Raises a ClientError."""
     what = f"reading {where}"
     if cluster.metadata.leader(*where) is None:
         await cluster.refresh([where.topic])

@@ -1,12 +1,14 @@
 """Decodes the records of a batch. This is the hot path of a consumer.
 
-Python is slow at looking at bytes one by one, but fast at taking every n-th byte of a buffer. So similar records are
-decoded all at once. If each record in a run is n bytes long, every n-th byte forms a *column*, which holds the same
-part of each record. There are three ways, and the fastest that fits is used:
+Python is slow at looking at bytes one by one, but fast at taking every n-th byte of a buffer. So a *run* of
+consecutive, similar records is decoded all at once. If each record in a run is n bytes long (the *stride*), every n-th
+byte forms a *column*, which holds the same part of each record. The fastest of three methods that fits is used:
 
 1. Records of equal length, without headers, form columns as they are.
 2. Records whose headers have the same names and lengths form columns once their keys and values are cut out.
 3. Any other records are decoded one by one.
+
+A record's *number* is its offset delta. Its *rest* is what remains without its key and value.
 """
 
 from __future__ import annotations
@@ -55,7 +57,7 @@ def decode_records(topic: str, partition: int, header: BatchHeader, body: bytes)
     at, left, unlike = 0, header.record_count, 0
     try:
         while left > 0:
-            longest = MAX_RUN if unlike < UNLIKE_RECORDS else 2 * MIN_RUN  # so that little is cut in vain
+            longest = MAX_RUN if unlike < UNLIKE_RECORDS else 2 * MIN_RUN  # after failed attempts, risk little work
             records, at = _decode_run(body, at, min(left, longest), topic, partition, header)
             unlike = 0 if records else UNLIKE_RECORDS if unlike else MIN_RUN
             if not records:
@@ -73,7 +75,7 @@ def decode_records(topic: str, partition: int, header: BatchHeader, body: bytes)
 def _decode_run(
     body: bytes, start: int, left: int, topic: str, partition: int, header: BatchHeader
 ) -> tuple[list[Record], int]:
-    """The records from ``start`` on that are like the first one, and where they end. Empty if there are too few."""
+    """Decode the run at ``start``. Returns its records and its end, or no records if the run is too short."""
     if left < MIN_RUN or not 0 <= (shape := _Shape(body, start)).number < TWO_BYTE_NUMBERS:
         return [], start
     left, base = min(left, _end_of_width(shape.number) - shape.number), header.base_timestamp
@@ -247,7 +249,11 @@ def _are_consecutive(body: bytes, at: int, number: int, stride: int, count: int)
 
 
 def _timestamps(body: bytes, start: int, end: int, stride: int, count: int, base: int) -> Iterable[int] | None:
-    """The timestamps of the records, whose deltas begin at ``start`` in the first one. None if they don't fit."""
+    """The run's timestamps.
+
+    The first record's delta lies between ``start`` and ``end``. Returns None if the other records' deltas have
+    different widths.
+    """
     columns = [body[at : at + stride * count : stride] for at in range(start, end)]
     if all(column == column[:1] * count for column in columns):
         return repeat(base + read_varint(body, start)[0])

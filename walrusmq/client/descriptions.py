@@ -1,4 +1,4 @@
-"""What the admin client returns, and how it comes from the brokers' responses."""
+"""The values that the admin client returns, and the functions that build them from responses."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from walrusmq.client.metadata import Node, TopicPartition
 from walrusmq.protocol.errors import MalformedMessage, UnsupportedVersion
 
 CONSUMER_PROTOCOLS = ("consumer", "")
-"""Other groups, such as those of Kafka Connect, assign something other than partitions."""
+"""The protocol types whose members are assigned partitions. Other groups, such as Kafka Connect's, assign tasks."""
 OPEN_STATES = frozenset({"Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"})
-"""In these states, a transaction may hold committed readers back."""
+"""In these states, a transaction may block ``read_committed`` consumers."""
 
 log = logging.getLogger("walrusmq.client")
 
@@ -124,7 +124,7 @@ class GroupDescription(NamedTuple):
 
 
 class ConsumerGroupDescription(GroupDescription):
-    """A group with the protocol of KIP-848. That isn't a field, since programs may unpack the tuple."""
+    """A group that uses KIP-848. It is a subclass, because a new field would break programs that unpack the tuple."""
 
     __slots__ = ()
 

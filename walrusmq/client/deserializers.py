@@ -18,15 +18,15 @@ HeaderPairs = Sequence[tuple[str, bytes | None]]
 
 
 class LoadingDeserializer(ABC):
-    """A deserializer that needs something from the network for some records. The consumer awaits that first."""
+    """A deserializer that may have to fetch a schema. The consumer awaits `load` before it deserializes."""
 
     @abstractmethod
     def missing(self, data: bytes, headers: HeaderPairs = (), *, is_key: bool = False) -> Hashable | None:
-        """What has to be loaded for this key or value, if anything."""
+        """The id of the schema that must be loaded for this key or value, or None."""
 
     @abstractmethod
     async def load(self, missing: Any) -> None:
-        """Get what is missing, or learn that it doesn't exist. Raises a ClientError or an ImportError."""
+        """Fetch a schema that `missing` named, or remember that it doesn't exist. Raises ClientError or ImportError."""
 
     @abstractmethod
     def __call__(self, data: bytes, headers: HeaderPairs = (), *, is_key: bool = False) -> Any:
@@ -63,7 +63,7 @@ class Deserializers:
         return None
 
     async def try_to_load(self, record: Record) -> bool:
-        """Get the schemas of a record. False, after a pause, if another try may help. Raises SchemaUnavailable."""
+        """Load a record's schemas. After a retriable error, pause and return False. Raises SchemaUnavailable."""
         try:
             for _ in ("key", "value"):
                 if (found := self._missing(record)) is not None:
@@ -84,14 +84,15 @@ class Deserializers:
         return True
 
     async def load(self, record: Record, check: Callable[[], object]) -> None:
-        """Wait until `of_one` can take this record. ``check`` raises if the consumer has been closed."""
+        """Retry until the record's schemas are loaded. ``check`` raises if the consumer has been closed."""
         while not await self.try_to_load(record):
             check()
 
     def of_all(self, records: list[Record], position: Position) -> list[Record[Any, Any]]:
-        """Deserialize records. One that fails is put back, and raises its error once it is first in line.
+        """Deserialize records up to the first that fails or needs an unloaded schema, and put the rest back.
 
-        So is one whose schema isn't loaded. If that is the first, the result is empty: call `try_to_load`.
+        If the very first record fails, its error is raised. If the first record needs a schema, the result is empty,
+        and the caller must call `try_to_load`.
         """
         presented: list[Record[Any, Any]] = []
         try:

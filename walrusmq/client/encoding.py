@@ -1,8 +1,8 @@
 """Encodes the records of a batch. This is the hot path of a producer.
 
-A busy producer accepts hundreds of records per millisecond. Those with no key or headers differ only in their numbers
-and values. Such a *run* is encoded a column at a time, the way `decoding` reads it. So is a batch of many other
-records, though that takes more columns.
+A busy producer accepts hundreds of records per millisecond. Without keys or headers, such records differ only in their
+values and their *numbers* (offset deltas), and form a *run*. Large batches are encoded by *columns*: one field of all
+records at a time, which is much faster in Python than one record at a time.
 """
 
 from __future__ import annotations
@@ -19,7 +19,8 @@ from walrusmq.protocol.records.varints import varint
 Unsent = list[Any]
 """Records before they have offsets, in one flat list: timestamp in ms, key, value, packed headers, timestamp, ...
 
-A run has a list of values instead of the value. The garbage collector has no tuples to track."""
+A run has a list of values in place of the value. The list is flat to save the garbage collector a tuple per record.
+"""
 Fields = tuple[int, bytes | None, bytes | None, bytes]
 """One record's timestamp in ms, key, value and packed headers."""
 FIELDS = 4

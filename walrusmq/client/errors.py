@@ -62,7 +62,7 @@ class ConnectError(ClientError):
 
 
 def none_reached(problems: list[ConnectError]) -> ConnectError:
-    """One error for several addresses. A problem that they share is told once."""
+    """Combine the errors of several addresses. A message that they share appears only once."""
     addresses: dict[str, list[str]] = {}
     for each in problems:
         addresses.setdefault(each.message, []).append(each.address)
@@ -133,7 +133,7 @@ class Unreadable(ClientError):
 class SchemaUnavailable(ClientError):
     """A consumer can't get a record's schema: the registry stays down or refuses it, or a library isn't installed.
 
-    The record isn't at fault, so it stays next in line, and never becomes a dead letter.
+    The record itself isn't at fault, so the next read tries it again. It is never sent to a dead-letter topic.
     """
 
 
@@ -148,13 +148,14 @@ class TransactionTimedOut(TransactionAborted):
 
 
 class Fenced(ClientError):
-    """A newer producer has the same transactional id. This one's transaction is aborted, and it can begin no other."""
+    """A newer producer has the same transactional id. This producer's transaction is aborted, and it must be closed."""
 
 
 class OutcomeUnknown(ClientError):
-    """A commit wasn't answered, so the transaction has either committed or not, as a whole.
+    """A commit got no response, so it is unknown whether the transaction has committed. It is still atomic.
 
-    Its consumer finds out which, and continues in the right place. Without one, repeat `Producer.commit_transaction`.
+    If the transaction has a consumer, that consumer learns the outcome and continues at the right record. Otherwise,
+    call `Producer.commit_transaction` again.
     """
 
 
@@ -244,7 +245,7 @@ def check_offset(offset: object) -> None:
 
 
 def _suggesting(constructor: Callable[..., None]) -> Callable[..., None]:
-    """Name the nearest argument in the error about an unknown one, such as aiokafka's ``group_id``."""
+    """Wrap a constructor, so that an unknown argument such as ``group_id`` gets a "did you mean" error."""
     parameters = inspect.signature(constructor).parameters.values()
     names = [each.name for each in parameters if each.kind is not each.VAR_POSITIONAL]
     if any(each.kind is each.VAR_KEYWORD for each in parameters):
@@ -265,7 +266,7 @@ def _suggesting(constructor: Callable[..., None]) -> Callable[..., None]:
 
 
 class AsyncioOnly:
-    """Makes a plain ``with`` on an asyncio client fail with advice, and an argument that it doesn't have."""
+    """Gives the asyncio clients helpful errors for two mistakes: a plain ``with``, and an unknown argument."""
 
     if not TYPE_CHECKING:  # so type checkers still reject it
 

@@ -14,7 +14,7 @@ log = logging.getLogger("walrusmq.client")
 
 
 class Open(Protocol):
-    """A blocking client that sends in the background. ``_loss`` says what it means if its flush raises."""
+    """A blocking client that sends in the background. ``_loss`` is logged if its flush fails."""
 
     _thread: ClientThread | None
     _loss: str
@@ -23,11 +23,11 @@ class Open(Protocol):
 
 
 class Exit:
-    """Flushes the clients that are still open. They stay open for later hooks."""
+    """Flushes the open clients at exit. It doesn't close them, because later exit hooks may still use them."""
 
     def __init__(self) -> None:
         self.producers: set[Open] = set()
-        """Of records, or of a share group's answers."""
+        """The open producers, and the open share consumers, which may have unsent acknowledgements."""
         self.has_begun = False
         atexit.register(self.flush)
 
@@ -41,7 +41,7 @@ class Exit:
         self.producers.add(producer)
 
     def flush(self) -> None:
-        """Wait for all that the clients have accepted, and log what fails."""
+        """Wait until each client has sent its pending records or acknowledgements, and log any failure."""
         self.has_begun = True
         for each in self._open():
             try:

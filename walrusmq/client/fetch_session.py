@@ -1,7 +1,7 @@
 """A consumer's fetch session with one node (KIP-227). No I/O.
 
-The node remembers the partitions, so a request lists only changes. It costs the same for one partition as for
-thousands.
+The node remembers the session's partitions, so a request lists only those that have changed. Idle partitions therefore
+cost nothing. The `Fetcher` has one session for each leader.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class FetchSession:
         self._by_key: dict[Key, Position] = {}
         self._ids: dict[str, bytes] = {}
         self._names: dict[bytes, str] = {}
-        """The topics that the session has named. The client's metadata may have forgotten a deleted one by now."""
+        """The name of each topic id in the session. The client's metadata may already have dropped a deleted topic."""
         self._left_out: set[Position] = set()
         """Partitions that aren't fetched for now, because enough of their records are buffered."""
         self._changed: dict[Position, None] = {}
@@ -95,7 +95,7 @@ class FetchSession:
     def request(self) -> FetchRequest:
         """The next request: everything for a new session, else what has changed."""
         if self._is_stale or self._epoch == FULL:
-            self._epoch, self._is_stale = FULL, False  # the node closes the session whose id comes with this epoch
+            self._epoch, self._is_stale = FULL, False  # a full request also closes the old session
             self._ids = {position.where.topic: position.topic_id for position in self.members}
             self._names = {position.topic_id: position.where.topic for position in self.members}
             self._changed, self._forgotten = dict.fromkeys(self.members), {}
@@ -125,7 +125,7 @@ class FetchSession:
         )
 
     def handle_response(self, response: FetchResponse) -> Iterator[tuple[Position, PartitionData | None]]:
-        """The results for partitions that are still fetched at the same offset. None means: no news, and no error."""
+        """Yield each partition's result, unless a seek has outdated it. None means no new records and no error."""
         results: dict[Position | None, PartitionData | None] = dict.fromkeys(self._sent)
         if response.error_code:
             self._id, self._epoch = NO_SESSION, FULL

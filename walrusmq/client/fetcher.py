@@ -1,4 +1,8 @@
-"""Fetches a consumer's records: finds offsets and leaders, and keeps a request pending at each leader."""
+"""Fetches a consumer's records: finds offsets and leaders, and keeps a request pending at each leader.
+
+A `Position` holds one partition's offsets and buffered records. The fetcher works in *turns*: each turn is one event
+loop callback, which adds the changed positions to their leaders' fetch sessions and sends the next requests.
+"""
 
 from __future__ import annotations
 
@@ -22,17 +26,17 @@ from walrusmq.protocol.messages.fetch import FetchResponse, PartitionData
 
 LEADERS = -1
 OFFSETS = -2
-"""Job keys. The job that asks a node for offsets has OFFSETS minus its id, and the one that connects to it, its id."""
+"""Keys for `BackgroundJobs`. Looking up offsets at node N has the key ``OFFSETS - N``, and connecting to it has N."""
 FETCH = 1
 FETCHING = "fetch"
 """Fetches wait at the broker, so they use a separate connection to each leader."""
 MAX_BUFFERED_BYTES = 64 << 20
 """Fetching pauses while this much is unread."""
 BEFORE_ASKING_S = 0.02
-"""The delay before looking up leaders. The node that refused may not know the new one yet."""
+"""The delay before a metadata refresh. A former leader may not know its successor yet."""
 QUICK_RETRIES_S = 0.5
 BACKOFF_S = 0.2
-"""A partition that has failed for QUICK_RETRIES_S, longer than a change of leader takes, is retried this often."""
+"""The retry interval once a partition has failed for `QUICK_RETRIES_S`. A change of leader takes less than that."""
 
 log = logging.getLogger("walrusmq.client")
 
@@ -51,7 +55,7 @@ class Fetcher:
         """The error that stopped the fetcher."""
         self.outages = Outages(unreachable_timeout_s, self.end)
         self.topics_changed = asyncio.Event()
-        """Set when a partition turns out to be gone, or its topic to be a new one."""
+        """Set when a partition turns out to be deleted, or its topic to be re-created."""
         self._cluster = cluster
         self._reset_to = reset_to
         self._loop = asyncio.get_running_loop()
@@ -60,7 +64,10 @@ class Fetcher:
         self._sessions: dict[int, FetchSession] = {}
         self._session_of: dict[Position, FetchSession] = {}
         self._changed: dict[Position, None] = {}
-        """Positions that the next turn places. Those that wait for a lookup stay here."""
+        """The positions that the next turn must process.
+
+        A position stays here while its leader or offset is unknown.
+        """
         self._backing_off: set[Position] = set()
         self._jobs = BackgroundJobs("consumer", self._soon, self.end)
         self._next_turn: asyncio.Handle | None = None
@@ -96,7 +103,7 @@ class Fetcher:
         self.moved(position)
 
     def seek_for_caller(self, position: Position, offset: int, topic_id: bytes, *, is_in_transaction: bool) -> None:
-        """Move to an offset, which may belong to a new topic of that name."""
+        """Carry out the user's seek. If ``topic_id`` shows that the topic was re-created, switch to the new topic."""
         if topic_id not in (NO_TOPIC_ID, position.topic_id):
             self._switch_topic(position, topic_id)
         position.seek_for_caller(offset, is_in_transaction=is_in_transaction)
@@ -108,7 +115,7 @@ class Fetcher:
         self.recheck(position)
 
     def recheck(self, position: Position) -> None:
-        """Recheck what a changed position needs, and move it to the back of the queue."""
+        """Schedule a turn for a position that has changed, and move it to the back of `readable`."""
         self._buffered_bytes -= self.readable.pop(position, 0)
         if position.is_readable:
             self.readable[position] = position.buffered_bytes
@@ -159,7 +166,7 @@ class Fetcher:
                 if session.members and not session.is_asking:
                     self._ask(node_id, session)
         else:
-            self.outages.clear()  # no request could show that they are over
+            self.outages.clear()  # no fetches are sent now, so an outage could never end
         self.notify()
 
     def _place(self, position: Position) -> None:
@@ -294,7 +301,7 @@ class Fetcher:
                 self.outages.end(position)
 
     def _fail(self, positions: Iterable[Position], problem: ClientError) -> None:
-        """Retry these positions, or let the reader raise the error, whichever Kafka's Java client does."""
+        """Retry these positions, or store the error for the reader to raise. The choice follows Kafka's Java client."""
         for position in positions:
             if not _is_retriable(problem):
                 position.error = problem
@@ -386,6 +393,10 @@ class Fetcher:
 
 
 def _is_retriable(problem: ClientError) -> bool:
-    """A consumer's rules differ from a producer's: a damaged log stays damaged, and reading twice does no harm."""
+    """Whether to retry a fetch.
+
+    Unlike for a producer, a corrupt batch is final because the log stays corrupt, and an unknown error is retried
+    because reading twice does no harm.
+    """
     code = problem.code if isinstance(problem, BrokerError) else None
     return code != ErrorCode.CORRUPT_MESSAGE and (problem.is_retriable or code == ErrorCode.UNKNOWN_SERVER_ERROR)

@@ -1,4 +1,7 @@
-"""Tests freeze `time.monotonic`, and with it every timer of an event loop. A call that needs one must not hang."""
+"""Detects that a user's test has frozen `time.monotonic`, which stops all timers of the event loop.
+
+A client that would have to wait for a timer then raises an error instead of hanging.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Counting records by their offsets. Those that lie in no segment don't count: a restore skips very many."""
+"""Arithmetic on offsets that leaves out *gaps*, the ranges of offsets that hold no records.
+
+A restore from a backup skips a huge range of offsets, which must not count as lag. WalrusMQ describes a partition's
+segments to clients, and the gaps are the ranges between those segments.
+"""
 
 from __future__ import annotations
 

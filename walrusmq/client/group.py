@@ -1,4 +1,8 @@
-"""A consumer's group membership: joining, revoking partitions, and sending heartbeats, in either protocol."""
+"""A consumer's group membership: joining, revoking partitions, and sending heartbeats, in either protocol.
+
+The *classic* protocol uses JoinGroup and SyncGroup (see ``member``). In the *new* protocol of KIP-848, heartbeats do
+everything (see ``reconciliation``). A *listener* is one of the user's rebalance callbacks.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +29,7 @@ from walrusmq.protocol.messages.metadata import MetadataRequest
 from walrusmq.runtime.backoff import Backoff
 
 JOINING = "join"
-"""These requests wait for the other members, so they have a connection of their own."""
+"""JoinGroup and SyncGroup wait for the other members, so they use a separate connection with this name."""
 HEARTBEATS = "heartbeats"
 LEAVE_TIMEOUT_S = 5.0
 RETRY_S = 0.1
@@ -39,7 +43,7 @@ log = logging.getLogger("walrusmq.client")
 
 
 class GroupSettings(NamedTuple):
-    """What the user has chosen. ``assignor`` is the broker's, in the new protocol."""
+    """The consumer's arguments for its group. ``assignor`` names a server-side assignor, for the new protocol."""
 
     protocol: str
     assignor: str | None
@@ -67,7 +71,7 @@ class Group:
         self._reconciliation: Reconciliation | None = None
         """None in the classic protocol."""
         self._expects_change = False
-        """Whether the coordinator may not have allowed for this member's join or topics yet."""
+        """Whether the group's assignment may not yet reflect this member's join, or a change of its topics."""
         self._beating = asyncio.Lock()
         self._interval_changed = asyncio.Event()
         self.member = member
@@ -136,7 +140,11 @@ class Group:
         self._must_join.set()
 
     def _record_or_raise(self, job: str, error: ClientError) -> None:
-        """Raise an error that retries can't mend. A login that worked once may work again."""
+        """Record a retriable error as an outage, and raise any other error.
+
+        Once the member has joined, even a failed authentication is retried, because the same credentials have worked
+        before.
+        """
         if not may_pass(error) and not (self._has_joined and isinstance(error, ConnectError)):
             raise error
         if job not in self._outages:
@@ -188,12 +196,12 @@ class Group:
         elif not connection.offers(HEARTBEAT_API, HEARTBEAT_VERSION):
             advice = 'the broker lacks the group protocol of Kafka 4.0: use group_protocol="auto"'
             raise ConnectError(ConnectError.VERSION, connection.address, advice)
-        else:  # it takes one timeout to finish the records, and another for the listener
+        else:  # finishing the records and running on_revoked may each take a whole rebalance timeout
             release_s = 2 * self._rebalance_timeout_s + self._cluster.request_timeout_s
             self._reconciliation = Reconciliation(self.member, self._assignor, round(release_s * 1000))
 
     async def _reconcile(self, reconciliation: Reconciliation) -> None:
-        """Give up and take partitions until the member has its target, and the coordinator knows that."""
+        """Revoke and add partitions until the member has its target assignment, and has told the coordinator."""
         member, topics, backoff = self.member, self._reader.topics, Backoff(FIRST_CHECK_S, LAST_CHECK_S)
         began = asyncio.get_running_loop().time()
         while True:
@@ -242,12 +250,16 @@ class Group:
         return {each.topic_id: each.name for each in self._cluster.metadata.topics.values()}
 
     def _outdated(self, reconciliation: Reconciliation) -> Partitions:
-        """The orphans whose topic is back, or is no longer wanted. They go, unless the new target has them."""
+        """The partitions of deleted topics that must now be revoked: their topic was re-created or unsubscribed."""
         known, wanted = self._cluster.metadata.topics, self.member.topics
         return frozenset(each for each in reconciliation.orphans() if each.topic in known or each.topic not in wanted)
 
     async def _is_settled(self, reconciliation: Reconciliation, began: float) -> bool:
-        """A heartbeat doesn't say whether more partitions will come, and reading to the end must not stop before."""
+        """Whether the rebalance has finished, according to the group's description.
+
+        A heartbeat's response doesn't say whether more partitions will follow, and ``read(until="end")`` must not stop
+        before they have arrived.
+        """
         if not self._expects_change:
             return True
         group = self.member.group
@@ -257,13 +269,15 @@ class Group:
         described = the_one(response.groups, f"group {group}")
         if not described.error_code:  # if it matters, the next heartbeat fails too
             topics = filter(None, map(self._cluster.metadata.topics.get, self.member.topics))
-            is_early = asyncio.get_running_loop().time() - began < CREATION_TIMEOUT_S  # an assignor may leave some out
+            # Wait only a while for unassigned partitions, because an assignor may leave some out on purpose.
+            is_early = asyncio.get_running_loop().time() - began < CREATION_TIMEOUT_S
             if is_early and not reconciliation.covers(described, topics):
                 await self._cluster.refresh(self.member.topics)  # it may be this member that is out of date
                 return False
             if not reconciliation.is_known_to_all(described):
                 return False
-            self._has_joined = True  # the other members may be waiting for the task that starts this one
+            # Let start() return now. The other members may be unable to proceed until its caller does.
+            self._has_joined = True
             self._reader.fetcher.notify()
             if not reconciliation.is_complete(described):
                 return False
@@ -272,7 +286,7 @@ class Group:
 
     async def _send_heartbeat(self, reconciliation: Reconciliation, *, may_join: bool) -> None:
         member = self.member
-        async with self._beating:  # a second one would have an old epoch
+        async with self._beating:  # a concurrent heartbeat would carry an outdated epoch
             if member.generation < 0 and (member.has_lost or not may_join):
                 return
             member.is_joining, interval_ms = True, reconciliation.interval_ms
@@ -322,10 +336,11 @@ class Group:
         )
 
     async def _begin(self, partitions: Partitions) -> None:
-        """Start reading. A partition whose offset is in an open transaction waits for it, and the others don't."""
+        """Start reading newly assigned partitions. A partition waits while an open transaction has its offset."""
         reader, member = self._reader, self.member
         while partitions:
-            topic_ids = reader.topic_ids(partitions)  # first: an offset must never be taken for a later topic's
+            # Get the ids before the offsets, so that a deleted topic's offset is never applied to its successor.
+            topic_ids = reader.topic_ids(partitions)
             committed, pending = await fetch_some_committed(self._cluster, member.group, partitions)
             if ready := partitions.difference(pending):
                 log.info("group %s: reading %s", member.group, ", ".join(map(str, sorted(ready))))
@@ -345,7 +360,8 @@ class Group:
                 self._has_joined = True
             if not (partitions := partitions - ready) or self._must_join.is_set():
                 return
-            self._has_joined = True  # the producer that can end that transaction may start only after this consumer
+            # Let start() return now. The program may start the producer that ends that transaction only afterwards.
+            self._has_joined = True
             reader.fetcher.notify()
             self._outages.record(JOINING, pending[min(pending)])
             await asyncio.sleep(RETRY_S)
@@ -361,7 +377,7 @@ class Group:
         await self._give_up(self._listeners.on_revoked, partitions)
 
     async def _give_up(self, listener: Listener | None, partitions: Partitions) -> None:
-        """Call a listener, whose commit may come too late, and release the partitions."""
+        """Call a listener, and release the partitions. If the listener's commit comes too late, only log that."""
         try:
             await self._listeners.call(listener, partitions)
         except ClientError as error:
@@ -375,7 +391,7 @@ class Group:
         self.member.owned -= partitions
 
     async def _lose(self) -> None:
-        """The group has dropped this member. Its partitions may have new owners, so nothing is committed."""
+        """Release all partitions without a commit, because the group has dropped this member."""
         member = self.member
         lost, member.owned, member.has_lost = member.owned, frozenset(), False
         if lost:
@@ -403,7 +419,7 @@ class Group:
                 self._record_or_raise(HEARTBEATS, error)
 
     async def _wait_for_next_beat(self) -> None:
-        """In the new protocol, the coordinator may ask for an earlier one."""
+        """Sleep for the heartbeat interval. In the new protocol, the coordinator may shorten that interval."""
         pause_s = self._heartbeat_interval_s
         if self._reconciliation is not None:
             pause_s = min(pause_s, self._reconciliation.interval_ms / 1000)

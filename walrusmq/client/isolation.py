@@ -31,7 +31,7 @@ class Aborts:
         """The producers whose aborted transaction has begun, and whose marker is still to come."""
 
     def hides(self, batch: memoryview) -> bool:
-        """Whether a batch is a marker, or aborted. Ask in the order of the log.
+        """Whether a batch is a transaction marker, or was aborted. Call this for the batches in offset order.
 
         A damaged batch isn't hidden, since its header may be wrong. Reading it raises the error.
         """

@@ -1,4 +1,4 @@
-"""The user's rebalance callbacks."""
+"""Calls a consumer's *listeners*: the user's rebalance callbacks ``on_assigned``, ``on_revoked`` and ``on_lost``."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _INSIDE = ContextVar("inside a listener", default=False)
 
 
 class Listeners:
-    """Calls them, each within the rebalance timeout."""
+    """A consumer's listeners. Each call is limited to the rebalance timeout."""
 
     def __init__(
         self, on_assigned: Listener | None, on_revoked: Listener | None, on_lost: Listener | None, timeout_s: float

@@ -18,7 +18,9 @@ from walrusmq.protocol.scram import SCRAM_MECHANISMS, Credential, ScramMechanism
 OAUTHBEARER = "OAUTHBEARER"
 MECHANISMS = ("PLAIN", *SCRAM_MECHANISMS, OAUTHBEARER)
 ITERATIONS = range(4096, 1_000_001)
-"""With fewer iterations, an impostor could guess the password too cheaply. With more, it could keep us busy."""
+"""The SCRAM iteration counts that we accept from a broker. With fewer, a fake broker could crack the password too
+cheaply. With more, it could waste our CPU time.
+"""
 NO_CHANNEL_BINDING = b"n,,"
 
 Exchange = Callable[[bytes], Awaitable[bytes]]
@@ -32,11 +34,11 @@ class HasToken(Protocol):
 
 
 TokenProvider = str | Callable[[], str | Awaitable[str]] | HasToken
-"""A bearer token, or what gives a fresh one for each login."""
+"""A bearer token, or a function or object that returns a fresh token for each authentication."""
 
 
 class LoginFailed(Exception):
-    """One side didn't accept the other."""
+    """The broker refused the credentials, or the client couldn't verify the broker."""
 
 
 class NoToken(LoginFailed):
@@ -118,7 +120,7 @@ class Login:
 
 
 async def _result_of(source: Any) -> Any:
-    """A value, or what a function returns. One that isn't async runs on a thread, since it may ask a server."""
+    """Return ``source``, or its result if it is callable. A plain function runs on a thread, because it may block."""
     if not callable(source):
         return source
     result = source() if inspect.iscoroutinefunction(source) else await asyncio.to_thread(source)
@@ -126,7 +128,7 @@ async def _result_of(source: Any) -> Any:
 
 
 class SecuredServers(str):
-    """Addresses that carry their TLS context and login. Each client that is given them connects in that way."""
+    """A ``bootstrap_servers`` string that also carries a TLS context and credentials, which clients then use."""
 
     ssl_context: ssl.SSLContext | None
     login: Login | None

@@ -12,7 +12,8 @@ shows which instruction was running then. We accept a ``break`` only if all of t
    run out. So it isn't the ``pop()`` of a saved exception, say, whose traceback has kept the iterator alive.
 5. Nor can it get there after an exception at a ``yield``. That is how a generator learns that its caller has left.
 
-Any doubt means "no". That costs one record that the group gets again, while a wrong "yes" would lose one.
+In any doubt, we report that there was no ``break``. At worst, the group then gets one record twice, whereas the
+opposite mistake would lose a record.
 
 To support a new Python, add it to `TESTED_VERSIONS`, and run ``tests/client/test_loop_exits.py`` where it is installed.
 """

@@ -48,7 +48,7 @@ JOIN_AGAIN = LOST | {ErrorCode.REBALANCE_IN_PROGRESS, ErrorCode.MEMBER_ID_REQUIR
 
 @message(api_key=None, kind="data", versions="0-1")
 class StickyUserData:
-    """What a member that offers the assignor "sticky" had before (KIP-54), and in which generation (KIP-341)."""
+    """The data of the "sticky" assignor: a member's previous partitions (KIP-54), and their generation (KIP-341)."""
 
     previous_assignment: list[consumer_protocol.TopicPartition] = field(Array(consumer_protocol.TopicPartition), "0+")
     generation: int = field(Int32, "1+", default=NO_GENERATION)
@@ -84,7 +84,7 @@ class Membership:
         self._subscriptions: dict[str, Subscription] = {}
         self._assignor = ""
         self._last_assignment = StickyUserData()
-        """With an eager assignor, a member owns nothing when it joins. This tells the leader what it had."""
+        """The previous assignment, for the group's leader. With an eager assignor, `owned` is empty during a join."""
 
     @property
     def is_cooperative(self) -> bool:
@@ -116,7 +116,7 @@ class Membership:
         return self.generation >= 0 and (self.is_joining or generation != self.generation)
 
     def handle_join(self, response: JoinGroupResponse) -> bool:
-        """Whether the join succeeded. If not, rejoin. Raises BrokerError."""
+        """Apply a JoinGroup response. Returns False if the caller must join again. Raises BrokerError."""
         if response.error_code == ErrorCode.MEMBER_ID_REQUIRED:
             self.member_id = response.member_id
         if not self._accepts(response.error_code, "joining"):
@@ -181,7 +181,10 @@ class Membership:
         return self._accepts(error_code, "sending a heartbeat")
 
     def leave_request(self) -> LeaveGroupRequest | None:
-        """Leave for good. A static member doesn't leave: it may be back before anybody notices (KIP-345)."""
+        """The request to leave the group.
+
+        A static member sends none, so that a restart causes no rebalance (KIP-345).
+        """
         if not self.member_id or self.instance_id is not None:
             return None
         member = MemberIdentity(member_id=self.member_id, reason="the consumer is closed")
@@ -213,7 +216,7 @@ def _subscription(member: JoinGroupResponseMember, assignor: str) -> Subscriptio
 
 
 def _sticky_user_data(data: bytes) -> StickyUserData:
-    """It doesn't say its version. As in Java, a member whose data fits none counts as new."""
+    """Decode the data by trying each version, since it names none. As in Java, unreadable data means a new member."""
     for version in (1, 0):
         with contextlib.suppress(MalformedMessage):
             decoded: StickyUserData = codec(StickyUserData, version).decode(data, 0)[0]

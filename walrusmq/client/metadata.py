@@ -102,7 +102,7 @@ class Metadata:
             self.topics[each.name] = topic
 
     def _keep_newer(self, known: Topic, topic: Topic) -> None:
-        """Keep a known leader if its epoch is newer, because a response may be older than a hint."""
+        """Keep each known leader whose epoch is newer. A Produce or Fetch response may have named it (KIP-951)."""
         for partition, epoch in enumerate(known.epochs[: len(topic.epochs)]):
             if epoch > topic.epochs[partition] and known.leaders[partition] in self.nodes:
                 topic.leaders[partition], topic.epochs[partition] = known.leaders[partition], epoch

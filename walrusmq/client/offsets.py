@@ -71,7 +71,7 @@ async def find_offsets(
 ) -> dict[TopicPartition, int]:
     """The first offset at or after a timestamp, for each partition; the end if there is none. Raises a ClientError.
 
-    For a committed reader, a partition ends where its first open transaction begins.
+    With ``read_committed``, a partition ends where its first open transaction begins.
     """
     backoff = RequestBackoff(cluster.request_timeout_s)
     found: dict[TopicPartition, int] = {}
@@ -90,7 +90,11 @@ async def find_offsets(
 async def find_some_offsets(
     cluster: Cluster, requested: Mapping[TopicPartition, int], isolation: int
 ) -> tuple[dict[TopicPartition, int], ClientError | None]:
-    """Try once. Returns the offsets found, and why the rest failed. Raises a leader's final errors."""
+    """Like `find_offsets`, but without retries.
+
+    Returns the offsets that were found, and an error if some are missing. If a leader answers with an error that isn't
+    retriable, that error is raised.
+    """
     by_leader: dict[int, dict[TopicPartition, int]] = defaultdict(dict)
     codes: dict[str, int] = {}
     if unknown := {where.topic for where in requested if cluster.metadata.leader(*where) is None}:

@@ -1,4 +1,7 @@
-"""What a consumer has been unable to do, and since when. A lasting outage is logged, and a long one is fatal."""
+"""Tracks how long a consumer's requests have been failing.
+
+An outage is logged after a few seconds, and stops the consumer after ``unreachable_timeout_ms``.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ log = logging.getLogger("walrusmq.client")
 
 @dataclass(slots=True)
 class Outage:
-    """A run of failures, and the latest of them."""
+    """Consecutive failures: when the first happened, and the latest error."""
 
     began: float
     problem: ClientError
@@ -25,7 +28,10 @@ class Outage:
 
 
 class Outages:
-    """Each partition, and each job of a group member, has an outage of its own. Only its own success ends it."""
+    """Tracks outages separately for each partition, for joining and for heartbeats.
+
+    So a partition that works can't hide another that keeps failing.
+    """
 
     def __init__(self, timeout_s: float | None, give_up: Callable[[ClientError], None]) -> None:
         self._timeout_s = timeout_s
@@ -47,7 +53,7 @@ class Outages:
         return now - outage.began
 
     def end(self, what: object) -> None:
-        """Record a success, or that nobody waits for one any more."""
+        """End an outage, because a request has succeeded or is no longer needed."""
         self._outages.pop(what, None)
 
     def clear(self) -> None:

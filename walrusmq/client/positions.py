@@ -1,4 +1,9 @@
-"""A consumer's position in each partition, and its buffered records. No I/O and no clock."""
+"""A consumer's position in each partition, and its buffered records. No I/O and no clock.
+
+A record passes through these stages, in order. It is *fetched* within a batch, *unpacked* into a `Record`, and *handed
+out* to the user's code. It is then *in progress* until it is *handled* (see ``progress``), and can finally be
+*committed*. *Markers* are the control batches that end transactions.
+"""
 
 from __future__ import annotations
 
@@ -24,10 +29,10 @@ MAX_UNPACKED_BYTES = 256 << 20
 """The limit for one batch. No broker accepts one that needs more."""
 MAX_JOINED_BATCHES = 500
 MAX_JOINED_BYTES = 4 << 20
-"""A list of records grows by no more than this, so that unpacking it doesn't hold up the event loop."""
+"""Limits on what `Position.hand_out` unpacks in one call, so that it doesn't hold up the event loop."""
 
 USER, GROUP, IN_DOUBT = "user", "group", "in doubt"
-"""Who pauses a partition. It is in doubt while nobody knows whether a transaction has committed its offset."""
+"""The reasons to pause a partition: the user's ``pause()``, a rebalance, or a transaction with an unknown outcome."""
 NO_OFFSET = -1
 
 _PLACE = Struct(">qi")
@@ -75,17 +80,19 @@ class Position:
     def __init__(self, where: TopicPartition, topic_id: bytes, offset: int | None, start_at: int) -> None:
         self.where = where
         self.topic_id = topic_id
-        """Which topic of this name the offsets belong to."""
+        """The id of the topic that the offsets belong to. A re-created topic has the same name, but another id."""
         self.old_topic_id = NO_TOPIC_ID
         """The deleted topic that had this name before."""
         self.is_gone = False
         """Whether the cluster has no such partition at the moment."""
         self.is_orphan = False
-        """Whether its topic is deleted, and a new one of that name may be for another member of the group."""
+        """Whether the topic was deleted. The position then must not switch to a re-created topic until the group
+        assigns that topic's partition to this member.
+        """
         self.start_at = start_at
         """The ListOffsets timestamp to look up while the offset is unknown."""
         self.holds: set[str] = set()
-        """Who has paused the partition. None of them can lift another's pause."""
+        """The reasons why the partition is paused. Reading resumes only when none is left."""
         self.committed = offset
         """The offset that the group is known to have."""
         self.until: int | None = None
@@ -110,7 +117,7 @@ class Position:
         self.hand = 0
         """How many of the records handed out last are in progress."""
         self.claims: dict[object, int] = {}
-        """The first offsets that other tasks or threads have in progress."""
+        """For each earlier task or thread that still has records in progress, the offset of its first such record."""
         self.error: ClientError | None = None
         """The error to raise after the buffered records."""
         self.unpacked: list[Record] = []
@@ -118,27 +125,27 @@ class Position:
         self._handled: set[int] = set()
         self._after = offset
         self._batches: deque[memoryview | range] = deque()
-        """A range has the offsets of markers and aborted records. No two ranges are next to each other."""
+        """The fetched batches. A range stands for markers and aborted records. Adjacent ranges are merged."""
         self._chunks: Iterator[list[Record]] | None = None
         """The rest of the batch that is being unpacked."""
         self._skips = [each for each in self.uncommitted.skipped if offset is not None and each.stop > offset]
-        """The ranges ahead that the caller has skipped before the position went back."""
+        """The offsets that the user has skipped with seeks. They stay skipped after an abort rewinds the position."""
 
     def _forget(self, offset: int | None) -> None:
         self.uncommitted = Uncommitted(offset)
         self._before_seeks: Uncommitted | None = None
-        """The account without the seeks that are part of the open transaction."""
+        """`uncommitted` as it was before the open transaction's first seek. An abort restores this value."""
         self.unreadable: int | None = None
         """The offset of the last record that has raised Unreadable."""
         self.floor = NO_OFFSET
-        """The last offset that was sent as a commit. Later commits go behind it only after a seek."""
+        """The last offset that was sent as a commit. Only a seek allows an automatic commit to be lower."""
         self._handed = NO_OFFSET
         self._origin = offset
         """Where the position was before its offset became unknown."""
         self._start(offset)
 
     def seek(self, offset: int | None) -> None:
-        """Move, and let commits follow even if that is backwards. The records before the offset stay uncommitted."""
+        """Move to an offset, and allow the next commit to be lower than the last. The seek itself commits nothing."""
         self._handed, self.floor = self.last_handed, NO_OFFSET
         if (origin := self.next_offset) is not None:
             self._origin = origin
@@ -148,7 +155,11 @@ class Position:
         self._start(offset)
 
     def seek_for_caller(self, offset: int, *, is_in_transaction: bool) -> None:
-        """A seek past an unreadable record skips only that one, even if the position has gone back since it raised."""
+        """Carry out the user's seek.
+
+        A seek to just after an unreadable record skips only that record. If the position was rewound after the error,
+        the records before the unreadable one are still returned.
+        """
         if is_in_transaction and self._before_seeks is None:
             self._before_seeks = self.uncommitted
         unreadable, self.unreadable, origin = self.unreadable, None, self.next_offset
@@ -158,7 +169,7 @@ class Position:
         self.seek(offset)
 
     def confirm(self, offset: int) -> None:
-        """The group has stored this offset."""
+        """Record that the coordinator has stored this offset."""
         self.committed = offset
         if self.floor != offset and (sought := self.next_offset) is not None:  # there was a seek meanwhile
             offset = min(offset, sought)
@@ -167,11 +178,11 @@ class Position:
             self._before_seeks = self._before_seeks.after_commit(offset)
 
     def keep_seeks(self) -> None:
-        """The transaction has committed."""
+        """Make the seeks of a committed transaction permanent."""
         self._before_seeks = None
 
     def go_back(self) -> bool:
-        """The transaction hasn't committed, so undo its reads and seeks. False if there were none."""
+        """Undo the reads and seeks of a transaction that hasn't committed. Returns False if there were none."""
         if not self.has_uncommitted and self._before_seeks is None and self.next_offset == self.uncommitted.start:
             return False
         self.uncommitted, self._before_seeks = self._before_seeks or self.uncommitted, None
@@ -180,12 +191,12 @@ class Position:
         return True
 
     def reset(self, start_at: int) -> None:
-        """The partition doesn't have the offset, so look up where to go on."""
+        """Forget an offset that is out of range. The fetcher then looks up the timestamp ``start_at``."""
         self.seek(None)
         self.start_at, self.committed, self.until = start_at, None, None
 
     def begin_topic(self, topic_id: bytes, start_at: int) -> None:
-        """Forget all offsets, since they belong to a topic that is deleted."""
+        """Switch to a re-created topic, and forget all offsets of the deleted topic."""
         self.old_topic_id, self.topic_id = self.topic_id, topic_id
         self._forget(None)
         self.reset(start_at)
@@ -203,7 +214,7 @@ class Position:
 
     @property
     def committable(self) -> int | None:
-        """What a commit may store."""
+        """The offset to commit now, or None if it is unknown."""
         finished = self.finished
         return None if finished is None or IN_DOUBT in self.holds else max(finished, self.floor)
 
@@ -244,17 +255,17 @@ class Position:
         return bool(self.hand or self.claims or self._unhandled)
 
     def claim(self, holder: object) -> None:
-        """Keep the records handed out last in progress while later ones are handed out."""
+        """Keep the latest records in progress for ``holder``, while another task or thread reads on."""
         self.claims[holder] = self.unpacked[self.at - self.hand].offset
         self.hand = 0
-        self.unpacked = self.unpacked.copy()  # a loop over the old list notices, and asks again
+        self.unpacked = self.unpacked.copy()  # the holder's iterator sees that the list was replaced, and polls again
 
     def begin(self, offset: int) -> None:
         """Mark a record as being handled concurrently."""
         self._unhandled.append(offset)
 
     def finish(self, offset: int) -> None:
-        """A record has been handled, perhaps before earlier ones."""
+        """Mark a record from `begin` as handled. Earlier records may still be in progress."""
         if self._unhandled and self._unhandled[0] <= offset <= self._unhandled[-1]:  # otherwise there was a seek
             self._handled.add(offset)
         while self._unhandled and self._unhandled[0] in self._handled:
@@ -267,7 +278,7 @@ class Position:
 
     @property
     def is_awaited(self) -> bool:
-        """Whether the user would miss something if the partition couldn't be fetched."""
+        """Whether a failed fetch counts as an outage. It doesn't if the user has paused, or the buffer is full."""
         return USER not in self.holds and self.buffered_bytes < PARTITION_BYTES
 
     @property
@@ -328,7 +339,7 @@ class Position:
         return [(each.start, each.stop) for each in self._batches if isinstance(each, range)]
 
     def unpack(self) -> None:
-        """Unpack the next records if none are left. Raises the partition's error once its turn has come.
+        """Unpack more records if none are ready. Raises `error` once all records before it have been handed out.
 
         An unreadable batch raises until the next seek. After a broker's error, the partition is fetched again.
         """
@@ -383,7 +394,7 @@ class Position:
         self.unpacked, self.at = records, 0
 
     def drop_beyond(self, max_bytes: int) -> None:
-        """Once that much has been unpacked, leave the later batches for another fetch."""
+        """Drop the buffered batches if more than ``max_bytes`` have been unpacked. They will be fetched again."""
         if self._unpacked_bytes > max_bytes and self._batches:
             self._batches.clear()
             self.fetched, self.buffered_bytes, self.error = self._header.last_offset + 1, 0, None

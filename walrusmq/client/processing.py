@@ -1,4 +1,4 @@
-"""Handles a consumer's records concurrently, in order where that matters, and never skips one that failed."""
+"""Implements `Consumer.process`: handles records concurrently, in the chosen order, and never skips a failed record."""
 
 from __future__ import annotations
 
@@ -110,7 +110,7 @@ class Processor:
             try:
                 await self._handle(record)
                 return
-            except (WrongHandler, SchemaUnavailable):  # each record would become a dead letter
+            except (WrongHandler, SchemaUnavailable):  # not this record's fault: all records would fail
                 raise
             except Exception as error:
                 where = f"{record.topic}-{record.partition} at offset {record.offset}"

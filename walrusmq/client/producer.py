@@ -32,9 +32,11 @@ MAX_BATCH_BYTES = 1 << 20
 TURN_BYTES = 128 << 10
 """After accepting this much, `enqueue` lets other tasks run."""
 WARM_UP_BYTES = 4 << 20
-"""Once glibc has freed a block this large, it reuses smaller ones. Until then, each batch pays for fresh pages."""
+"""The size of a block that `start` allocates and frees at once. After that, glibc reuses the memory of smaller blocks,
+instead of mapping fresh pages for each batch.
+"""
 RESERVE = 0.25
-"""If stalled partitions have filled the buffer, the others may exceed it by this share."""
+"""If stalled partitions have filled the buffer, other partitions may exceed its limit by this fraction."""
 MAX_TIMESTAMP_MS = 2**63 - 1
 ACKS = {"all": -1, -1: -1, 1: 1, 0: 0}
 
@@ -289,7 +291,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
                 await self._value_serializer._load_for(value, topic)
 
     def _accept_keyless(self, topic: str, value: bytes) -> Delivery:
-        """Accept a value that needs no checks. Two in a row for one topic start a run."""
+        """Accept a record that has only a value. The second such record in a row for a topic starts a `ValueRun`."""
         now_ms, size_bytes = floor(time() * 1000.0), RECORD_OVERHEAD_BYTES + len(value)
         delivery = self._accumulator.add(topic, None, (now_ms, None, value, NO_HEADERS), size_bytes)
         if topic == self._last_topic:
@@ -313,7 +315,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
             stall.cancel()
 
     def _find_room(self, topic: str, partition: int | None, key: bytes | None) -> bool:
-        """Renew the allowance. False if the buffer is too full for this record."""
+        """Check the producer's state, and renew `Accumulator.allowance_bytes`. Returns False if the buffer is full."""
         sender, accumulator = self._started(), self._accumulator
         if self._transactions is not None:
             self._transactions.open()
@@ -349,7 +351,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         partition: int | None,
         timestamp_ms: int | None,
     ) -> tuple[int, bytes | None, bytes | None, Headers]:
-        """Validate and serialize a record: timestamp, key, value and headers. An invalid one fails here, alone."""
+        """Return a record's timestamp, key, value and headers. An invalid record raises here, and spoils no batch."""
         if partition is not None and (not isinstance(partition, int) or partition < 0):
             raise IndexError(f"{topic} has no partition {partition!r}")
         if timestamp_ms is None:
@@ -410,9 +412,10 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         The transaction also commits all records that ``consumers`` have returned. If it is aborted, they go back to
         their last commit, and return those records again. They need a ``group``, and ``enable_auto_commit=False``.
 
-        Raises TransactionAborted if it can be tried again, Fenced, or the error of a record that can never be stored.
-        Nothing is committed then. After OutcomeUnknown, or a cancellation as the block ends, it may have committed:
-        `commit_transaction` finds out. Without a consumer, no transaction begins after OutcomeUnknown until it has.
+        Nothing is committed if this raises TransactionAborted (you can try again), Fenced, or the error of a record
+        that can never be stored. After OutcomeUnknown, or a cancellation as the block ends, the transaction may have
+        committed. Call `commit_transaction` to find out. Without a consumer, you must do that before the next
+        transaction.
         """
         transactions = self._transactional(consumers)
         transaction = await transactions.begin(_parts_of(consumers))
@@ -424,7 +427,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
                 await transactions.abort(error)
             transactions.send_back()
             raise
-        if transactions.in_use is transaction:  # else the block has ended it
+        if transactions.in_use is transaction:  # otherwise the block has already committed or aborted
             await transactions.commit()
 
     async def begin_transaction(self, *consumers: GroupConsumer) -> None:
@@ -443,14 +446,16 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
     async def commit_transaction(self) -> None:
         """Commit the open transaction, which then takes no more records. Raises as the end of `transaction` does.
 
-        Until the next one begins, you can call this again to learn the outcome: it returns only after a commit.
+        Until the next transaction begins, you can call this again to learn the outcome. It returns if the transaction
+        has committed, and raises otherwise.
         """
         await self._transactional().commit()
 
     async def abort_transaction(self) -> None:
         """Abort the open transaction, if there is one. Raises Fenced.
 
-        After OutcomeUnknown without a consumer, it aborts that transaction, and raises if it has or may have committed.
+        After OutcomeUnknown in a transaction without a consumer, this tries to abort that transaction. It raises an
+        error if the transaction has committed, or may have.
         """
         await self._transactional().abort()
 

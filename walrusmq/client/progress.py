@@ -1,7 +1,8 @@
-"""Which records are in progress, and with whom. A commit covers none of them.
+"""Tracks which records the user's code is still working on, so that no commit covers them.
 
-A record is handled when the task or thread that got it asks for more, or says so. Nothing else counts: no exception,
-no cancellation, no signal and no close.
+The task or thread that got a record is its *holder*. The record is *in progress* until its holder asks for more records
+or calls ``commit()``, and is then *handled*. An exception, a cancellation or a signal never marks a record as handled.
+If another task reads meanwhile, the first holder keeps its records in progress through a *claim*.
 """
 
 from __future__ import annotations
@@ -29,13 +30,13 @@ Holder = asyncio.Task[Any] | threading.Thread
 THREAD: ContextVar[threading.Thread | None] = ContextVar("thread", default=None)
 """The thread on whose behalf a blocking client runs this task."""
 _PARENT: ContextVar[Holder | None] = ContextVar("parent", default=None)
-"""Who asked last in this context. A task that it starts afterwards, as `asyncio.wait_for` does, speaks for it."""
+"""The task that last read. Its child tasks, such as that of `asyncio.wait_for`, count as the same reader."""
 _watched: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
 _crashed: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
 
 
 class Claim(NamedTuple):
-    """Records that somebody still has while others read on."""
+    """A partition in which an earlier holder still has records in progress, and when to warn about that."""
 
     position: Position
     warn_at: float
@@ -52,17 +53,19 @@ class HandedRecords:
         self._fetcher = fetcher
         self._holder: Holder | None = None
         self._ended_loop: tuple[WatchedLoop, int] | None = None
-        """The holder's loop if it has ended, and `Position.at` then. An outer loop may have read on since."""
+        """The holder's finished ``for`` loop, and `Position.at` when it finished. If that index has changed since, an
+        outer loop has read more records.
+        """
         self._claims: dict[Holder, Claim] = {}
         self._loops: dict[Holder, WatchedLoop] = {}
 
     def begin(self, position: Position) -> None:
-        """The caller is about to get records from this position."""
+        """Make the caller the holder of the records that this position hands out next."""
         self._take_over()
         self.position = position
 
     def finish(self) -> None:
-        """The caller has handled its records."""
+        """Mark the caller's records as handled."""
         self._take_over()
         self._finish_last()
         if isinstance(self._holder, asyncio.Task):
@@ -73,7 +76,7 @@ class HandedRecords:
             _PARENT.set(self._holder)
 
     def finish_concurrent(self, position: Position, offset: int) -> None:
-        """One of the records that `Position.begin` has marked is handled."""
+        """Mark a record of ``process()`` as handled."""
         position.finish(offset)
         if not position.is_in_progress:
             self._fetcher.recheck(position)
@@ -89,7 +92,7 @@ class HandedRecords:
         self.advanced.set()
 
     def _take_over(self) -> None:
-        """Make the caller the holder. The records of another one stay in progress."""
+        """Make the caller the holder. The previous holder gets a claim on its unfinished records."""
         caller = current_holder()
         if caller is self._holder:
             return
@@ -114,7 +117,7 @@ class HandedRecords:
                 self._fetcher.recheck(position)
 
     def give_back(self, holder: Holder) -> None:
-        """The records handed out last to ``holder`` never reached it. They come next."""
+        """Rewind to the records that were last handed out to ``holder``, because they never reached it."""
         claim = self._claims.pop(holder, None)
         if position := (claim.position if claim else self.position if holder is self._holder else None):
             self.rewind(position)
@@ -147,7 +150,10 @@ class HandedRecords:
                 self._ended_loop = loop, position.at
 
     def finish_loop(self) -> None:
-        """A ``with`` block has ended without an exception. If the loop in it did too, its last record is handled."""
+        """Mark the last record as handled if its loop ended with ``break`` or ``return``.
+
+        The consumer calls this when its ``with`` block ends without an exception.
+        """
         if self._ended_loop is None or self.position is None:
             return
         loop, handed_records = self._ended_loop
@@ -186,7 +192,10 @@ def _has_failed(holder: Holder) -> bool:
 
 
 def _notice_crash(thread: threading.Thread) -> None:
-    """A thread doesn't say afterwards how it has ended, but it calls a hook of its own with an uncaught exception."""
+    """Add the thread to `_crashed` if it ends with an uncaught exception.
+
+    Python has no public way to find that out, so this wraps the thread's private exception hook.
+    """
     report = getattr(thread, "_invoke_excepthook", None)
     if report is not None and thread not in _watched:
 

@@ -1,4 +1,8 @@
-"""Hands out a consumer's records, and adds and removes its partitions."""
+"""Hands out a consumer's records, and adds and removes its partitions.
+
+The `Fetcher` fills each partition's `Position` with batches. The reader takes turns among the positions, and tells
+``progress`` which records the user's code has received.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,7 @@ from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.runtime.clock import perf_counter
 
 YIELD_S = 0.01
-"""A loop that never awaits lets other tasks run this often, or the member would send no heartbeats."""
+"""How often reading yields to the event loop. Otherwise a user's loop that never awaits would stop the heartbeats."""
 
 log = logging.getLogger("walrusmq.client")
 
@@ -39,7 +43,7 @@ class Reader:
         self.progress = HandedRecords(fetcher)
         self.topics = TopicWatch(cluster, fetcher, subscription)
         self.is_rebalancing = False
-        """Whether the group may be about to give partitions back."""
+        """Whether a rebalance is under way, so that more partitions may be assigned soon."""
         self.is_in_transaction = False
         self.lost: TopicPartition | None = None
         """A partition that was dropped with records that no commit covers. A transaction can't commit after that."""
@@ -53,7 +57,10 @@ class Reader:
         """The id and the partition count that each topic had when the consumer subscribed to it."""
 
     async def poll(self, requested: Collection[Position] | None = None) -> Position | None:
-        """Mark the caller's records as handled. Return a position with unpacked records, or None after a change."""
+        """Mark the caller's last records as handled, and wait for a position that has unpacked records.
+
+        Returns None if something else has changed, so that the caller should poll again.
+        """
         fetcher, progress = self.fetcher, self.progress
         self._cluster.check_caller()
         progress.finish()
@@ -80,7 +87,10 @@ class Reader:
         return None
 
     def _unpack(self, position: Position) -> bool:
-        """Whether a position has records now. If not, or if it raises, the others come first."""
+        """Unpack records, and return whether there are any.
+
+        A position without records goes to the back of the queue.
+        """
         try:
             position.unpack()
         finally:
@@ -104,7 +114,7 @@ class Reader:
                     break
 
     async def each_until_end(self) -> AsyncIterator[Record]:
-        """The records that each partition has now. Those that are paused, deleted or given away are left out."""
+        """Yield records up to each partition's current end. Paused, deleted and revoked partitions are left out."""
         assigned, backoff, is_first = self.fetcher.positions.values(), None, True
         self.progress.finish()
         for each in assigned:
@@ -155,7 +165,7 @@ class Reader:
 
     @bounded
     async def _find_ends(self) -> ClientError | None:
-        """Try once, and return why some ends are still unknown."""
+        """Look up the partitions' end offsets, without retries. Returns an error if some are still unknown."""
         try:
             await self.topics.refresh()
         except ConnectError as error:
@@ -165,7 +175,8 @@ class Reader:
             if self._cluster.metadata.leader(*position.where) is not None:
                 position.is_gone = False
             if self.fetcher.is_outdated(position) or (position.is_gone and position.has_records):
-                position.until = sys.maxsize  # all that is left of the old topic; a new one gets an end of its own
+                # Read all buffered records of the deleted topic. A re-created topic gets its own end later.
+                position.until = sys.maxsize
             elif self._lacks_end(position):
                 ids[position] = position.topic_id
         found, problem = await find_some_offsets(
@@ -193,7 +204,10 @@ class Reader:
         return bool(self.fetcher.readable)
 
     async def _has_records_soon(self, timeout_s: float) -> bool:
-        """No timer fires while the clock is frozen, but every response to a fetch ends a wait."""
+        """Wait for records while a test has frozen the clock.
+
+        No timer fires then, but fetch responses still wake us.
+        """
         deadline = perf_counter() + timeout_s
         while not self.fetcher.readable and perf_counter() < deadline:
             if not any(each.wants_more for each in self.fetcher.positions.values()):
@@ -203,7 +217,7 @@ class Reader:
 
     @bounded
     async def subscribe(self, names: Collection[str]) -> dict[str, Topic]:
-        """Find topics. Only the first subscription to a name creates one, so that a deleted topic stays deleted."""
+        """Look up topics. Only the first lookup of a name may auto-create it, so that a deleted topic stays deleted."""
         is_new = {name: name not in self._first_seen for name in names}
         for create in set(is_new.values()):
             await self._cluster.refresh([name for name in is_new if is_new[name] == create], create=create)
@@ -212,7 +226,7 @@ class Reader:
         return topics
 
     async def match(self) -> None:
-        """Find the topics that match the pattern from the start."""
+        """Find the topics that already match the pattern when the consumer starts."""
         subscription, known = self.topics.subscription, self._cluster.metadata.topics
         if subscription.pattern is not None:
             await self.topics.refresh()
@@ -255,10 +269,11 @@ class Reader:
         return {name: known[name].topic_id if name in known else NO_TOPIC_ID for name, _ in partitions}
 
     def add(self, offsets: Mapping[TopicPartition, int | None], topic_ids: Mapping[str, bytes]) -> list[Position]:
-        """Add partitions, at offsets that belong to these topics.
+        """Start reading partitions at these offsets. ``topic_ids`` identifies the topics that the offsets belong to.
 
-        Without an offset, ``auto_offset_reset`` decides. But "latest" means the time of the subscription: a partition
-        that is younger is read from its start, or the records written before the consumer noticed it would be skipped.
+        Without an offset, ``auto_offset_reset`` decides. However, a partition that was created after the subscription
+        is read from its start even with "latest". Otherwise the records from before the consumer noticed it would be
+        skipped.
         """
         added = []
         for where, offset in offsets.items():
@@ -270,7 +285,7 @@ class Reader:
         return added
 
     async def located(self, positions: Collection[Position]) -> None:
-        """Wait until these positions know their offsets. Those that keep failing join in later."""
+        """Wait until these positions know their offsets, except for those whose lookups have failed for seconds."""
         outages = self.fetcher.outages
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(SILENCE_S):
@@ -287,7 +302,7 @@ class Reader:
         return position.fetched is None and is_sought and self.fetcher.has(position)
 
     async def settle(self, partitions: Collection[TopicPartition], timeout_s: float) -> None:
-        """Stop returning records from these partitions, and wait for those in progress or in a transaction."""
+        """Pause partitions for revocation, and wait until no record of theirs is in progress or in a transaction."""
         positions = [self.fetcher.positions[where] for where in partitions if where in self.fetcher.positions]
         for position in positions:
             self.fetcher.hold(position, GROUP)
@@ -311,7 +326,7 @@ class Reader:
         return position.is_in_progress or (self.is_in_transaction and position.has_uncommitted)
 
     def stop(self) -> None:
-        """Stop returning records, and go back to those in progress, so that no position is beyond them."""
+        """Pause all partitions, and rewind each to its first record that is still in progress."""
         for position in self.fetcher.positions.values():
             self.fetcher.hold(position, GROUP)
             self.progress.rewind(position)

@@ -1,7 +1,8 @@
 """A member's side of the consumer group protocol of KIP-848: it builds heartbeats and reads their responses. No I/O.
 
-The coordinator assigns the partitions. A heartbeat's response names the member's *target*, and the next heartbeats say
-what the member holds. A partition goes to another member only once they no longer list it.
+The coordinator assigns the partitions. A heartbeat's response names the member's *target* assignment, and the member's
+next heartbeats list the partitions that it *holds*. The coordinator gives a partition to another member only once the
+old owner's heartbeats no longer list it. An *orphan* is a deleted topic's partition that the member is still reading.
 """
 
 from __future__ import annotations
@@ -23,12 +24,12 @@ from walrusmq.protocol.messages.consumer_group_heartbeat import (
 AUTO, CLASSIC, CONSUMER = "auto", "classic", "consumer"
 SERVER_ASSIGNORS = ("uniform", "range")
 JOIN, LEAVE, LEAVE_FOR_NOW = 0, -1, -2
-"""Epochs with a meaning. A static member leaves only for now."""
+"""Special member epochs in a heartbeat. A static member sends LEAVE_FOR_NOW, and keeps its partitions."""
 MAX_TIMEOUT_MS = 2**31 - 1
 MIN_INTERVAL_MS = 10
-"""A coordinator that asks for no pause at all must not keep the member busy."""
+"""The shortest heartbeat interval, even if the coordinator asks for a shorter one."""
 FENCED = LOST | {ErrorCode.FENCED_MEMBER_EPOCH}
-"""The group has dropped this member."""
+"""The errors which mean that the group has dropped this member."""
 
 Assigned = tuple[bytes, int]
 """A topic's id, and a partition."""
@@ -37,8 +38,8 @@ Assigned = tuple[bytes, int]
 def choose_protocol(asked: str, assignors: Sequence[str], session_timeout_ms: int, instance_id: str | None) -> str:
     """The protocol that fits a consumer's arguments. AUTO leaves it to the broker. Raises ValueError.
 
-    In the new protocol, the broker sets the session timeout and assigns the partitions. And a static member that has
-    crashed can't come back before its session has expired.
+    Three arguments make "auto" choose the classic protocol. The new protocol has no client-side assignors or session
+    timeout, and doesn't let a crashed static member return before its session has expired.
     """
     has_assignors, has_timeout = assignors is not DEFAULT_ASSIGNORS, session_timeout_ms != DEFAULT_SESSION_TIMEOUT_MS
     if asked == AUTO:
@@ -53,7 +54,7 @@ def choose_protocol(asked: str, assignors: Sequence[str], session_timeout_ms: in
 
 
 class Reconciliation:
-    """What a member should have, and what it holds. Its epoch is the member's ``generation``."""
+    """A member's target assignment, and the partitions that it holds. `Membership.generation` stores its epoch."""
 
     def __init__(self, member: Membership, assignor: str | None, release_ms: int) -> None:
         """``release_ms`` is the longest that the member may take to give a partition up."""
@@ -85,7 +86,7 @@ class Reconciliation:
         )
 
     def handle_response(self, response: ConsumerGroupHeartbeatResponse) -> bool:
-        """Whether a response leaves the member with something to do. Raises BrokerError."""
+        """Apply a response. Returns whether the member must rejoin or change its partitions. Raises BrokerError."""
         member, before = self._member, self.target
         if response.error_code in FENCED:
             member.generation, member.has_lost, self.target = NO_GENERATION, True, frozenset()
@@ -105,7 +106,10 @@ class Reconciliation:
         return frozenset(where for assigned, where in self.held.items() if assigned not in self.target)
 
     def abandon(self, names: Mapping[bytes, str]) -> None:
-        """Stop holding the surplus of deleted topics. Nobody else waits for it, so the member may read what it has."""
+        """Turn the revoked partitions of deleted topics into orphans.
+
+        No other member waits for them, so this member may finish their buffered records.
+        """
         self.held = {each: where for each, where in self.held.items() if each in self.target or each[0] in names}
 
     def orphans(self) -> frozenset[TopicPartition]:
@@ -115,7 +119,7 @@ class Reconciliation:
     def claim(self, names: Mapping[bytes, str]) -> frozenset[TopicPartition]:
         """Hold the partitions of the target whose topics are known. Returns those that aren't read yet.
 
-        An orphan goes on with the new topic of its name.
+        If an orphan's topic was re-created and is assigned to this member, the existing position is reused.
         """
         new = {each: TopicPartition(names[each[0]], each[1]) for each in self.missing() if each[0] in names}
         self.held |= new
@@ -130,15 +134,15 @@ class Reconciliation:
         return self.target - self.held.keys()
 
     def covers(self, group: Any, topics: Iterable[Topic]) -> bool:
-        """Whether a group's description has a member for each partition. A coordinator learns of new ones late."""
+        """Whether the described group assigns every partition. A coordinator may learn of new partitions late."""
         meant = _all(each.target_assignment for each in group.members)
         return all((each.topic_id, number) in meant for each in topics for number in range(len(each.leaders)))
 
     def is_known_to_all(self, group: Any) -> bool:
         """Whether a group's description shows that all members have heard of the latest change.
 
-        One that has crashed hasn't, and its partitions may come to this member. One that is giving partitions up keeps
-        its old epoch, but they have left its assignment.
+        A crashed member never hears of it, and its partitions may still move to this member. A live member that is
+        revoking partitions also has an old epoch, but those partitions have already left its assignment.
         """
         if not group.group_epoch <= group.assignment_epoch <= self._member.generation:
             return False

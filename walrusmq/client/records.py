@@ -63,14 +63,14 @@ class Record(NamedTuple, Generic[K, V]):
 
 
 class LoadingSerializer(ABC):
-    """A serializer that needs something from the network for each topic. The producer awaits that first."""
+    """A serializer that must register or fetch a schema for each topic. The producer awaits that first."""
 
     @abstractmethod
     async def load(self, topic: str, *, is_key: bool = False) -> None:
-        """Get what a topic's records need. Returns at once if that is there."""
+        """Load the schema for a topic's keys or values. Returns at once if it is loaded already."""
 
     async def _load_for(self, value: Any, topic: str, *, is_key: bool = False) -> None:
-        """The producer calls this, since some values need more than their topic does."""
+        """Load the schema for one value. A subclass overrides this if the schema can depend on the value's class."""
         await self.load(topic, is_key=is_key)
 
     @abstractmethod

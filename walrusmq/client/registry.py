@@ -22,7 +22,7 @@ Version = int | Literal["latest"]
 
 
 class Reference(NamedTuple):
-    """What a schema means by a name that it doesn't define: an Avro type, a ``$ref`` or an import."""
+    """Points from a name in a schema (an Avro type, a ``$ref`` or an import) to the schema that defines it."""
 
     name: str
     subject: str

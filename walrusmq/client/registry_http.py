@@ -40,7 +40,7 @@ class RegistryError(ClientError):
 
 
 class RegistryUnavailable(RegistryError):
-    """No address gave an answer that a working registry gives. A write may have taken effect."""
+    """None of the registry's URLs gave a usable response. A write may still have taken effect."""
 
     is_retriable = True
 
@@ -58,9 +58,9 @@ class Endpoint(NamedTuple):
 
 
 class RegistryHttp:
-    """Asks the address that answered last, then the others. Calls block, and threads may share it.
+    """Sends each request to the URL that worked last, and then to the others. Calls block, and are thread-safe.
 
-    It follows no redirect and uses no proxy, so a login only goes to the given addresses. No error has a secret.
+    It follows no redirect and uses no proxy, so credentials only go to the given URLs. Errors never contain them.
     """
 
     def __init__(
@@ -105,7 +105,8 @@ class RegistryHttp:
         headers = {"Accept": f"{MEDIA_TYPE}, application/json", "Content-Type": MEDIA_TYPE, **self._login(endpoint)}
         with closing(self._connection(endpoint)) as connection:
             connection.sock = self._connect(endpoint)
-            # The socket's timeout is for each read, so a server that sends a byte now and then would never reach it.
+            # A timer limits the whole request. The socket's timeout only limits each read, so a trickling server evades
+            # it.
             is_late = threading.Event()
             timer = threading.Timer(self._timeout_s, _cut_off, (connection.sock, is_late))
             timer.daemon = True
@@ -167,7 +168,8 @@ def _endpoint_and_login(url: str) -> tuple[Endpoint, str | None]:
 def _cut_off(connected: socket.socket, is_late: threading.Event) -> None:
     is_late.set()
     with suppress(OSError):  # the answer has just ended
-        socket.socket.shutdown(connected, socket.SHUT_RDWR)  # SSLSocket's own would drop state that the reader uses
+        # SSLSocket.shutdown would discard TLS state that the reading thread still uses.
+        socket.socket.shutdown(connected, socket.SHUT_RDWR)
 
 
 def _answer(status: int, content: bytes) -> Any:

@@ -11,22 +11,22 @@ from walrusmq.schemas.formats import schema_class
 from walrusmq.schemas.schema import InvalidSchema, Schema
 
 MAX_REFERENCES = 200
-"""For one schema, direct or not. This also ends a circle."""
+"""The limit on one schema's direct and indirect references. It also stops circular references."""
 
 
 class NotRegistered(RegistryError):
-    """A subject lacks a schema that may not be registered now."""
+    """A schema isn't registered under its subject, and automatic registration is off."""
 
 
 class Imports:
-    """Turns imports into references. Each is in the subject of its own name."""
+    """Turns a file's imports into references. Each imported file is stored under a subject named after the import."""
 
     def __init__(self, registry: SchemaRegistry, *, may_register: bool) -> None:
         self._registry, self._may_register = registry, may_register
         self._found: dict[tuple[str, SchemaFile], Registered] = {}
 
     async def of(self, file: SchemaFile) -> SchemaText:
-        """The file as a registry takes it."""
+        """Return the file's text with a reference for each import, ready to be registered."""
         references = [Reference(name, name, (await self.find(name, it)).version) for name, it in file.imports.items()]
         return SchemaText(file.text, file.schema_type, tuple(references))
 

@@ -1,4 +1,4 @@
-"""Serializers and deserializers for records that name a schema. The bytes are those of Confluent's."""
+"""Serializers and deserializers that use a schema registry. They use the same wire format as Confluent's."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from walrusmq.schemas.framing import frame, unframe
 from walrusmq.schemas.schema import DoesNotFit, InvalidSchema, Schema
 
 MAX_LOADED_SCHEMAS = 10_000
-"""More than the keys and values of the records that a consumer has in progress can name."""
+"""The size of a deserializer's cache. It is large enough that no schema is evicted between its loading and its use."""
 UNKNOWN_FOR_S = 10.0
 """How long a deserializer believes that the registry lacks a schema."""
 
@@ -81,7 +81,7 @@ class SchemaSerializer(LoadingSerializer):
         self._count_map_entries = count_map_entries
         self._loaded: dict[str, Loaded] = {}
         self._loaded_for_class: dict[tuple[str, str | None], Loaded] = {}
-        """By subject and Protobuf message. A nested message that follows a map may need another id."""
+        """The schema for each subject and Protobuf class. A nested message that follows a map may need its own id."""
 
     def _subject_of(self, topic: str, is_key: bool) -> str:
         return self._subject or f"{topic}-{'key' if is_key else 'value'}"
@@ -116,12 +116,15 @@ class SchemaSerializer(LoadingSerializer):
         return await self._parse((await imports.find(subject, file)).id, text)
 
     async def _both_forms(self, text: SchemaText) -> list[SchemaText]:
-        """The file and the descriptor of a Protobuf schema in which a message follows a map, the better one first."""
+        """Return a Protobuf schema both as text and as a descriptor, with the preferred form first.
+
+        The list is empty unless a nested message follows a map, because only then do the forms get different ids.
+        """
         if text.schema_type != "PROTOBUF":
             return []
         try:
             schema = await _parsed(self._registry, text, self._count_map_entries)
-        except InvalidSchema:  # The registry gets it next, and its refusal is the error that callers expect.
+        except InvalidSchema:  # Let the registry refuse the schema, because callers expect a RegistryError.
             return []
         if not schema.positions.has_message_after_map():
             return []
@@ -129,7 +132,10 @@ class SchemaSerializer(LoadingSerializer):
         return forms if self._message is None or schema.has_agreed_position(self._message) else forms[::-1]
 
     async def _with_agreed_position(self, subject: str, loaded: Loaded, message: str | None) -> Loaded:
-        """Clients disagree on the position of a message that follows a map in a text, but not in a descriptor."""
+        """Switch to the schema's descriptor form if clients would number this message differently in the text form.
+
+        See ``walrusmq.schemas.protobuf.positions``.
+        """
         if message is None or loaded.text.schema_type != "PROTOBUF" or loaded.schema.has_agreed_position(message):
             return loaded
         return await self._load_first(subject, [loaded.text._replace(text=loaded.schema.serialized()), loaded.text])
@@ -146,7 +152,8 @@ class SchemaSerializer(LoadingSerializer):
                 refusal = error
         for form in forms:
             if found := await self._registry.look_up(subject, form):
-                return await self._parse(found.id, found.schema)  # Readers count in the stored text, not in ours.
+                # Readers number the messages by the registry's text, so we must use that text too.
+                return await self._parse(found.id, found.schema)
         raise refusal
 
     async def _parse(self, schema_id: int, text: SchemaText) -> Loaded:
@@ -198,7 +205,7 @@ class SchemaDeserializer(LoadingDeserializer):
         self._registry = SchemaRegistry(registry) if isinstance(registry, str) else registry
         self._into, self._count_map_entries = into, count_map_entries
         self._loaded: OrderedDict[Hashable, Any] = OrderedDict()
-        """Each a Schema or an Unknown. The one that was needed last is at the end."""
+        """A Schema or an `Unknown` for each id or GUID, with the most recently used last."""
         self._lock = threading.Lock()
 
     def missing(self, data: bytes, headers: HeaderPairs = (), *, is_key: bool = False) -> int | UUID | None:

@@ -1,4 +1,8 @@
-"""Gets what a producer's queues need before they can send: an identity, partitions, leaders and connections."""
+"""Finds the connection on which a producer's `Sender` can send each partition's queue of batches.
+
+A queue may first need an *identity* (the producer's id and epoch), its topic's metadata, a connection to its leader, or
+to be added to the transaction. A background *job* gets each of these.
+"""
 
 from __future__ import annotations
 
@@ -29,15 +33,15 @@ METADATA_AGE_S = 60.0
 MAX_IDLE_S = 300.0
 """A topic is forgotten after this long without records, as with Kafka's metadata.max.idle.ms."""
 RECHECK_S = 0.5
-"""How often the producer looks for the leaders of partitions that keyless records avoid."""
+"""How often the producer refreshes the metadata of leaderless partitions, which keyless records avoid meanwhile."""
 TOPICS_AT_ONCE = 500
 """The most topics in one Metadata request."""
 SMALL_REQUEST_BYTES = 4096
-"""No broker hangs up because of a request of this size."""
+"""If a broker disconnects after a request up to this size, the size wasn't the reason."""
 USUAL_REQUEST_LIMIT_BYTES = 100 << 20
 """Kafka's default for socket.request.max.bytes. It is assumed for a broker that doesn't show its settings."""
 MAX_LIMIT_DIGITS = 10
-"""That setting has 32 bits."""
+"""The longest valid value of socket.request.max.bytes, which is a 32-bit integer."""
 BROKER = 4
 """The kind of resource in DescribeConfigs."""
 
@@ -55,7 +59,7 @@ class Routes:
     ) -> None:
         self.jobs = BackgroundJobs("producer", changed, fail, changed)
         self.request_limits: dict[str, int] = {}
-        """The largest request that a node takes, by address. Only nodes that have hung up are asked for it."""
+        """Each node's socket.request.max.bytes, by address. It is fetched only after the node has disconnected us."""
         self._accumulator = accumulator
         self._cluster = cluster
         self._transactions = transactions
@@ -99,7 +103,7 @@ class Routes:
         return None
 
     async def _add_partitions(self) -> None:
-        """Name the partitions that have records ready. The transaction's failure says why that wasn't possible."""
+        """Add the partitions that have records ready to the transaction. An error fails the transaction."""
         assert self._transactions is not None
         transaction, ready = self._transactions.current, self._accumulator.ready
         if transaction is None or transaction.refusal is not None:
@@ -125,7 +129,7 @@ class Routes:
         return leader
 
     def is_available(self, queue: PartitionQueue) -> bool:
-        """Whether a partition has a leader that isn't known to be unreachable. If not, look into it."""
+        """Whether a partition has a leader that seems reachable. If not, start a job that checks again."""
         leader = self._leader(queue)
         if leader is None:
             self._avoided.add(queue.topic)
@@ -135,14 +139,15 @@ class Routes:
         return leader is not None and leader not in self.jobs.problems
 
     def problem(self, job: int, topic: str) -> tuple[ClientError | None, bool]:
-        """Why a job hasn't helped a topic's records, and whether they must fail now."""
+        """Return the error that keeps a topic's records waiting for this job, and whether they must fail now."""
         if self._transactions is not None:
             if (transaction := self._transactions.current) is None:
                 return Closed("the producer is closed"), True
             if transaction.refusal is not None:
                 return transaction.refusal, True
         problem = self.jobs.problems.get(job)
-        if isinstance(problem, Closed):  # the sender stops first, so the program has cancelled a task of the cluster
+        # The producer is still open, so Closed only means that the program has cancelled one of our tasks.
+        if isinstance(problem, Closed):
             return None, False
         if job == LEADERS and (problem is None or isinstance(problem, BrokerError)):  # it may be about another topic
             own = self._accumulator.topics[topic].problem
@@ -154,7 +159,7 @@ class Routes:
         return problem, problem is not None and not problem.is_retriable
 
     def forget_final_problems(self) -> None:
-        """Let later records try again: a password or an ACL may be right by then."""
+        """Forget non-retriable errors, so that later records try again. A password or an ACL may be fixed by then."""
         for job, problem in list(self.jobs.problems.items()):
             if is_frozen(self._loop):
                 self.jobs.abandon(job)  # its pause would never end
@@ -163,7 +168,7 @@ class Routes:
             del self.jobs.problems[job]
 
     def record_hang_up(self, connection: Connection, request_bytes: int) -> None:
-        """A node has hung up instead of answering. That is also what it does if a request is too large."""
+        """Remember that a node disconnected instead of responding, which may mean that the request was too large."""
         if request_bytes > SMALL_REQUEST_BYTES:
             self._hung_up.add(connection.address)
 
@@ -219,7 +224,10 @@ class Routes:
             await self._look_up(self._accumulator.topics, create=False)
 
     def forget_idle(self) -> None:
-        """Forget the topics that have had no records for long. That takes a new epoch, so not inside a transaction."""
+        """Forget the topics that have long been idle.
+
+        This needs a new producer epoch, so don't call it in a transaction.
+        """
         for name in self._accumulator.forget_idle(self._loop.time() - MAX_IDLE_S):
             self._cluster.metadata.forget(name)
 
@@ -229,7 +237,7 @@ class Routes:
         await self._look_up(names, create=False)
 
     async def _find_leaders(self) -> None:
-        """Look up the topics whose records wait for partitions or leaders. Raises if some have to wait on."""
+        """Refresh the metadata of the topics whose records lack partitions or leaders. Raises if some still do."""
         accumulator = self._accumulator
         requested = dict.fromkeys(accumulator.unplaced)
         requested.update((queue.topic, None) for queue in accumulator.ready if self._leader(queue) is None)
@@ -252,14 +260,14 @@ class Routes:
                     self._miss(known[name], BrokerError(code, f"topic {name if name.isprintable() else ascii(name)}"))
                     continue
                 for batch in accepted[name]:
-                    if not batch.found_no_topic:  # else the node that has answered may be behind
+                    if not batch.found_no_topic:  # otherwise this metadata may be older than the topic's deletion
                         batch.may_create = False
                         self._accumulator.seal(batch)
                 known[name].problem = self._place(known[name], topic.topic_id, len(topic.leaders))
             self._changed()
 
     def _place(self, queues: TopicQueue, topic_id: bytes, count: int) -> ClientError | None:
-        """Place a topic's records. Returns what some of them still have to wait for."""
+        """Assign a topic's waiting records to partitions. Returns an error if some records still can't be sent."""
         if not self._accumulator.place(queues.name, topic_id, count):
             return BrokerError(ErrorCode.INCONSISTENT_TOPIC_ID, f"topic {queues.name}", "it has been created anew")
         for queue in queues.partitions:
@@ -268,7 +276,7 @@ class Routes:
         return None
 
     def _miss(self, queues: TopicQueue, problem: BrokerError) -> None:
-        """A response has no partitions for this topic. Fail the records for which waiting won't help."""
+        """Handle a topic for which Metadata returned no partitions: fail its records unless a retry may help."""
         accumulator, waiting = self._accumulator, queues.waiting
         for queue in [] if problem.is_retriable else queues.partitions:
             while queue in accumulator.ready:

@@ -1,4 +1,4 @@
-"""Reads a schema's file with the files that it imports. It never fetches an address."""
+"""Reads a schema's file and the files that it imports, for serializers and commands. It never fetches a URL."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ AVRO_BUILT_IN = (*AVRO_ONLY, "null", "boolean", "string", "array")
 
 @dataclass(eq=False, slots=True)
 class SchemaFile:
-    """A file, and what it imports by the names that it uses. Imports never form a circle."""
+    """A schema's file. ``imports`` maps each name that it imports to another file, and never forms a cycle."""
 
     path: Path
     text: str
@@ -58,14 +58,14 @@ def _generated(file: Any, seen: dict[str, SchemaFile]) -> SchemaFile:
 
 
 def _type_of(content: Any) -> str:
-    """What both formats allow, such as ``{"type": "string"}``, is JSON Schema."""
+    """Tell Avro from JSON Schema. A schema that is valid in both, such as ``{"type": "string"}``, is JSON Schema."""
     if isinstance(content, dict):
         return "AVRO" if content.get("type") in AVRO_ONLY else "JSON"
     return "JSON" if isinstance(content, bool) else "AVRO"
 
 
 def read_schema(path: Path, schema_type: str | None) -> SchemaFile:
-    """Without a type, the suffix decides, and for other files the content. Raises InvalidSchema."""
+    """Read a schema with its imports. By default, the suffix or the content gives its type. Raises InvalidSchema."""
     schema_type = schema_type or TYPES.get(path.suffix.lower()) or _type_of(_json(path, _text(path)))
     try:
         return _Reader(path.absolute().parent, schema_type).read(path, ())
@@ -97,7 +97,7 @@ class _Reader:
         if self._type == "PROTOBUF":
             for name in _protobuf_imports(path, text):
                 places = (folder / name for folder in (path.parent, self._folder, *self._folder.parents))
-                # A missing file may have only options. If it has a type that is used, the registry says so.
+                # Skip a missing import, which may define only options. If a type is missing, the registry reports that.
                 if not name.startswith(BUILT_IN) and (found := next(filter(Path.is_file, places), None)):
                     yield name, found
         elif self._type == "JSON":
@@ -105,7 +105,7 @@ class _Reader:
             inside = set(_values_of("$id", content))
             for name in dict.fromkeys(each.partition("#")[0] for each in _values_of("$ref", content)):
                 relative = re.sub("^file://(?=[^/])", "", name)
-                if name and ":" not in relative and name not in inside:  # the registry judges addresses
+                if name and ":" not in relative and name not in inside:  # URLs are left to the registry
                     yield name, _beside(path, relative)
         else:
             names = list(_avro_names(_json(path, text), ""))
@@ -153,7 +153,7 @@ def _values_of(keyword: str, content: Any) -> Iterator[str]:
 
 
 def _avro_names(schema: Any, namespace: str) -> Iterator[tuple[str, bool]]:
-    """Each full name, and whether it is defined there."""
+    """Yield each full type name in an Avro schema, with True for a definition and False for a use."""
     if isinstance(schema, str) and schema not in AVRO_BUILT_IN:
         yield schema if "." in schema or not namespace else f"{namespace}.{schema}", False
     elif isinstance(schema, list):

@@ -1,4 +1,9 @@
-"""Sends a producer's batches to their leaders, retries failures, and follows leader changes."""
+"""Sends a producer's batches to their leaders, retries failures, and follows leader changes.
+
+The `Accumulator` has a queue of batches for each partition. In each *turn*, which is one event loop callback, the
+sender sends the first batch of the ready queues. A queue whose connection is busy is *parked* until a response arrives.
+`Routes` finds the connections.
+"""
 
 from __future__ import annotations
 
@@ -39,13 +44,13 @@ RESPONSE_SLACK_S = 2.0
 LAST_ATTEMPT_S = 1.0
 """A request gets at least this long, even if its records are about to expire."""
 MAX_WAIT_S = 1.0
-"""Queues that lack something are rechecked this often, in case the program has cancelled the job that gets it."""
+"""How often queues that wait for a background job are rechecked, in case the program has cancelled that job."""
 ENVELOPE_BYTES = 512
 """What a request adds to a batch: its header, and the names of the client and the topic."""
 ALL = -1
 
 OUTCOME_UNKNOWN = frozenset({ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND})
-"""The records may have been stored."""
+"""After these errors, the broker may have stored the records."""
 IDENTITY_LOST = frozenset(
     {
         ErrorCode.UNKNOWN_PRODUCER_ID,
@@ -54,7 +59,7 @@ IDENTITY_LOST = frozenset(
         ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
     }
 )
-"""The broker has forgotten the producer. As only one batch is in flight, nothing else can cause these."""
+"""These errors mean that the broker has forgotten the producer. With one batch in flight, there is no other cause."""
 CONTENT_REFUSED = frozenset(
     {
         ErrorCode.MESSAGE_TOO_LARGE,
@@ -63,7 +68,7 @@ CONTENT_REFUSED = frozenset(
         ErrorCode.INVALID_TIMESTAMP,
     }
 )
-"""The broker has stored nothing, because of the batch's size or some of its records."""
+"""These errors mean that the broker stored nothing, because of the batch's size or some of its records."""
 
 
 class Sender:
@@ -173,7 +178,7 @@ class Sender:
         self.notify()
 
     def notify(self) -> None:
-        """Wake up those who wait for a change."""
+        """Wake the tasks that wait in `change`."""
         self._change.set()
         self._change.clear()  # current waiters still wake up; later ones wait for the next change
 
@@ -215,7 +220,7 @@ class Sender:
         self._routes.forget_final_problems()
 
     def _is_busy(self, connection: Connection, batch: Batch) -> bool:
-        """Whether a batch has to wait here. A throttled connection would hold it, even beyond its deadline."""
+        """Whether the connection has too many requests in flight, or is throttled beyond the batch's deadline."""
         return self._in_flight[connection] >= MAX_IN_FLIGHT or connection.throttled_until > batch.deadline
 
     def _park(self, queue: PartitionQueue, connection: Connection) -> None:
@@ -236,7 +241,7 @@ class Sender:
                 self.send_now()
 
     def _wait_for(self, lacking: list[tuple[PartitionQueue, int]]) -> None:
-        """Run the jobs for these queues and for unplaced records, and fail what can't wait any longer."""
+        """Start the jobs that waiting records need, and fail the records that have expired or can never be sent."""
         now = self._loop.time()
         next_deadline = now + MAX_WAIT_S
         for topic, batch in list(self._accumulator.unplaced.items()):
@@ -265,7 +270,7 @@ class Sender:
         )
 
     def _send_what_fits(self, connection: Connection, batches: list[Batch]) -> None:
-        """Send the batches, in requests that the broker won't hang up on."""
+        """Send the batches, in separate requests if together they exceed the broker's size limit."""
         limit_bytes = self._routes.request_limits.get(connection.address)
         if limit_bytes is None or self._request_bytes(batches) <= limit_bytes:
             self._send(connection, batches)
@@ -339,7 +344,7 @@ class Sender:
         code, queue, metadata = result.error_code, batch.queue, self._cluster.metadata
         if not code or code == ErrorCode.DUPLICATE_SEQUENCE_NUMBER:
             if not code and 0 <= result.base_offset < queue.end_offset:
-                metadata.forget(queue.topic)  # the only sign of a new topic with the old name and the same leader
+                metadata.forget(queue.topic)  # offsets went backwards, so the topic may have been re-created
             self._accumulator.succeed(batch, -1 if code else result.base_offset, result.log_append_time_ms)
             return
         error = BrokerError(code, f"{counted(batch.count, 'record')} for {queue}", result.error_message)
@@ -371,7 +376,7 @@ class Sender:
             self._fail(batch, error)
 
     def _refuse(self, batch: Batch, error: ClientError, culprits: dict[int, ClientError]) -> None:
-        """Find the records that a batch was refused for, so that only they fail."""
+        """Fail a refused batch of one record. Split a larger batch, so that only the bad records fail."""
         if batch.count == 1:
             self._fail(batch, culprits.get(0, error))
         else:

@@ -1,4 +1,4 @@
-"""The configs of a share group that its workers set, and the one that they must know."""
+"""Sets a share group's configs from a `ShareConsumer`'s arguments, and looks up the group's delivery limit."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from walrusmq.runtime.clock import perf_counter
 
 RESET, ISOLATION, LIMIT = "share.auto.offset.reset", "share.isolation.level", "share.delivery.count.limit"
 LIMIT_AGE_S = 60.0
-"""How long a worker relies on a limit that it had to ask for."""
+"""How long the delivery limit is cached."""
 
 log = logging.getLogger("walrusmq.client")
 
 
 class ShareConfigs:
-    """They are set before each join, since a group that was deleted may have lost them."""
+    """One group's configs. They are set before each join, because deleting the group may have removed them."""
 
     def __init__(self, cluster: Cluster, group: str, reset: str | None, isolation: str | None) -> None:
         self._cluster = cluster
@@ -52,10 +52,10 @@ class ShareConfigs:
         except BrokerError as error:
             if error.is_retriable:
                 raise
-            return False  # joining fails too, and says better why
+            return False  # the join will fail too, with a clearer error
 
     async def limit(self) -> Limit:
-        """The group's limit on deliveries, for a leader that doesn't tell it. Kafka's default if nobody does."""
+        """Look up the delivery limit, for brokers whose fetch responses lack it. Falls back on Kafka's default."""
         if perf_counter() >= self._ask_at:
             self._ask_at = perf_counter() + LIMIT_AGE_S
             try:

@@ -1,4 +1,7 @@
-"""The share consumer: takes records from topics as from a work queue, and answers for each one (KIP-932)."""
+"""The share consumer: reads topics as a work queue, and acknowledges each record separately (KIP-932).
+
+An *answer* is a record's final acknowledgement: accept, release, reject or put back.
+"""
 
 from __future__ import annotations
 
@@ -151,7 +154,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         self._is_closed = False
 
     async def start(self) -> None:
-        """Connect, and join the group. It gets the records that are sent from now on. Raises a ClientError."""
+        """Connect, and join the group. The group is sure to get all records sent after this. Raises a ClientError."""
         if self._fetcher is not None or self._is_closed:
             self._running()
             return
@@ -180,7 +183,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         await self._cluster.refresh(self._member.topics)  # the partitions of a new topic have their leaders by now
 
     async def close(self) -> None:
-        """Send the last answers, release the records that have none, leave the group, and disconnect.
+        """Send pending acknowledgements, release all unanswered records, leave the group, and disconnect.
 
         A running `process` is cut short: see `stop_processing`. Raises NotAcknowledged as `commit` does.
         """
@@ -230,14 +233,14 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
     async def getmany(
         self, *, timeout_ms: float = 0, max_records: int = DEFAULT_MAX_RECORDS
     ) -> dict[TopicPartition, list[ShareRecord[K, V]]]:
-        """Up to ``max_records`` records. Empty if none arrive within ``timeout_ms``. The brokers are always asked."""
+        """Return up to ``max_records`` records that arrive within ``timeout_ms``. Even with 0, a fetch is sent."""
         check_positive(max_records=max_records)
         return _by_partition(await self._read(max_records, timeout_ms / 1000))
 
     async def batches(
         self, max_records: int = DEFAULT_MAX_RECORDS, *, idle_timeout_ms: int | None = None
     ) -> AsyncIterator[list[ShareRecord[K, V]]]:
-        """Take records in lists. This is the fastest way, but all locks of a list run from the same moment.
+        """Yield lists of records. This is the fastest way to read, but all locks in a list expire at the same time.
 
         With ``idle_timeout_ms``, it ends once the brokers have had nothing for that long. An outage doesn't count.
         """
@@ -276,7 +279,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
             raise
 
     def accept(self, record: ShareRecord[K, V]) -> None:
-        """The record is done. Like all answers, this is sent within a moment; `commit` waits for the broker."""
+        """Mark the record as done. Acknowledgements are sent in the background, and `commit` waits for them."""
         self._acknowledge(record, Answer.ACCEPT)
 
     def release(self, record: ShareRecord[K, V]) -> None:
@@ -284,7 +287,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         self._acknowledge(record, Answer.RELEASE)
 
     def put_back(self, record: ShareRecord[K, V]) -> None:
-        """Give back a record that isn't to blame, without using up a delivery. To Apache Kafka, this is `release`."""
+        """Return an unprocessed record without raising its delivery count. With Apache Kafka, this equals `release`."""
         self._acknowledge(record, Answer.PUT_BACK)
 
     def reject(self, record: ShareRecord[K, V]) -> None:
@@ -346,19 +349,20 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
     ) -> None:
         """Call ``handle`` for each record, with up to ``concurrency`` calls running at once, in no particular order.
 
-        A record is accepted when ``handle`` returns, unless it has answered itself, for example with `reject`. Locks
-        are renewed for as long as it runs, with a warning every five minutes. An answer that fails is logged, and its
-        record may come again. A record on its last delivery runs alone, unless another handler hasn't finished after
-        five minutes of waiting.
+        A record is accepted when ``handle`` returns, unless ``handle`` has already answered it, for example with
+        `reject`. The record's lock is renewed while ``handle`` runs, with a warning every five minutes. A failed
+        acknowledgement is logged, and its record may come again. A record on its last delivery runs alone, after
+        waiting up to five minutes for the other handlers.
 
-        If ``handle`` raises an Exception, that is logged, and the record is released after ``retry_delay_ms``, which
-        doubles with each delivery. The delays also grow to ``outage_ms`` before the last delivery, so a shorter outage
-        loses no record. That is a minute, or 0 if you lower ``retry_delay_ms``. Other records go on meanwhile.
-        Anything else that ``handle`` raises, such as SystemExit, is raised here, and its record is put back.
+        If ``handle`` raises an Exception, the error is logged, and the record is released for a retry while other
+        records go on. The delay is at least ``retry_delay_ms``, and grows with each delivery. Before the last delivery
+        it is at least ``outage_ms``, so that a shorter outage of your database, say, loses no record. ``outage_ms``
+        defaults to a minute, or to 0 if you lower ``retry_delay_ms``. Anything else that ``handle`` raises, such as
+        SystemExit, is raised here, and its record is put back.
 
-        This runs until `stop_processing`, or until it is cancelled, which cancels the handlers and puts their records
-        back. Either waits for them for at most ``stop_timeout_ms``. With ``idle_timeout_ms``, it also returns once it
-        has had nothing to do for that long.
+        This runs until you call `stop_processing` or cancel it. Cancelling also cancels the handlers, and puts their
+        records back. In both cases, the handlers get up to ``stop_timeout_ms`` to end. With ``idle_timeout_ms``, this
+        also returns after that long without work.
 
         >>> async def work(job):
         ...     print("working on", job.value)
@@ -402,7 +406,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
             worker.stop()
 
     async def _finish_processing(self) -> None:
-        """Stop `process`, and wait for it, unless that would wait for the caller."""
+        """Stop `process`, and wait for it. Does nothing inside a handler, which would wait for itself."""
         if IN_HANDLER.get() not in self._workers:
             self.stop_processing()
             for worker in list(self._workers):
@@ -414,7 +418,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         return set(self._member.partitions().values())
 
     def _open(self) -> ShareFetcher:
-        """Answers are taken even after fetching has failed."""
+        """Return the fetcher even if fetching has failed, because acknowledgements can still be sent."""
         if self._is_closed:
             raise Closed("the consumer is closed, and has released its records")
         if self._fetcher is None:

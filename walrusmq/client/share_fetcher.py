@@ -1,7 +1,8 @@
 """Acquires a share consumer's records from the leaders, and sends its acknowledgements.
 
-A fetched record is locked, and nobody else can work on it. So nothing is fetched ahead: only while a caller waits, only
-as many records as it wants, and from one leader at a time. Kafka would count a surplus as delivered.
+A fetched record is locked, so no other consumer can work on it, and Kafka counts it as delivered even if it is never
+used. So nothing is prefetched. We fetch only while a caller waits, only as many records as that caller wants, and from
+one leader at a time. ``share_records`` defines *holds* and *answers*.
 """
 
 from __future__ import annotations
@@ -33,18 +34,18 @@ from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.clock import perf_counter
 
 LEADERS = -1
-"""The key of the job that looks up leaders. The job that connects to a node has its id."""
+"""The `BackgroundJobs` key for looking up leaders. The key for connecting to a node is that node's id."""
 SHARING = "share"
-"""The purpose of a session's connection."""
+"""The name of the separate connection that each share session uses."""
 MAX_WAIT_S = 0.25
 """How long a round of fetches waits for records. Acknowledgements and closing wait for a fetch, so it is short."""
 MIN_WAIT_S = 0.02
 LINGER_S = 0.005
 """How long an acknowledgement waits for a fetch that can carry it."""
 TICK_S = 0.1
-"""How often locks are checked, and how long a leader or a partition rests after an error."""
+"""How often locks are checked, and the backoff for a leader or a partition after an error."""
 UNCLAIMED_S = 1.0
-"""Records that arrive for a caller that was cancelled wait this long for the next one. Then they are put back."""
+"""If a caller is cancelled during a fetch, its records wait this long for another caller, and are then put back."""
 MAX_RECORDS = 10_000
 """No broker lets a group lock more records of one partition."""
 MAX_ACQUIRED = 1_000_000
@@ -57,7 +58,7 @@ Leaders = dict[int, dict[Assigned, TopicPartition]]
 
 @dataclass(slots=True, eq=False)
 class Link:
-    """A session, and the turns of its requests."""
+    """The session with one leader. The lock ``turn`` lets only one request be in flight."""
 
     node_id: int
     session: ShareSession
@@ -69,7 +70,7 @@ class Link:
 
 
 class ShareFetcher:
-    """Keeps a session with each leader. All requests run in tasks of its own, so a cancelled caller breaks none."""
+    """Keeps a session with each leader. Requests run in separate tasks, so cancelling a caller breaks no session."""
 
     def __init__(
         self,
@@ -96,7 +97,7 @@ class ShareFetcher:
         self._arrived: deque[tuple[Record, Hold]] = deque()
         self._arrived_at = 0.0
         self._error: ClientError | None = None
-        """What the next caller gets, once no records are left."""
+        """The error that the next caller gets, once all fetched records have been handed out."""
         self._troubled: set[Assigned] = set()
         """The partitions that have an outage."""
         self._resting: dict[Assigned, float] = {}
@@ -132,7 +133,7 @@ class ShareFetcher:
             log.error("%s", error)
 
     async def open(self) -> None:
-        """Fetch no records from each leader that is up. That is when WalrusMQ fixes a new group's start offsets."""
+        """Open a session with each leader by fetching zero records. WalrusMQ then sets a new group's start offsets."""
         for node_id, partitions in self._leaders().items():
             await self._connect(node_id)
             if (link := self._links.get(node_id)) is not None:
@@ -140,7 +141,7 @@ class ShareFetcher:
         self._check()
 
     async def begin(self, begun: Container[TopicPartition]) -> None:
-        """Kafka fixes a start offset only in a real fetch. At the end of a partition, that brings no records."""
+        """Fetch once from the partitions that have no start offset yet, because Kafka sets it only in a real fetch."""
         for node_id, partitions in self._leaders().items():
             new = {assigned: where for assigned, where in partitions.items() if where not in begun}
             if new and (link := self._links.get(node_id)) is not None:
@@ -156,7 +157,11 @@ class ShareFetcher:
         only: Assigned | None = None,
         is_wanted: Callable[[], bool] = lambda: True,
     ) -> list[tuple[Record, Hold]]:
-        """Wait for up to this many records. While they are wanted, each leader is asked. Raises a ClientError."""
+        """Wait for up to ``max_records`` records.
+
+        Every leader is asked at least once, even after the timeout, unless ``is_wanted`` returns False. ``only`` limits
+        the fetch to one partition. Raises a ClientError.
+        """
         self._cluster.check_caller()
         began = perf_counter()
         while True:
@@ -212,7 +217,7 @@ class ShareFetcher:
         self.idle_s += waited_s
 
     def _leaders(self) -> Leaders:
-        """The partitions to fetch from, by leader. This starts the lookups and connections that the others need."""
+        """Group the fetchable partitions by leader, and start looking up or connecting to any missing leader."""
         leaders: Leaders = {}
         partitions, now = self._member.partitions(), perf_counter()
         for gone in self._troubled - self._member.assigned:
@@ -264,7 +269,7 @@ class ShareFetcher:
             self._links[node_id] = Link(node_id, session)
 
     def _suffer(self, assigned: Assigned, problem: ClientError) -> None:
-        """Let a partition rest. If trying again won't help, the caller gets the error."""
+        """Back off from a partition after an error. If the error isn't retriable, the next caller gets it."""
         self.idle_s = 0
         self._resting[assigned] = perf_counter() + TICK_S
         self._troubled.add(assigned)
@@ -360,13 +365,13 @@ class ShareFetcher:
                 self._send_soon(link)
 
     def answer(self, hold: Hold, answer: Answer) -> None:
-        """Answer in the caller's place, unless the record has its answer, or has left with the consumer."""
+        """Acknowledge a record on the user's behalf, unless it is already answered or the consumer is closed."""
         if hold.answer is None and not self._is_closed:
             hold.is_automatic = True
             self.acknowledge(hold, answer)
 
     def put_back_all(self) -> None:
-        """The program is ending for a reason that has nothing to do with its records."""
+        """Put back all unanswered records, because the program is exiting for an unrelated reason, such as Ctrl-C."""
         for link in self._links.values():
             for hold in list(link.session.holds.values()):
                 self.answer(hold, Answer.PUT_BACK)

@@ -1,6 +1,7 @@
 """A member of a share group: it sends heartbeats, and learns which partitions to fetch from.
 
-Members share their partitions, so nothing is ever revoked. Locks belong to sessions, and outlast a lost membership.
+Several members may read the same partition, so partitions are never revoked. Record locks belong to the share sessions
+with the leaders, so they stay valid even if the group drops the member.
 """
 
 from __future__ import annotations
@@ -24,10 +25,10 @@ SHARE_FETCH, NEEDED_VERSION = 78, 2
 """Version 1 can neither renew a lock nor limit the records of a fetch."""
 HEARTBEATS = "heartbeats"
 FIRST_PAUSE_S = 0.05
-"""While a member has no partitions, its pauses begin at this and double. Kafka assigns none in its first response."""
+"""The first backoff between heartbeats while a member has no partitions. Kafka's first response assigns none."""
 RETRY_S = 0.2
 LEAVE_TIMEOUT_S = 2.0
-"""A member that can't say goodbye holds up nobody, so it doesn't try for long."""
+"""The timeout for leaving. It is short, because a member that fails to leave blocks no other member."""
 
 log = logging.getLogger("walrusmq.client")
 
@@ -69,7 +70,10 @@ class ShareMember:
             await self._beat()
 
     async def run(self, outages: Outages, changed: Callable[[], None]) -> None:
-        """Send heartbeats for good. Raises an error that waiting won't mend."""
+        """Send heartbeats until cancelled, and call ``changed`` for each new assignment.
+
+        Raises non-retriable errors.
+        """
         pause_s, backoff = self._interval_s, Backoff(FIRST_PAUSE_S, math.inf)
         while True:
             await asyncio.sleep(pause_s)
@@ -109,7 +113,10 @@ class ShareMember:
             self.assigned = frozenset((each.topic_id, number) for each in topics for number in each.partitions)
 
     async def _send(self, epoch: int) -> ShareGroupHeartbeatResponse:
-        """Each heartbeat has the subscription, and is answered with the assignment. So no lost response matters."""
+        """Send a heartbeat.
+
+        It always has the subscription and returns the assignment, so a lost response does no harm.
+        """
         if epoch == JOIN:
             await self._prepare()
         request = ShareGroupHeartbeatRequest(

@@ -1,11 +1,12 @@
-"""Runs a share consumer's handlers, so that no job is given up for another's fault.
+"""Implements `ShareConsumer.process`, which calls the user's handler for each record, or *job*.
 
-Each delivery of a job counts, and the group gives the job up after the last. So:
+A group delivers each job only a limited number of times, and then gives it up. These rules keep a good job from using
+up its deliveries:
 
-- A job that failed waits before it is released, and the waits together outlast an outage of its handler.
-- A job on its last delivery runs alone. If the worker dies then, that job has killed it. Only a handler that
-  seems to hang may stay beside it.
-- A job that ends unfinished through no fault of its own is put back.
+- A job that failed waits before it is released, long enough to outlast an outage of what its handler needs.
+- A job on its last delivery runs alone. So no other job can crash the worker meanwhile. The only exception is a
+  handler that seems to hang.
+- A job that ends unfinished through no fault of its own is *put back*, which doesn't count as a delivery.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ MAX_DOUBLINGS = 20
 MAX_WAITING = 1000
 """How many failed jobs may wait for their release. No more are fetched then."""
 PROBE_S = 1.0
-"""While all jobs fail, a worker takes one this often. The others keep their deliveries."""
+"""While every job fails, the worker fetches only one job per interval, so that other jobs keep their deliveries."""
 HUNG_S = 300.0
 """How long a last delivery waits for the other handlers. The worker takes no jobs meanwhile."""
 CANCEL_S = 1.0
@@ -59,7 +60,7 @@ class Rules(NamedTuple):
 
     @classmethod
     def of(cls, concurrency: int, retry_delay_ms: int, outage_ms: int | None, stop_timeout_ms: int) -> Rules:
-        """Raises ValueError."""
+        """Check the arguments, and convert them to seconds. Raises ValueError."""
         check_positive(concurrency=concurrency)
         if outage_ms is None:
             outage_ms = DEFAULT_OUTAGE_MS if retry_delay_ms >= DEFAULT_RETRY_DELAY_MS else 0
@@ -70,14 +71,14 @@ class Rules(NamedTuple):
         return cls(concurrency, retry_delay_ms / 1000, outage_ms / 1000, stop_timeout_ms / 1000)
 
     def delay_s(self, delivery_count: int, limit: int) -> float:
-        """How long a job waits after it has failed. The wait before its last delivery is a whole outage."""
+        """How long a failed job waits for its release. Before its last delivery, that is at least ``outage_s``."""
         doubled_s = self.retry_delay_s * 2.0 ** min(delivery_count - 1, MAX_DOUBLINGS)
         patient_s = self.outage_s / float(OUTAGE_GROWTH) ** min(limit - 1 - delivery_count, MAX_DOUBLINGS)
         return max(min(doubled_s, LAST_RETRY_S), self.retry_delay_s, patient_s)
 
 
 class Worker:
-    """One call of ``process``. Each job that it has taken is queued, running or waiting, until it has an answer."""
+    """The state of one ``process`` call. Until it is acknowledged, a job is queued, running, or waiting for a retry."""
 
     def __init__(
         self, fetcher: ShareFetcher, handle: Callable[[Record, Hold], Awaitable[object]], rules: Rules
@@ -87,15 +88,21 @@ class Worker:
         self._handle = handle
         self._rules = rules
         self._queued: list[Job] = []
-        """Jobs that wait for the running ones. Kafka would count their delivery if they were put back."""
+        """Fetched jobs that can't start yet.
+
+        They are kept, because Kafka would count a delivery if they were put back.
+        """
         self._running: dict[asyncio.Task[None], Hold] = {}
         self._hung: set[asyncio.Task[None]] = set()
-        """The running handlers that a last delivery no longer waits for. A stop still does."""
+        """Handlers that seem to hang.
+
+        A job on its last delivery doesn't wait for them, but stopping the worker does.
+        """
         self._waiting: dict[Hold, asyncio.TimerHandle] = {}
         self._is_alone = False
         """Whether the running job is on its last delivery."""
         self._due: Assigned | None = None
-        """The partition to which a job on its last delivery was put back. It comes next, once no handler runs."""
+        """The partition of a job that was put back because it must run alone. It is fetched once no handler runs."""
         self._is_wary = True
         """Whether to fetch only one job, since several might be on their last delivery."""
         self._probe_at: float | None = None
@@ -112,7 +119,7 @@ class Worker:
         self._changed()
 
     async def run(self, idle_s: float, closing: asyncio.Lock) -> None:
-        """Work until the queue is idle, or `stop`. Raises what a handler has raised, unless it is an Exception."""
+        """Work until the queue is idle, or `stop` is called. Raises a handler's fatal error, such as SystemExit."""
         self._fetcher.idle_s = 0
         try:
             await self._work(idle_s)
@@ -206,7 +213,10 @@ class Worker:
                     self._due = hold.assigned
 
     async def _make_way(self) -> None:
-        """Wait until a job can run alone. One that is running alone is never disturbed."""
+        """Wait for the running handlers, so that a job can run alone.
+
+        After `HUNG_S`, mark them as hung, unless the running job is itself on its last delivery.
+        """
         hung_at = math.inf if self._is_alone else perf_counter() + HUNG_S
         await self._wait_for_handlers("a job on its last delivery must run alone", self._fetcher.change, hung_at)
         if self._is_busy and not self._is_stopping and perf_counter() >= hung_at:
@@ -241,14 +251,14 @@ class Worker:
             is_general = isinstance(error, (WrongHandler, SchemaUnavailable))
             if isinstance(error, (Exception, asyncio.CancelledError)) and not is_general:
                 self._fail(hold, error)
-            else:  # each job would fail, until the group has given all of them up
+            else:  # stop the worker, or it would use up the deliveries of every job
                 self._fatal = self._fatal or error
         else:
             self._probe_at = None
             self._fetcher.answer(hold, Answer.ACCEPT)
 
     def _fail(self, hold: Hold, error: BaseException) -> None:
-        if self._has_cancelled:  # that may be why it has failed, so it is put back
+        if self._has_cancelled:  # our cancellation may have caused the failure, so the job is put back
             log.warning("handling %s failed as the worker stopped: %r", hold, described(error), exc_info=error)
             return
         is_retried = hold.answer is None and not hold.is_last
@@ -278,7 +288,10 @@ class Worker:
         self._changed()
 
     def _end_waits(self) -> None:
-        """Release the failed jobs early. The wait before a last delivery must be whole, so those are put back."""
+        """Release the failed jobs before their delays are over.
+
+        A job whose next delivery would be its last is put back instead, so that it still gets its full delay later.
+        """
         while self._waiting:
             hold, timer = self._waiting.popitem()
             timer.cancel()
@@ -292,7 +305,7 @@ class Worker:
     async def _wait_for_handlers(
         self, why: str, change: Callable[[], Awaitable[object]], end_at: float = math.inf
     ) -> None:
-        """Return when they have ended, when the worker has failed or is told to stop, or when the time is over."""
+        """Wait until the handlers have ended, the worker fails or is stopped, or the time ``end_at`` has come."""
         warn_at, fatal, stop_at = perf_counter() + SILENCE_S, self._fatal, self._stop_at
         end_at = min(end_at, stop_at)
         while self._is_busy and (fatal, stop_at) == (self._fatal, self._stop_at) and (now := perf_counter()) < end_at:

@@ -1,4 +1,7 @@
-"""The records that a share consumer holds, and how they come out of a leader's response. No I/O."""
+"""The records of a share consumer, and their decoding from a ShareFetch response. No I/O.
+
+A *hold* is the client's view of the broker's lock on one record. An *answer* is an acknowledgement that ends the lock.
+"""
 
 from __future__ import annotations
 
@@ -34,13 +37,13 @@ class Answer(IntEnum):
 
 
 class Limit(NamedTuple):
-    """How often a group hands out a record."""
+    """A share group's limit on the deliveries of one record."""
 
     deliveries: int = 5
     is_known: bool = False
-    """If not, ``deliveries`` is Kafka's default."""
+    """Whether the broker has reported the limit. Otherwise ``deliveries`` is Kafka's default."""
     can_put_back: bool = False
-    """Whether the leader knows `Answer.PUT_BACK`. To others, it is a release."""
+    """Whether the leader supports `Answer.PUT_BACK`. Other brokers treat it as a release."""
 
 
 class LockSession(Protocol):
@@ -70,11 +73,11 @@ class Hold:
     locked_at: float
     """When the request for the lock or its last renewal was sent. The broker's timer began no earlier."""
     expires_at: float
-    """The broker's timer ends no later."""
+    """The time by which the broker's lock has certainly expired."""
     answer: Answer | None = None
     """What became of the record. A renewal isn't an answer."""
     is_automatic: bool = False
-    """Whether the client has chosen that answer. If it fails, that is only logged."""
+    """Whether the client chose the answer on the user's behalf. A failure of such an answer is only logged."""
     is_with_caller: bool = False
     """Whether the caller has got the record outside ``process``, and must answer it."""
     is_reported: bool = False
@@ -116,7 +119,7 @@ class ShareRecord(Record[K, V]):
         return not hold.is_doubtful and perf_counter() < hold.locked_at + hold.lock_s
 
     def __getstate__(self) -> dict[str, Any]:
-        """A copy, such as one for another process, leaves the lock behind."""
+        """Leave the lock out of a copy or a pickle, because only this consumer can acknowledge the record."""
         return {name: value for name, value in vars(self).items() if name != "_hold"}
 
     def __repr__(self) -> str:
@@ -141,7 +144,8 @@ def acquired_in(data: memoryview, where: TopicPartition, offsets: Collection[int
         batch, at = data[at : at + header.size_bytes], at + header.size_bytes
         if header.last_offset < first:
             continue
-        header, body = unpack(batch, MAX_UNPACKED_BYTES)  # the checksum also covers the mark of a control batch
+        # Unpack control batches too: only the checksum proves that their control flag is real.
+        header, body = unpack(batch, MAX_UNPACKED_BYTES)
         for records in () if header.is_control else decode_records(*where, header, body):
             if records[-1].offset >= first:
                 yield from (record for record in records if record.offset in offsets)

@@ -1,6 +1,8 @@
 """A share consumer's session with one leader (KIP-932): its locks, its requests, and what the responses mean. No I/O.
 
 A session lives as long as its connection. When that ends, the leader releases the records that the session holds.
+
+``share_records`` defines *holds* (locked records) and *answers* (final acknowledgements).
 """
 
 from __future__ import annotations
@@ -21,16 +23,16 @@ from walrusmq.protocol.messages.share_acknowledge import ShareAcknowledgeRequest
 from walrusmq.protocol.messages.share_fetch import ShareFetchRequest
 
 OPEN, CLOSE = 0, -1
-"""Session epochs with a meaning."""
+"""The session epochs that open and close a session."""
 MAX_EPOCH = 2**31 - 1
 RECORD_LIMIT = 1
 """With this mode, a leader locks no more records than were asked for, even in the middle of a batch (KIP-1206)."""
 MAX_FETCH_BYTES = 8 << 20
 RENEW_AT = 1 / 3
-"""The share of a lock's duration after which it is renewed. That leaves time for a slow request."""
+"""The fraction of a lock's duration after which it is renewed. That leaves time for a slow request."""
 RETRY_RENEWAL_AT = 1 / 10
 LONG_HOLD_S = 300.0
-"""A handler that hangs keeps its lock, and soon holds up its partition. That is logged this often."""
+"""How often to warn of a handler that still runs. Its lock keeps being renewed, which can stall the partition."""
 EXPIRED = "its lock has expired: renew it, or raise the group's share.record.lock.duration.ms"
 
 log = logging.getLogger("walrusmq.client")
@@ -49,7 +51,7 @@ Report = Callable[[list[Acknowledgement], ClientError], None]
 
 
 class ShareSession:
-    """It has one request in flight at a time, since each one carries the next epoch."""
+    """A share session. Only one request may be in flight, because each request carries the next session epoch."""
 
     def __init__(self, group: str, member_id: str, connection: Connection, report: Report) -> None:
         """``report`` is called with the acknowledgements that have failed."""
@@ -65,7 +67,9 @@ class ShareSession:
         """The partitions that the leader remembers."""
         self._queued: dict[Hold, None] = {}
         self._suspects: dict[Assigned, deque[list[Acknowledgement]]] = {}
-        """A leader refuses all acknowledgements of a partition if one lock is gone. Halving them finds that one."""
+        """Refused acknowledgements, split into halves for a retry. If one lock has expired, the leader refuses all of
+        the partition's acknowledgements in that request. Repeated halving isolates the expired lock.
+        """
 
     @property
     def has_unsent(self) -> bool:
@@ -83,7 +87,7 @@ class ShareSession:
             self._queued[hold] = None
 
     def abandon(self, why: ClientError) -> None:
-        """Give up the records without an answer. The consumer is closing, so that is no reason for a warning."""
+        """Forget the unanswered records because the consumer is closing. Only a last delivery is logged."""
         for hold in [each for each in self.holds.values() if each.answer is None]:
             hold.lost = why
             self._forget(hold)
@@ -91,7 +95,7 @@ class ShareSession:
                 self._report_given_up(hold, "the consumer was closed in its last delivery")
 
     def tend(self, now: float) -> None:
-        """Renew the locks that are kept, and give up those that have expired."""
+        """Queue the automatic renewals that are due, and forget the locks that have expired."""
         expired = []
         for hold in self.holds.values():
             if hold.answer is not None or hold.is_renewing:
@@ -107,7 +111,7 @@ class ShareSession:
         self._lose(expired, _lock_expired())
 
     def end(self, why: ClientError) -> None:
-        """The connection is gone, and all locks with it."""
+        """Mark all locks as lost and fail the unsent acknowledgements, because the connection has closed."""
         self._lose(list(self.holds.values()), why)
         while self.has_unsent:
             self._pop_unsent()
@@ -229,11 +233,11 @@ class ShareSession:
         return ShareAcknowledgeRequest(group_id=self._group, member_id=self.member_id, share_session_epoch=CLOSE)
 
     def handle_failure(self, sent: Sent, why: ClientError) -> None:
-        """A request has failed as a whole."""
+        """Fail all acknowledgements of a request that has failed as a whole."""
         self._fail([each for own in sent.values() for each in own], why)
 
     def handle_response(self, response: Any, sent: Sent, sent_at: float, now: float) -> dict[Assigned, Any]:
-        """Apply a response without an error of its own to the acknowledgements. Returns its partitions."""
+        """Confirm or fail the sent acknowledgements. Returns the response's result for each partition."""
         self.epoch = self.epoch % MAX_EPOCH + 1
         if response.acquisition_lock_timeout_ms > 0:
             self.lock_s = response.acquisition_lock_timeout_ms / 1000
@@ -302,7 +306,7 @@ def _by_topic(partitions: Iterable[Assigned]) -> dict[bytes, list[int]]:
 
 
 def _ranges(acknowledgements: Iterable[Acknowledgement]) -> list[share_fetch.AcknowledgementBatch]:
-    """Join neighbours with the same answer."""
+    """Merge consecutive offsets that have the same answer into ranges."""
     ranges: list[share_fetch.AcknowledgementBatch] = []
     before = None
     for hold, answer in acknowledgements:

@@ -22,7 +22,7 @@ log = logging.getLogger("walrusmq.client")
 
 
 class Subscription:
-    """The client matches the pattern, so it means the same with every broker and protocol, and without a group."""
+    """A consumer's topics. The pattern is matched here, not in the broker, so it works the same with every broker."""
 
     def __init__(self, names: Iterable[str], pattern: str | re.Pattern[str] | None) -> None:
         if not all(isinstance(name, str) for name in names):

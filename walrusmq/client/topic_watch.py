@@ -22,12 +22,12 @@ log = logging.getLogger("walrusmq.client")
 
 
 class TopicWatch:
-    """Counts the partitions of some topics. It never creates one."""
+    """Watches the partition counts of a consumer's topics. Its metadata requests never auto-create a topic."""
 
     def __init__(self, cluster: Cluster, fetcher: Fetcher, subscription: Subscription) -> None:
         self.subscription = subscription
         self.counts: dict[str, int] = {}
-        """A deleted topic keeps its last count, since it may be back soon. One that was never seen has 0."""
+        """Each topic's partition count, or 0 if unknown. A deleted topic keeps its count, since it may be back soon."""
         self.on_change: Callable[[], None] | None = None
         """Called when a count has changed, or the subscription."""
         self._cluster = cluster
@@ -46,7 +46,7 @@ class TopicWatch:
         """Ask for the topics now, and act on what has changed. Raises a ClientError."""
         positions, subscription = self._fetcher.positions, self.subscription
         if await subscription.match(self._cluster):
-            self._has_matched = True  # the next call acts on it, if this one fails
+            self._has_matched = True  # remembered, in case the refresh below fails
         matching = subscription.topics - subscription.names
         await self._cluster.refresh(self.counts.keys() | matching | {where.topic for where in positions})
         for position in filter(self._fetcher.is_outdated, positions.values()):
@@ -56,7 +56,10 @@ class TopicWatch:
             self.on_change()
 
     def _count(self) -> bool:
-        """Whether a count has changed. Only a new topic can have fewer partitions; else the node that answered lags."""
+        """Update the counts, and return whether any has changed.
+
+        A lower count is ignored as stale metadata, unless the topic was re-created.
+        """
         before = self.counts.copy()
         for name, count in before.items():
             if (topic := self._cluster.metadata.topics.get(name)) is not None:

@@ -1,7 +1,8 @@
 """The requests of a transactional producer to its coordinators, in both of Kafka's protocols.
 
-In the first protocol, the producer names each partition and group before it writes there. In the second (KIP-890), the
-brokers do that, and each transaction has an epoch of its own. A request's version says which one is meant.
+In the *first protocol*, the producer adds each partition and group to the transaction before it writes there. In the
+*second protocol* (KIP-890), the brokers do that, and each transaction gets a new producer epoch. A request's version
+tells the broker which protocol is in use.
 """
 
 from __future__ import annotations
@@ -38,18 +39,24 @@ FEATURE, SECOND_LEVEL = "transaction.version", 2
 
 OLD_EPOCH = frozenset({ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.PRODUCER_FENCED})
 ENDED = OLD_EPOCH | {ErrorCode.INVALID_TXN_STATE, ErrorCode.TRANSACTION_ABORTABLE}
-"""The broker has ended the transaction: it has timed out, or the producer is fenced."""
+"""These errors mean that the broker has ended the transaction, after a timeout or because the producer is fenced."""
 NOT_OPEN = ENDED | {ErrorCode.INVALID_PRODUCER_ID_MAPPING}
-"""The coordinator has no such transaction that could commit."""
+"""These errors mean that the coordinator has no open transaction that could commit."""
 WITHOUT_EFFECT = NOT_OPEN | {ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED}
-"""Other errors, such as NOT_COORDINATOR, can come after a commit was written."""
+"""These errors prove that a commit request had no effect.
+
+Others, such as NOT_COORDINATOR, can follow a stored commit.
+"""
 AT_A_LIMIT = (
     "the broker has too many transactional ids, or this transaction too many partitions: reuse ids, and see its log"
 )
 
 
 class TransactionRequests:
-    """Each request is retried while that may help, and then raises a ClientError."""
+    """Sends one producer's transaction requests.
+
+    Each method retries retriable errors, and then raises a ClientError.
+    """
 
     def __init__(self, cluster: Cluster, transactional_id: str, timeout_ms: int) -> None:
         self.transactional_id = transactional_id
@@ -59,26 +66,26 @@ class TransactionRequests:
         self.unanswered_commits = 0
         """How many attempts to commit may have taken effect."""
         self.is_commit_late = False
-        """Whether an attempt to commit has failed. A reader may then have looked for the records in vain."""
+        """Whether a commit attempt has failed. The user may then have concluded that the records were never stored."""
         self._cluster = cluster
 
     @property
     def names_partitions(self) -> bool:
-        """Whether this is the first protocol."""
+        """Whether the producer must add partitions to the transaction itself, as in the first protocol."""
         return self.versions is FIRST_PROTOCOL
 
     def version(self, connection: Connection, api_key: int) -> int:
-        """The version of a request that means this producer's protocol."""
+        """The version in which to send a request, so that the broker uses this producer's protocol."""
         latest = connection.version(api_key)
         return min(latest, self.versions.get(api_key, latest))
 
     @bounded
     async def start(self) -> None:
-        """Take the transactional id over. That fences its last producer, and aborts what that has left open."""
+        """Take over the transactional id. This fences the previous producer, and aborts its open transaction."""
         await self._initialize(self._cluster.request_timeout_s)
 
     async def _initialize(self, timeout_s: float) -> None:
-        """Get a new epoch. Raises Fenced if this producer had one, and there is a newer."""
+        """Get a new producer epoch. Raises Fenced if a newer producer has taken over the id."""
         request = InitProducerIdRequest(
             transactional_id=self.transactional_id,
             transaction_timeout_ms=self.timeout_ms,
@@ -210,7 +217,7 @@ def _code(response: Any) -> int:
 
 
 def _worst(codes: Iterable[int]) -> int:
-    """The code that explains a refusal best: a final one before one that may pass."""
+    """The error code that best explains a refusal. A non-retriable error is preferred."""
     refusals = [code for code in codes if code]
     causes = [code for code in refusals if code != ErrorCode.OPERATION_NOT_ATTEMPTED]
     return min(causes or refusals, key=lambda code: BrokerError(code, "").is_retriable, default=0)

@@ -1,8 +1,11 @@
-"""A producer's transactions, one after the other.
+"""The state of a producer's transactions, of which one is open at a time. ``transaction_requests`` does the I/O.
 
-The caller decides whether a transaction commits, and a task carries that out. So a cancelled caller never leaves one
-half done. If an abort runs out of time, the next transaction first finishes it. A commit that runs out of time is in
-doubt: its caller repeats or aborts it. Only a transaction with consumers is finished unasked, since they follow it.
+The caller decides whether to commit or abort, and a background task sends the requests. So cancelling the caller never
+leaves a transaction half ended. If an abort times out, the next transaction finishes that abort first.
+
+If a commit times out, the transaction is *in doubt*, and the caller must commit again or abort. The commit is retried
+automatically only with ``finish_unknown_commits``, or if the transaction has consumers, which learn the outcome from
+their committed offsets.
 """
 
 from __future__ import annotations
@@ -34,7 +37,7 @@ from walrusmq.runtime.clock import perf_counter
 
 MAX_ID_BYTES = 2**15 - 1
 MAX_TIMEOUT_MS = 2**31 - 1
-"""What the protocol can carry."""
+"""The largest values that fit the protocol's fields."""
 CLOSE_TIMEOUT_S = 5.0
 """How long closing waits for a transaction's end. After that, the broker aborts it when it times out."""
 OUTRUN = frozenset({ErrorCode.ILLEGAL_GENERATION, ErrorCode.STALE_MEMBER_EPOCH})
@@ -61,7 +64,7 @@ class Transaction:
     is_known: bool = False
     """Whether the broker may know of it. An empty transaction needs no request."""
     partitions: set[TopicPartition] = field(default_factory=set)
-    """Those that the coordinator has accepted, in the first protocol."""
+    """The partitions that were added with AddPartitionsToTxn. The protocol of KIP-890 doesn't need that request."""
     cause: BaseException | None = None
     """The first failure. After it, the transaction can only abort."""
     refusal: TransactionAborted | None = None
@@ -71,9 +74,9 @@ class Transaction:
     is_in_doubt: bool = False
     """Whether the caller has left its commit without learning the outcome."""
     is_withdrawn: bool = False
-    """Whether to abort it after all, unless its commit has taken effect."""
+    """Whether to try aborting although a commit was sent. The abort fails if that commit has taken effect."""
     error: BaseException | None = None
-    """What the caller was told about its abort. Each later commit raises the same."""
+    """The error that told the caller of the abort. Each repeated commit raises it again."""
     began_at: float = field(default_factory=perf_counter)
 
 
@@ -88,7 +91,10 @@ class BatchSender(Protocol):
 
 
 class Transactions:
-    """At most one transaction is in use, and at most one is with the broker. They differ only during `begin`."""
+    """Tracks the user's transaction (`in_use`) and the broker's (`current`).
+
+    The broker may still be ending a transaction that the user has left. `begin` waits for that.
+    """
 
     def __init__(
         self,
@@ -105,17 +111,17 @@ class Transactions:
             raise ValueError(f"transaction_timeout_ms must be from 1 to {MAX_TIMEOUT_MS}, not {timeout_ms!r}")
         self.requests = TransactionRequests(cluster, transactional_id, timeout_ms)
         self.current: Transaction | None = None
-        """The one that the broker hasn't ended yet."""
+        """The transaction that the broker hasn't ended yet."""
         self.in_use: Transaction | None = None
-        """The one that the user has begun, and not yet left."""
+        """The transaction that the user has begun, and hasn't committed or aborted yet."""
         self._last: Transaction | None = None
-        """The one that has begun last. Its commit can be repeated until the next one begins."""
+        """The latest transaction. Its commit can be repeated until the next transaction begins."""
         self._sender: BatchSender
         self._finishes_unknown_commits = finish_unknown_commits
         self._cluster = cluster
         self._accumulator = accumulator
         self._identity = self.requests.identity
-        """The one that the accumulator was given last."""
+        """The producer id and epoch that the accumulator was last given."""
         self._cut_short: Sequence[Consumed] = ()
         self._fenced: Fenced | None = None
         self._starting = asyncio.Lock()
@@ -176,7 +182,10 @@ class Transactions:
         return transaction
 
     async def _make_way(self) -> None:
-        """Wait until the broker has ended the last transaction, or raise as that one's commit would."""
+        """Wait until the broker has ended the previous transaction.
+
+        Raises if that fails, or if it is still in doubt.
+        """
         last, problem = self._last, None
         must_ask_caller = self._fenced is None and not self._finishes_unknown_commits
         if must_ask_caller and last is not None and last.is_in_doubt and not last.consumed:
@@ -202,7 +211,7 @@ class Transactions:
             raise problem
 
     def fail(self, cause: BaseException) -> None:
-        """Something has failed, so the transaction can't commit."""
+        """Mark the current transaction as failed, so that it accepts no more records and can only abort."""
         transaction = self.current
         if transaction is not None and transaction.cause is None:
             transaction.cause = cause
@@ -242,7 +251,7 @@ class Transactions:
             self.leave(transaction)
 
     async def _learn_outcome(self, transaction: Transaction) -> None:
-        """Return if the transaction has committed. The broker is asked for as long as it may know more."""
+        """Finish the commit if it is still pending. Returns if the transaction has committed, and raises otherwise."""
         problem = None
         if transaction.outcome is not Outcome.ABORTED and self.current is transaction:
             transaction.is_in_doubt = True
@@ -262,7 +271,7 @@ class Transactions:
             await self._send_consumed(transaction, each)
 
     async def _send_consumed(self, transaction: Transaction, consumed: Consumed) -> None:
-        """Retry while the member's group rebalances."""
+        """Add a consumer's offsets to the transaction, and retry while its group rebalances."""
         backoff = RequestBackoff(self._cluster.request_timeout_s)
         while (sent := await consumed.offsets()).offsets and transaction.cause is None:
             transaction.is_known = True
@@ -278,7 +287,8 @@ class Transactions:
     async def abort(self, because: BaseException | None = None) -> None:
         """Abort the transaction that is in use, if there is one.
 
-        If ``because`` is that transaction's own failure, raise what explains it. Without a reason, raise only Fenced.
+        ``because`` is the exception that ended the user's block. If it came from the transaction itself, a clearer
+        error is raised in its place. Without ``because``, Fenced is raised if the producer is fenced.
         """
         transaction, last = self.in_use, self._last
         if transaction is None and because is None and last is not None and last.is_in_doubt and not last.consumed:
@@ -296,12 +306,13 @@ class Transactions:
             raise explained
 
     async def _withdraw(self, transaction: Transaction) -> None:
-        """Abort a transaction that is in doubt. Raises if that comes too late, or may have."""
+        """Abort a transaction that is in doubt. Raises if the transaction has committed, or may have."""
         transaction.is_withdrawn = True
         try:
             await self._learn_outcome(transaction)
         except OutcomeUnknown:
-            transaction.is_in_doubt = self.current is transaction  # else nobody will ever know, so the caller goes on
+            # Once the broker has ended the transaction, its outcome can't be learned, so don't block the next one.
+            transaction.is_in_doubt = self.current is transaction
             raise
         except ClientError:
             if self._fenced is not None:
@@ -310,7 +321,7 @@ class Transactions:
             raise ClientError("the transaction can't be aborted, since it has committed: don't send its records again")
 
     async def _abort(self, transaction: Transaction) -> None:
-        """The transaction will never commit, so a broker that doesn't answer is no reason for an error."""
+        """Abort, and wait a while for the broker. A timeout isn't an error, since the transaction can never commit."""
         self._give_up(transaction)
         if self.current is transaction:
             await self._finish(self._cluster.request_timeout_s)
@@ -328,7 +339,7 @@ class Transactions:
         self._sender.transaction_changed()
 
     def leave(self, transaction: Transaction) -> None:
-        """The user is done with a transaction. Unless its commit is under way, it is aborted in the background."""
+        """End the user's part in a transaction. Unless its commit is under way, it is aborted in the background."""
         if self.in_use is transaction:
             self.in_use = None
             self._give_up(transaction)
@@ -337,7 +348,10 @@ class Transactions:
                 each.leave(transaction.outcome or unsettled)
 
     def send_back(self) -> None:
-        """The caller learns that closing has aborted its transaction. Until now, it may have read on for it."""
+        """Rewind the consumers of a transaction that `close` has aborted.
+
+        They were rewound then, but the user may have read more records before learning of the abort.
+        """
         consumed, self._cut_short = self._cut_short, ()
         send_back(consumed)
 
@@ -349,7 +363,8 @@ class Transactions:
             self.leave(transaction)
             self._cut_short = transaction.consumed
         if (doubtful := self.current) is not None and doubtful.outcome is None:
-            doubtful.is_withdrawn = True  # the caller may have seen that it is uncommitted, and will send it again
+            # Prefer an abort: the user may have found the records uncommitted, and will then send them again.
+            doubtful.is_withdrawn = True
         try:
             problem = await self._finish(min(CLOSE_TIMEOUT_S, self._cluster.request_timeout_s))
             if problem is not None and self._fenced is None:
@@ -387,7 +402,8 @@ class Transactions:
                     await self._sender.drain()  # an older broker would store a late batch after the marker
                     if transaction.is_known:
                         await self.requests.abort(timeout_s)
-                    if _code_of(transaction.cause) in OLD_EPOCH:  # nobody has fenced it, so its timeout took the epoch
+                    # The producer isn't fenced, so its epoch was outdated by the broker's abort after a timeout.
+                    if _code_of(transaction.cause) in OLD_EPOCH:
                         transaction.outcome = Outcome.ABORTED
         except Fenced as error:
             self._fenced, self.current = error, None
@@ -401,14 +417,14 @@ class Transactions:
                 transaction.outcome = Outcome.ABORTED
             return problem
         finally:
-            self._accumulator.pop_unreported()  # the transaction reports for its records
+            self._accumulator.pop_unreported()  # the transaction has reported these failures
         if self.requests.identity is not self._identity:
             self._accumulator.identity = self._identity = self.requests.identity
         self.current = None
         return None
 
     async def _commit(self, transaction: Transaction, timeout_s: float) -> None:
-        """Set the outcome, or raise an error after which another attempt may find it out."""
+        """Send the commit, and set the outcome. Raises if the outcome is still open, so that a retry may settle it."""
         try:
             if transaction.is_known:
                 await self.requests.commit(timeout_s)
@@ -475,6 +491,7 @@ def _aborted(cause: BaseException) -> TransactionAborted:
 def _is_among(error: BaseException | None, transaction: Transaction) -> bool:
     """Whether an error is one that a transaction's records have failed with."""
     cause = transaction.cause
-    if isinstance(error, BrokerError) and isinstance(cause, BrokerError):  # each batch has its own
+    # compare codes, because each batch has its own error object
+    if isinstance(error, BrokerError) and isinstance(cause, BrokerError):
         return error.code == cause.code
     return error is not None and (error is cause or error is transaction.refusal)

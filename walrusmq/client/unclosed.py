@@ -17,7 +17,7 @@ log = logging.getLogger("walrusmq.client")
 
 
 class Watch:
-    """Belongs to a started producer. It logs what is left when the producer, its event loop or the program ends."""
+    """Logs a producer's undelivered records if it is garbage collected, or if its event loop or the program ends."""
 
     def __init__(self, accumulator: Accumulator) -> None:
         self.is_forked = False
@@ -25,8 +25,8 @@ class Watch:
         self._accumulator = accumulator
         self._loop = asyncio.get_running_loop()
         self._has_ended = False
-        # A loop has no hook for its end, but it closes the generators that were started in it. Tasks won't do: programs
-        # cancel all of them and then close their producer.
+        # An event loop has no shutdown hook, but it closes its async generators at the end. A task wouldn't work as a
+        # hook, because some programs cancel all tasks before they close their producer.
         self._loop_end = self._until_loop_ends()
         with suppress(StopIteration):
             self._loop_end.asend(None).send(None)

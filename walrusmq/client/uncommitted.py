@@ -1,4 +1,4 @@
-"""The account of one partition's records since the last commit. An aborted transaction goes back by it. No I/O."""
+"""Tracks which records of a partition are uncommitted, so that an aborted transaction can rewind to them. No I/O."""
 
 from __future__ import annotations
 
@@ -18,14 +18,17 @@ class Uncommitted(NamedTuple):
     skipped: tuple[range, ...] = ()
 
     def after_commit(self, offset: int) -> Uncommitted:
-        """The group has confirmed this offset."""
+        """Return the state after this offset has been committed."""
         skipped = [each for each in self.skipped if each.stop > offset]
         if skipped and skipped[0].start <= offset:
             offset = skipped.pop(0).stop
         return Uncommitted(offset, tuple(skipped))
 
     def after_seek(self, origin: int | None, offset: int, last_returned: int) -> Uncommitted:
-        """Going forward skips the records in between. Going back asks for all records from there on."""
+        """Return the state after a seek from ``origin`` to ``offset``.
+
+        Seeking forward skips the records in between, and seeking backward cancels all skips from ``offset`` on.
+        """
         if self.start is None or origin is None or offset < self.start:
             return Uncommitted(offset)
         if offset < origin:
@@ -38,7 +41,7 @@ class Uncommitted(NamedTuple):
         return Uncommitted(self.start, earlier + later).without(range(origin, offset))
 
     def without(self, skip: range) -> Uncommitted:
-        """The caller doesn't want these records."""
+        """Return the state with this range of offsets skipped too."""
         if not skip:
             return self
         before = [each for each in self.skipped if each.stop < skip.start]

@@ -21,7 +21,7 @@ def call_in_thread(call: Callable[[R], object], argument: R) -> None:
     """Call a handler or a listener."""
     try:
         result = call(argument)
-    except StopIteration as error:  # a future can't carry it, and would never end
+    except StopIteration as error:  # an asyncio future can't hold StopIteration, and would never complete
         raise RuntimeError("a handler or listener raised StopIteration") from error
     if inspect.iscoroutine(result):  # none of its work is done, so its record must not count as handled
         result.close()
@@ -46,7 +46,7 @@ def process_in_threads(
     handle: Callable[[ShareRecord[Any, Any]], object],
     **rules: Any,
 ) -> None:
-    """A share consumer's ``process``. If ``run`` is interrupted, the handlers in progress keep their records."""
+    """Run a share consumer's ``process`` with handlers in threads. After Ctrl-C, running handlers may finish."""
     is_running = threading.Lock()
     calls: set[Future[None]] = set()
 

@@ -22,7 +22,10 @@ Change = Callable[[str, Any, Callable[[Any], list[Any]]], Awaitable[Any]]
 
 
 async def set_user(change: Change, name: str, password: str, iterations: int) -> None:
-    """Set both of a user's credentials, so that no old password stays valid. Kafka takes only one in each request."""
+    """Set a user's SHA-256 and SHA-512 credentials, so that no old password stays valid.
+
+    Kafka allows only one change per user in each request.
+    """
     if not password:
         raise ValueError("a password can't be empty")
     if not MIN_ITERATIONS <= iterations <= MAX_ITERATIONS:

@@ -1,7 +1,7 @@
 """The bottom layer. The broker, the clients and the test kit all build on it, and it imports none of them.
 
 - Time: the ``clock``, and cheap ``waits`` with deadlines. Retries pause by a ``backoff``. Long work yields to the
-  event loop in the ``time_slicer``. Timers that judge others use the ``awake_clock``, which leaves out pauses.
+  event loop in the ``time_slicer``. Timeouts for peers use the ``awake_clock``, which leaves out pauses.
 - Work that nobody waits for: ``tasks`` on the event loop, and ``background`` threads. A ``loop_thread`` runs a loop for
   code that blocks. ``lifecycle`` says whether a node is serving, stopping or has failed. A ``batcher`` lets many
   callers share a request, and a ``work_queue`` works through items a few at a time. ``ranked_slots`` let urgent

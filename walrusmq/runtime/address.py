@@ -1,4 +1,4 @@
-"""A host and a port, and who can reach them."""
+"""Network addresses: how they are written, and whether they are loopback addresses."""
 
 from __future__ import annotations
 

@@ -1,8 +1,9 @@
-"""The clock for every timer that judges others: time in which this process didn't run doesn't count.
+"""A clock that stands still while this process is paused. It times the sessions and timeouts of peers and clients.
 
-A laptop sleeps, a virtual machine is migrated, or the event loop is blocked. The process hears nothing meanwhile, so
-that silence says nothing about its peers and clients. This clock is never ahead of the real one, which makes it safe
-wherever waiting longer is safe. A node's own lease must not use it: the other nodes may have run during the pause.
+A process pauses when a laptop sleeps, a virtual machine is migrated, or the event loop is blocked. It receives nothing
+meanwhile, so it must not conclude that its peers have gone silent. This clock is never ahead of real time, so it is
+safe wherever waiting longer is safe. A node must not use it for its own lease, because the other nodes may have let
+that lease expire during the pause.
 """
 
 from __future__ import annotations
@@ -17,7 +18,10 @@ from walrusmq.runtime.tasks import in_step
 PULSE_S = 0.25
 """How often a started clock reads itself. An idle node wakes up this often anyway."""
 MAX_STEP_S = 0.3
-"""The most that counts of one pause. Added to the time between Raft's heartbeats, it is less than an election time."""
+"""The most that the clock advances during one pause.
+
+This plus Raft's heartbeat interval is below the election timeout.
+"""
 TIMER_GRAIN_S = 0.002
 """The event loop may run a timer this much too early."""
 
@@ -47,7 +51,7 @@ class AwakeClock:
         self._pulse = asyncio.get_running_loop().call_later(in_step(PULSE_S), self.start)
 
     def stop(self) -> None:
-        """Count all time from now on."""
+        """Stop detecting pauses, so that the clock advances with real time."""
         self._max_step_s = inf
         if self._pulse is not None:
             self._pulse.cancel()

@@ -69,7 +69,7 @@ class Background:
         self._name = name
         self._executor: ThreadPoolExecutor | None = None
         self.queued = self.finished = 0
-        """How many jobs it has got, and how many of them have ended. Only the thread changes the second."""
+        """How many jobs were queued, and how many have ended. Only the background thread changes ``finished``."""
 
     def run(self, work: Callable[[], T]) -> asyncio.Future[T]:
         """Queue `work`. The future gets its result or exception."""
@@ -113,7 +113,7 @@ class Background:
 
 
 class BackgroundPool:
-    """A few `Background` threads, so that their syncs share the disk's flushes. Jobs with one key stay in order."""
+    """A few `Background` threads, so that one disk flush can serve several syncs. Jobs with one key run in order."""
 
     def __init__(self, name: str, threads: int) -> None:
         self._threads = [Background(name) for _ in range(threads)]
@@ -155,7 +155,7 @@ class FairThreads:
         """A heap of clients with only queued work. It is ordered by their usage, their address's usage, and arrival."""
         self._places = itertools.count()
         self._used_s: defaultdict[Client | int, float] = defaultdict(float)
-        """By client and by address, in this period."""
+        """The thread time that each client and each address has used in the current period."""
         self._period_ends_s = 0.0
         self._executor: ThreadPoolExecutor | None = None
 

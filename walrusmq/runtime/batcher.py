@@ -1,4 +1,4 @@
-"""Lets many callers share few requests."""
+"""Combines the items of many concurrent callers into a few batched requests."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ Item = TypeVar("Item")
 Outcome = TypeVar("Outcome")
 
 MAX_IN_FLIGHT = 4
-"""With more batches under way, calls wait, and so fill the next batch."""
+"""The default limit on batches in flight. Further calls wait, and so make the next batch larger."""
 
 
 class Batcher(Generic[Item, Outcome]):
-    """Calls of one turn of the event loop form a batch. Nothing runs once every caller has left."""
+    """Sends the items from one event loop iteration as a batch. If all callers are cancelled, so are the batches."""
 
     def __init__(
         self,

@@ -38,7 +38,7 @@ _SCRIPTS = """
     Samaritan Saurashtra Shavian Sinhala Sundanese Syloti_Nagri Syriac Tagalog Tagbanwa Tai_Le Tai_Tham Tai_Viet Tamil
     Telugu Thaana Thai Tibetan Tifinagh Ugaritic Vai Yi
 """
-#: Python has no table of scripts. A character's name begins with its script's, except in these.
+#: Python has no table of scripts, but a character's Unicode name begins with its script. These are the exceptions.
 _NAME_PREFIXES = {
     "Canadian_Aboriginal": "CANADIAN",
     "Egyptian_Hieroglyphs": "EGYPTIAN",
@@ -61,7 +61,10 @@ class NamedClass(NamedTuple):
     is_negated: bool = False
 
     def has_any(self, characters: Iterable[str]) -> bool:
-        """Whether it has a character, given in all cases that count. Negation comes last, as in RE2."""
+        """Whether the class matches a character, given as its upper and lower case forms if case is ignored.
+
+        As in RE2, negation is applied after case folding.
+        """
         return any(map(self._has, characters)) != self.is_negated
 
     def _has(self, character: str) -> bool:

@@ -1,4 +1,4 @@
-"""Starts and stops child processes that end when their standard input does."""
+"""Starts and stops a command's child processes. Each child must exit when its standard input closes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The clocks of a node, which is given them so that a test can move time, and real time, which no test can stop."""
+"""A node's `Clock`, which a test can replace to move time, and `perf_counter`, which always shows real time."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Protocol
 from walrusmq.runtime.system import system
 
 perf_counter = system.perf_counter
-"""Like ``time.perf_counter``, which freezegun replaces in every module, also for a node in a test's process."""
+"""Like ``time.perf_counter``, but freezegun can't replace it."""
 
 
 class Clock(Protocol):

@@ -1,4 +1,4 @@
-"""Makes TCP connections without counting on a quick refusal, for which Windows takes two seconds.
+"""Opens TCP connections, and avoids the two seconds that Windows takes to report a closed port.
 
 ``localhost`` is tried as 127.0.0.1 first, since many servers have only IPv4. And a socket for a port on this machine
 asks the system to give up at the first refusal.
@@ -19,7 +19,7 @@ from walrusmq.runtime.system import system
 if TYPE_CHECKING:
     from ssl import SSLContext
 
-#: What an address of ``localhost`` gives if its port is closed, or if the machine lacks its IP version.
+#: The errors for an address of ``localhost`` whose port is closed, or whose IP version the machine lacks.
 NOBODY_THERE = (errno.ECONNREFUSED, errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT, errno.ENETUNREACH)
 
 
@@ -55,7 +55,7 @@ def dial_blocking(host: str, port: int, timeout_s: float) -> socket.socket:
 
 
 def _addresses(host: str) -> tuple[str, ...]:
-    """RFC 6761, 6.3, lets a program resolve ``localhost`` by itself."""
+    """The addresses to try, in order. RFC 6761, 6.3, lets a program resolve ``localhost`` by itself."""
     return ("127.0.0.1", "::1") if host.lower() == "localhost" else (host,)
 
 
@@ -75,7 +75,10 @@ def _collecting(refusals: list[OSError]) -> Iterator[None]:
 
 @contextmanager
 def _impatient_socket(address: str, timeout_s: float) -> Iterator[socket.socket]:
-    """It is closed only if the block fails. The protocol is named, so that asyncio sets TCP_NODELAY."""
+    """A socket that fails at the first refusal. It is closed only if the block raises.
+
+    IPPROTO_TCP must be explicit, or asyncio doesn't set TCP_NODELAY.
+    """
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     connection = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
     try:

@@ -1,10 +1,11 @@
-"""The one place that knows whether a node's disk is sick. All threads report to it, through `WatchedFiles`.
+"""Decides whether a node's disk is *sick*, which means hanging or failing. `WatchedFiles` reports all file calls.
 
-A disk is sick if a call has been under way for too long, if a write has failed for another reason than space, or if
-the metadata log can't be stored. It is healthy again once that is over, and a probe has succeeded.
+A disk is sick if a call has taken too long, if a write has failed for a reason other than lack of space, or if the
+metadata log can't be written. It is healthy again once the problem is over, and a *probe* has written and read a small
+file.
 
-A read error is damage in one place, and ``on_unreadable`` has it mended. It makes the disk sick only if many files
-have one, or if the probe has one too.
+A read error usually means that one file is damaged, so that file is reported for repair. The disk counts as sick only
+if many files have read errors, or if the probe fails too.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ QUIET_S = 1.0
 """How long nothing may have failed or hung before a sick disk is probed."""
 MAX_UNREADABLE_FILES = 5
 UNREADABLE_S = 60.0
-"""With read errors in so many files within this time, mending them one by one is no use."""
+"""The disk is sick if `MAX_UNREADABLE_FILES` files have read errors within this time."""
 PROBE_FILE = "probe" + UNFINISHED
 PROBE_BYTES = 512
 LOG_FAILS = "the metadata log can't be written"
@@ -44,7 +45,7 @@ class DiskFault(NamedTuple):
 
 
 class DiskHealth:
-    """Judges a disk by the calls that all threads report. ``fault`` changes only in `look`, on the event loop."""
+    """Monitors one disk. ``fault`` is None while it is healthy, and changes only in `check`, on the event loop."""
 
     def __init__(self, files: Files, folder: str, inner: Sequence[str], timeout_s: Callable[[], float]) -> None:
         """``inner`` are the folders in ``folder`` that are probed too, since they may be on other disks."""
@@ -66,7 +67,7 @@ class DiskHealth:
         self._last_fault_check = 0
         self._probe_check = 0
         self._unreadable: dict[str, int] = {}
-        """The files with recent read errors, and the look that found the last one."""
+        """The files with recent read errors, each with the `check_count` at its latest error."""
 
     @property
     def is_watching(self) -> bool:
@@ -80,25 +81,25 @@ class DiskHealth:
 
     @property
     def slow_call(self) -> Call | None:
-        """The oldest call, if it was already under way at the last look."""
+        """The oldest unfinished call, if it was already running at the last check."""
         oldest = next(iter(self.files.under_way.copy().values()), None)
         return oldest if oldest is not None and oldest.checks else None
 
     @property
     def is_stalled(self) -> bool:
-        """Whether a call hangs, or is about to count as hanging. Reports then do without calls of their own."""
+        """Whether a call seems to hang. Status reports must then avoid the disk, or they would hang too."""
         call = self.slow_call
         return call is not None and call.checks * CHECK_S > min(QUIET_S, self.timeout_s())
 
     def space(self) -> DiskSpace:
         """The disk's space for reports: the last one known while the disk is stalled or fails."""
         if not self.is_stalled:
-            with contextlib.suppress(OSError):  # the watched files have noted it
+            with contextlib.suppress(OSError):  # `WatchedFiles` has recorded the failure
                 self._space = DiskSpace.of(self.files, self.folder)
         return self._space
 
     def start(self) -> None:
-        """Look at the disk every `CHECK_S`."""
+        """Check the disk every `CHECK_S`."""
         self.space()
         self._schedule_check()
 
@@ -106,7 +107,7 @@ class DiskHealth:
         self._timer = asyncio.get_running_loop().call_later(in_step(CHECK_S), self._check_and_reschedule)
 
     async def stop(self) -> None:
-        """Stop looking, and wait for the probe."""
+        """Stop checking, and wait for the probe."""
         if self._timer is not None:
             self._timer.cancel()
         await self._thread.stop()
@@ -116,7 +117,7 @@ class DiskHealth:
         self.check()
 
     def check(self) -> None:
-        """Judge what has happened since the last look."""
+        """Update ``fault`` from the calls that have hung or failed since the last check."""
         self.check_count += 1
         hung, failed, probed = self._hung_call(), self._failed_call(), self._pop_probe_result()
         fault = hung or failed or probed
@@ -132,7 +133,7 @@ class DiskHealth:
                 self._begin_probe()
 
     async def examine(self) -> None:
-        """Probe the disk, and wait until ``fault`` has the verdict. An idle node makes no calls that could fail."""
+        """Probe the disk now, and update ``fault``. Without a probe, an idle node wouldn't notice a broken disk."""
         if self.fault is None and self.is_watching:
             probing = self._begin_probe()
             await asyncio.wait([probing], timeout=self.timeout_s() + 3 * CHECK_S)
@@ -174,7 +175,7 @@ class DiskHealth:
         return fault
 
     def _record_unreadable(self, path: str) -> int:
-        """Returns the number of files with recent read errors. A new one has the disk probed."""
+        """Record a read error, and probe the disk if it is the file's first. Returns how many files are affected."""
         since = self.check_count - UNREADABLE_S / CHECK_S
         self._unreadable = {each: look for each, look in self._unreadable.items() if look > since}
         if path not in self._unreadable and self.fault is None:

@@ -7,18 +7,18 @@ from typing import NamedTuple
 from walrusmq.runtime.files import Files
 
 EXHAUSTED_BYTES = 4 << 20
-"""With less, the next few batches would be refused."""
+"""With less free space, the next few writes would fail."""
 FULL_BYTES = 64 << 20
-"""The rest is kept for the open segments and the metadata log. The alert WalrusDiskFull has the same limit."""
+"""This much free space is reserved for open segments and the metadata log. The alert WalrusDiskFull uses it too."""
 TIGHT_BYTES = 128 << 20
 """`FULL_BYTES`, and room for both files of the journal."""
 LOW_SHARE = 0.05
 REPAIR_SHARE = 0.15
-"""Repair leaves this much of a disk to new records, on top of `FULL_BYTES`."""
+"""The fraction of a disk that re-replication leaves free for new records, on top of `FULL_BYTES`."""
 
 
 class DiskSpace(NamedTuple):
-    """The space on a node's disk. Each of the four states implies those below it."""
+    """The space on a node's disk. Exhausted implies full, which implies tight, which implies low."""
 
     free_bytes: int
     total_bytes: int
@@ -34,26 +34,33 @@ class DiskSpace(NamedTuple):
 
     @property
     def is_exhausted(self) -> bool:
-        """The node follows no new segments, and partitions that were refused a write still count as unwritable."""
+        """Whether the node must not even be a follower of new segments.
+
+        Partitions with a failed write stay unwritable.
+        """
         return self.free_bytes < EXHAUSTED_BYTES
 
     @property
     def is_full(self) -> bool:
-        """The node leads no new segments and takes no copies. Operators are told that this is a problem."""
+        """Whether the node must not lead new segments or receive more replicas. Operators see this as a problem."""
         return self.free_bytes < FULL_BYTES
 
     @property
     def is_tight(self) -> bool:
-        """The journal doesn't grow, and a flush gives its space back to the logs."""
+        """Whether the write-ahead journal must stop growing, and free its space after each flush."""
         return self.free_bytes < TIGHT_BYTES
 
     @property
     def is_low(self) -> bool:
-        """Operators get a warning."""
+        """Whether operators should get a warning."""
         return self.is_tight or self.free_bytes < LOW_SHARE * self.total_bytes
 
     def has_room_for_repair(self, held_bytes: int) -> bool:
-        """Whether a node takes copies that could wait. One that holds little isn't what fills the disk."""
+        """Whether the node has room for replicas that aren't urgent.
+
+        The reserve is at most ``held_bytes``, the size of the node's own data, so that a disk filled by other programs
+        doesn't block a small node.
+        """
         return self.free_bytes >= FULL_BYTES + min(REPAIR_SHARE * self.total_bytes, held_bytes)
 
     def __str__(self) -> str:

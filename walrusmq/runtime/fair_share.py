@@ -4,11 +4,12 @@ from __future__ import annotations
 
 
 class FairBudget:
-    """Tracks each owner's share of a resource, in bytes or any other unit.
+    """Tracks how much of a resource each owner has reserved, in bytes or any other unit.
 
-    An owner may take more while it holds less than what is free. So the first to take all it can gets half of the
-    store, the next one half of the rest, and there is always room for somebody new. Switches share their buffers in
-    this way (Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet switches", 1998).
+    An owner may reserve more while it holds less than what is free. So the first greedy owner gets half of the
+    capacity, the next gets half of the rest, and there is always room for a new owner. Network switches divide their
+    buffers in this way (Choudhury and Hahne, "Dynamic queue length thresholds for shared-memory packet switches",
+    1998).
     """
 
     __slots__ = ("_held", "capacity", "used")

@@ -162,7 +162,7 @@ class OsFiles:
         os.rmdir(path)
 
     def folder_id(self, path: str, /) -> int:
-        # a copy often gets the inode number of the deleted original
+        # Include the creation time, because a restored copy often reuses the deleted original's inode number.
         return system.created_ns(path) << 64 | os.stat(path).st_ino % 2**64
 
     def boot_id(self) -> str:

@@ -30,7 +30,7 @@ def lock_folder(folder: Path) -> int | None:
 
 
 def is_released(folder: Path, *, waits: bool) -> bool:
-    """Whether nobody holds the lock. If it ``waits``, it returns once that is so."""
+    """Whether the lock is free. With ``waits``, block until it is."""
     descriptor = _open(folder)
     try:
         system.await_unlock(descriptor, waits=waits)

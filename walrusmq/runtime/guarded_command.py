@@ -22,7 +22,7 @@ from walrusmq.runtime.system import system
 
 #: The longest delay before a signal is forwarded.
 POLL_S = 0.05
-#: Signals beyond these are dropped while they wait, just as the kernel merges pending ones.
+#: The limit on signals that wait to be forwarded. Dropping some is harmless: the kernel also merges signals.
 MAX_WAITING_SIGNALS = 64
 
 
@@ -47,12 +47,12 @@ def run_guarded(words: Sequence[str], environment: Mapping[str, str]) -> int:
                     command.send_signal(number)
             with suppress(subprocess.TimeoutExpired):
                 command.wait(POLL_S)
-        _ask(guard, "watch", 0)  # the id may now go to another process
+        _ask(guard, "watch", 0)  # stop watching, because another process may reuse the pid
         return command.returncode
 
 
 def _start_guard() -> subprocess.Popen[bytes]:
-    """The guard inherits blocked signals. They stay pending for `_has_received`, and can't interrupt its start."""
+    """Start the guard with signals blocked. They stay pending for `_has_received`, and can't interrupt its start."""
     with ExitStack() as undo:
         if system.has_signals:
             previous = signal.pthread_sigmask(signal.SIG_BLOCK, system.forwarded_signals())
@@ -70,7 +70,7 @@ def _has_left_group(pid: int) -> bool:
 
 
 def _ask(guard: subprocess.Popen[bytes], verb: str, number: int) -> bool:
-    """Send the guard a line, and return its answer. A guard that somebody has killed says no."""
+    """Send the guard a request, and return its reply. Returns False if the guard was killed."""
     assert guard.stdin is not None
     assert guard.stdout is not None
     try:

@@ -15,7 +15,7 @@ class LogBudget:
         self._left_out = 0
 
     def admit(self, now_s: float) -> str | None:
-        """None if the line should be left out, else what to append to it: usually nothing."""
+        """Return None if the line must be dropped, or else a suffix for it, which reports any lines dropped before."""
         if now_s - self._began_s >= 1:
             self._began_s, self._lines = now_s, 0
         if self._lines >= self._per_second:

@@ -1,4 +1,4 @@
-"""An event loop in a thread of its own, for callers that block: the blocking clients, and tests of programs."""
+"""An event loop in its own thread. The blocking clients and the test kit's nodes run in such loops."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Regular expressions in RE2's syntax, which is what Kafka's clients send. Matching takes time linear in the name.
+"""Matches topic names against regular expressions in RE2's syntax, which Kafka's clients send, in linear time.
 
-Clients' patterns must never reach `re`: it backtracks, and holds the interpreter meanwhile. Here a pattern becomes an
-automaton whose states are all followed at once (Thompson, "Regular expression search algorithm", 1968), in steps.
+Clients' patterns must never reach `re`, which can backtrack for a very long time while it holds the GIL. Here a pattern
+becomes an automaton whose states are all followed at once (Thompson, "Regular expression search algorithm", 1968). The
+work is done by generators, so that the ``time_slicer`` can interrupt it.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ MAX_REPEATS = 1000
 #: Each character of a name may cost one step for each state.
 MAX_STATES = 10_000
 MAX_PATTERN_LENGTH = 10_000
-#: The limit on the states in the transitions that one search remembers.
+#: The size limit of one search's cache of transitions, counted in states.
 MAX_REMEMBERED_STATES = 20_000
 
 _WORD = frozenset(string.ascii_letters + string.digits + "_")
@@ -65,7 +66,9 @@ _ESCAPED_ANCHORS = {
 }
 
 _State = CharacterClass | _Anchor | tuple[int, ...]
-"""A class or an anchor leads to the next state. A tuple leads to the states at these distances, so it can be copied."""
+"""A state of the automaton. A class or an anchor leads to the next state. A tuple holds relative jumps to other states,
+so that a repeat can copy a sequence of states unchanged.
+"""
 
 
 class Pattern:
@@ -108,7 +111,7 @@ class Pattern:
         return found
 
     def _advance(self, current: frozenset[int], before: str, character: str) -> Steps[frozenset[int]]:
-        """The states after a character. After the empty one, which ends a name, only the accepting state is left."""
+        """The states that follow a character. The empty string ends the name, and leaves only the accepting state."""
         states, following = self._states, []
         seen, waiting = set(current), list(current)
         while waiting:

@@ -1,6 +1,6 @@
-"""The limits of this process: how many files it may open and who gets them, and how it uses memory.
+"""Divides this process's file descriptors and memory among their uses, and tunes the garbage collector.
 
-`walrusmq serve` raises them for its process, which does nothing else. An embedded Node leaves them as they are.
+Only `walrusmq serve` changes process-wide settings. An embedded Node leaves them as they are.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ from walrusmq.runtime.system import system
 MAX_SEGMENT_FILES = 16_384
 #: The minimum that a node needs.
 MIN_FILES = 16
-#: Reserved for HTTP, other nodes, the metadata log, and connections that are about to be refused. Under a low limit,
-#: they get a quarter of it.
+#: Descriptors for HTTP, other nodes, the metadata log, and connections that are about to be refused. They take at most
+#: a quarter of the process's limit.
 OTHER_FILES = 192
 
 #: How many new objects trigger a young collection, and how many collections each older generation skips. Collecting the
@@ -24,7 +24,7 @@ OTHER_FILES = 192
 GARBAGE_THRESHOLDS = (3_000, 1, 0)
 #: The whole heap is scanned only after it has doubled, and has grown by this many objects (about 150 MB).
 FULL_SCAN_GROWTH = 2_000_000
-#: It must also have stayed that large for this long. What a burst of requests allocates goes away by itself.
+#: The heap must also have stayed that large for this long, because a burst of requests frees its memory anyway.
 FULL_SCAN_AFTER_S = 600.0
 OLDEST_GENERATION = 2
 
@@ -65,7 +65,7 @@ def peak_bytes_and_max_files() -> tuple[int, int] | None:
 
 
 def skip_slow_imports() -> None:
-    """Hide an optional library that jsonschema imports to check a format. That takes seconds, and we check none."""
+    """Keep jsonschema from importing an optional format checker, which takes seconds. We never check formats."""
     sys.modules.setdefault("rfc3987_syntax", None)  # type: ignore[arg-type]
 
 
@@ -83,7 +83,7 @@ def collect_garbage_quickly() -> None:
 
 
 class _Survivors:
-    """Called by the garbage collector before and after it works."""
+    """A garbage collector callback that freezes the survivors of full collections, and unfreezes a grown heap."""
 
     def __init__(self) -> None:
         self._known = sys.getallocatedblocks()

@@ -1,4 +1,4 @@
-"""Java's properties files. No error repeats a line, since it may hold a password."""
+"""Parses Java's properties files. Errors never quote a line, because it may hold a password."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from walrusmq.runtime.saved_text import UnreadableText
 MAX_NAME_CHARACTERS = 200
 
 _ENTRY = re.compile(r"(?:export )?([A-Za-z][\w.-]*+)(?:\s*+[=:]|\s|\Z)\s*+(.*)", re.DOTALL)
-#: A JAAS option may have dots in its name too, but its value has quotes.
+#: Matches a line that begins a new setting. A continued JAAS option looks similar, but its value has quotes.
 _NEXT_SETTING = re.compile(r"""(?:listeners|[a-z]++(?:\.[\w-]++)++)\s*+=\s*+[^"']""")
 _ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|.|\Z)", re.DOTALL)
 _WINDOWS_PATH = re.compile(r"""(?:^|,)\s*+["']?(?:[A-Za-z]\\?:|\.\.?)\\(?!\\)""")
@@ -20,8 +20,9 @@ _ESCAPED = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
 def entries(text: str, verbatim: Container[str] = ()) -> Iterator[tuple[int, str, str]]:
     """Each line's number, name and value. Raises UnreadableText.
 
-    Names are in lower case, with dots for underscores. A backslash at the end continues a line, except for the names
-    in ``verbatim``. Java would let it swallow the next setting, which may be a password or a protection.
+    Names are in lower case, with dots for underscores. A trailing backslash continues a line, except for the names in
+    ``verbatim``. If the next line looks like a setting, that is an error. Java would silently append that line, and so
+    might drop a security setting.
     """
     lines = enumerate((line.strip() for line in text.split("\n")), 1)
     for number, line in lines:
@@ -51,7 +52,7 @@ def unescaped(text: str) -> str:
 
 
 def backslash_advice(name: str, text: str) -> str | None:
-    """What to tell a user whose value is a path of Windows that `unescaped` would garble, as Java does."""
+    """Return advice if the value is a Windows path, whose backslashes would be read as escapes, as in Java."""
     if not _WINDOWS_PATH.search(text):
         return None
     return f"{name} loses its backslashes, which are escapes in a properties file: write / or \\\\ for each"

@@ -10,7 +10,7 @@ from itertools import count
 
 
 class RankedSlots:
-    """A semaphore whose waiters go by rank, the lowest first, and then by arrival. No slot is free while one waits."""
+    """A semaphore that serves the lowest rank first, and equal ranks in order. No slot is free while a task waits."""
 
     def __init__(self, slots: int) -> None:
         self._free = slots
@@ -35,7 +35,7 @@ class RankedSlots:
         try:
             await given
         except asyncio.CancelledError:
-            if not given.cancelled():  # it got the slot just before
+            if not given.cancelled():  # the task was given a slot just before its cancellation
                 self._pass_on()
             raise
 

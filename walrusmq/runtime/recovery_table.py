@@ -6,8 +6,9 @@
     a file that is shorter than it was when it was synced               SHORT     a loss
     no file, though something proves that there was one                 MISSING   a loss
 
-After a loss, what is intact is kept, the rest is set aside, an error is logged, and no offset is given out again.
-A node in a cluster reports the loss. Each kind of file has its own proofs, and hands them to `judge`.
+After a loss, the intact data is kept, the rest is moved aside, an error is logged, and no offset is reused. A node in a
+cluster also reports the loss. Each kind of file has its own evidence of what was synced, which its recovery code passes
+to `judge`.
 """
 
 from __future__ import annotations
@@ -34,10 +35,10 @@ def judge(
     size_bytes: int | None, intact_bytes: int, *, synced_bytes: int = 0, has_existed: bool = False,
     is_followed: bool = False,
 ) -> Verdict:  # fmt: skip
-    """The verdict on a file of this size, or None if it is missing, whose first ``intact_bytes`` are good.
+    """Classify a file whose first ``intact_bytes`` are valid. ``size_bytes`` is None if the file is missing.
 
-    ``synced_bytes`` is how much of it is known to have been synced. ``is_followed`` says that something intact lies
-    behind the first bad bytes, and that no crash can have left it there without them.
+    ``synced_bytes`` is how much is known to have been synced, and ``has_existed`` says that the file is known to have
+    existed. ``is_followed`` says that valid data follows the bad bytes, in a way that a crash can't explain.
     """
     if size_bytes is None:
         return Verdict.MISSING if has_existed or synced_bytes else Verdict.WHOLE

@@ -18,7 +18,7 @@ MAX_LINE_BYTES = 64 << 20
 MAX_FILE_BYTES = 1 << 20
 #: How much of the first line is examined to recognise an encoding without a byte order mark.
 SAMPLE_BYTES = 1024
-#: Fewer characters than this in another script could be binary data that looks like UTF-16 by chance.
+#: A shorter non-ASCII line isn't reported as UTF-16, because binary data could look like that by chance.
 MIN_SUSPICIOUS_CHARACTERS = 4
 
 UTF_8 = "UTF-8"
@@ -45,7 +45,7 @@ class LineSplitter:
     """
 
     def __init__(self, max_line_bytes: int = MAX_LINE_BYTES) -> None:
-        #: The number of lines so far, which is the number of the latest.
+        #: How many lines have been yielded, which is also the latest line's number.
         self.count = 0
         self._max_line_bytes = max_line_bytes
         self._start: bytes | None = b""  # held back until the encoding is known
@@ -134,7 +134,7 @@ def password_in(text: str) -> str:
 
 
 def unquoted(text: str) -> str:
-    """A value without what an env file or a list of arguments may leave around it: quotes, spaces, a line ending."""
+    """Strip the quotes, spaces and line ending that an env file or an argument list may leave around a value."""
     text = text.strip()
     is_quoted = len(text) > 1 and text[0] in "\"'" and text.find(text[0], 1) == len(text) - 1
     return text[1:-1].strip() if is_quoted else text

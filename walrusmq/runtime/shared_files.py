@@ -1,7 +1,7 @@
 """Opens, replaces and removes files that another process may be using.
 
-Windows refuses to replace or remove a file that someone reads, and to open one that someone renames or removes. Each
-of these takes only a moment. So there, a refused call is tried again. On other systems a refusal is final.
+Windows refuses to replace or remove a file that is being read, and to open a file that is being renamed or removed.
+Such conflicts are brief, so on Windows a refused call is retried. On other systems a refusal is final.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import BinaryIO, TypeVar
 
 from walrusmq.runtime.system import system
 
-#: Pauses are counted, not timed, so that a stalled machine doesn't use them up.
+#: The retries are limited by count, not by a deadline, so that a stalled machine still gets all of them.
 MAX_PAUSES, PAUSE_S = 200, 0.01
 
 AnyPath = str | os.PathLike[str]

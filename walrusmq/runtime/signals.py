@@ -11,7 +11,7 @@ from walrusmq.runtime.system import system
 
 
 def capture_stop_signals() -> Callable[[], int]:
-    """Keep the stop signals for the returned function, which waits for the next one and returns its number.
+    """Intercept the stop signals. Returns a function that waits for the next such signal, and returns its number.
 
     Call this on the main thread. The function works on any thread, even while the main thread is blocked.
     """

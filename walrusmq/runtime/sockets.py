@@ -1,4 +1,7 @@
-"""Addresses and sockets: who can reach which, how to listen, and whether the other end is still there."""
+"""Binds and closes listening sockets, finds this machine's address, and detects closed connections.
+
+A socket's *twin* listens on the same port of ::1, so that ``localhost`` works with IPv6 too.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ LOCALHOST_IN_IPV4 = (IPV4_LOOPBACK, "0.0.0.0", "localhost")
 MAX_PORT_PICKS = 32
 """How often the system may pick a port that turns out to be taken on ::1. Even twice is rare."""
 ACCEPT_TURNS = 5
-"""The turns of the event loop after which an accepted socket is a connection. It takes two or three."""
+"""How many event loop iterations to allow for asyncio to set up an accepted socket. It needs two or three."""
 MAX_COMMAND_CHARACTERS = 120
 """How much of another process's command line an error shows. More would bury the advice."""
 
@@ -35,7 +38,7 @@ def is_on_this_machine(host: str) -> bool:
 
 
 def set_low_water(connection: socket.socket, size_bytes: int) -> None:
-    """Make a socket readable only once this much has arrived, or it is closed. Does nothing on other systems."""
+    """Make a socket readable only once this much has arrived, or it is closed. This works only on Linux."""
     if system.has_low_water:
         connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, size_bytes)
 
@@ -67,7 +70,7 @@ def by_holder(port: int) -> str:
 
 
 def is_wildcard(address: HostPort) -> bool:
-    """Whether it stands for all interfaces, so that others can't connect to it."""
+    """Whether an address means all interfaces, like 0.0.0.0. Such an address can't be advertised."""
     try:
         return ipaddress.ip_address(address[0]).is_unspecified
     except ValueError:
@@ -138,8 +141,8 @@ def _refuse_overlap(host: str, port: int) -> None:
 def bound_sockets(host: str, port: int, *, buffer_bytes: int = 0) -> list[socket.socket]:
     """A `bound_socket`, and then its twin on ::1 if clients may call the host ``localhost``. Raises OSError.
 
-    That name stands for both addresses, and many clients try ::1 first. Port 0 takes a port that is free on both. There
-    is no twin on a machine without IPv6, nor if another server has a given port on ::1.
+    ``localhost`` resolves to both addresses, and many clients try ::1 first. Port 0 picks a port that is free on both.
+    There is no twin if the machine lacks IPv6, or if another server has the requested port on ::1.
     """
     picks_left = MAX_PORT_PICKS if port == 0 else 1
     while True:

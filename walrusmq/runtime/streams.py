@@ -31,7 +31,7 @@ def run_server(main: Coroutine[Any, Any, T]) -> T:
 
 
 def _in_thread(call: Callable[[], T]) -> asyncio.Future[T]:
-    """Unlike an executor's thread, this one doesn't keep the process from ending while it is blocked."""
+    """Run a call in a daemon thread. Unlike an executor's thread, it can't keep the process from exiting."""
     result: Future[T] = Future()
     result.set_running_or_notify_cancel()
 
@@ -46,7 +46,7 @@ def _in_thread(call: Callable[[], T]) -> asyncio.Future[T]:
 
 
 def _raw(descriptor: int, mode: str) -> contextlib.closing[io.RawIOBase]:
-    """Unlike `os.read` and `os.write`, it translates between UTF-8 and a Windows console."""
+    """Wrap a descriptor as a raw file, which translates between UTF-8 and a Windows console. `os.read` doesn't."""
     raw = open(descriptor, mode, buffering=0, closefd=False)  # noqa: SIM115
     assert isinstance(raw, io.RawIOBase)
     return contextlib.closing(raw)
@@ -74,15 +74,15 @@ class ThreadReader:
 
 
 def thread_reader(descriptor: int, size_bytes: int) -> ThreadReader | None:
-    """None where the event loop can wait for the descriptor itself."""
+    """Return a `ThreadReader`, or None on systems whose event loop can wait for the descriptor."""
     return None if system.can_poll_streams else ThreadReader(descriptor, size_bytes)
 
 
 async def write_piece(descriptor: int, data: bytes, at: int) -> int:
     """Write as much from ``at`` on as a pipe takes at once, and return how much that was.
 
-    O_NONBLOCK would also hit the processes that share the descriptor. Each piece ends with a line if it can, so that a
-    signal doesn't cut one.
+    Small pieces avoid blocking without O_NONBLOCK, which would also affect other processes that share the descriptor. A
+    piece ends at a newline if possible, so that a signal doesn't leave half a line.
     """
     limit = at + getattr(select, "PIPE_BUF", WINDOWS_PIECE_BYTES)
     piece = data[at : data.rfind(b"\n", at, limit) + 1 or limit]
@@ -97,7 +97,7 @@ def _write_on_windows(descriptor: int, piece: bytes) -> int:
         with _raw(descriptor, "wb") as raw:
             return raw.write(piece) or 0
     except OSError as error:
-        if error.errno == errno.EINVAL:  # what the C library makes of a pipe without a reader
+        if error.errno == errno.EINVAL:  # Windows reports a pipe without a reader in this way
             raise BrokenPipeError from None
         raise
 

@@ -15,9 +15,9 @@ MAX_SHIFT_S = 0.02
 
 
 def in_step(interval_s: float) -> float:
-    """The next pause of a timer that repeats: about ``interval_s``, but shifted towards a multiple of it on the clock.
+    """The next delay for a repeating timer: about ``interval_s``, nudged to end at a multiple of that interval.
 
-    So such timers soon fire together. In an idle process, waking up costs more than what they do.
+    All such timers soon fire together. That saves CPU in an idle process, where a wake-up costs more than the work.
     """
     late_s = (asyncio.get_running_loop().time() + interval_s / 2) % interval_s - interval_s / 2
     shift_s = min(MAX_SHIFT_S, interval_s / 10)

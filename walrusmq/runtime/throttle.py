@@ -14,7 +14,7 @@ MAX_SLEEP_S = 0.5
 
 
 class Throttle:
-    """Shared by any number of tasks, which take turns."""
+    """A rate limiter that any number of tasks can share. They are served in order."""
 
     def __init__(self, bytes_per_second: Callable[[], int]) -> None:
         """At a rate of 0, everything waits."""
@@ -34,7 +34,7 @@ class Throttle:
                 self._count()
 
     def _count(self) -> int:
-        """Count the time that has passed. Returns the rate."""
+        """Reduce the owed bytes by what the elapsed time allows. Returns the current rate."""
         now_s, rate = asyncio.get_running_loop().time(), self._bytes_per_second()
         self._owed_bytes = max(0.0, self._owed_bytes - (now_s - self._counted_s) * rate)
         self._counted_s = now_s

@@ -1,7 +1,11 @@
 """Long work yields here, so that nothing holds the event loop for more than a few milliseconds.
 
-A node has one `TimeSlicer`. New work runs for `FIRST_S`. What is left then queues up, and each loop iteration spends
-one slice on all that is queued. So a hundred clients with large requests wait for each other, and nobody else does.
+A node has one `TimeSlicer`. New work may run for `FIRST_S`, and is then queued. Each iteration of the event loop spends
+one *slice* of `SLICE_S` on the queue. So a hundred large requests delay each other, but not the small requests.
+
+Coroutines use `each` or `run`, and callbacks use `schedule` or `work_off`. If both kinds are waiting, they get
+alternate slices. Callbacks finish work that a client already waits for, such as a sync, so they must not queue behind
+large requests.
 
 Coroutines use `each` or `run`, and callbacks use `schedule` or `work_off`. If both wait, they get alternate slices:
 callbacks finish what a client is already waiting for, such as a sync, and mustn't queue behind those hundred requests.
@@ -130,7 +134,7 @@ class TimeSlicer:
             asyncio.get_running_loop().call_soon(self._run_slice)
 
     def _run_slice(self) -> None:
-        """Run the callbacks, unless a coroutine has had this iteration's slice. Then lend the next slice to one."""
+        """Run the callbacks, unless a coroutine has used this iteration's slice. Then wake the next coroutine."""
         was_lent, self._is_lent = self._is_lent, False
         if not (was_lent and self._callbacks):
             self._run_callbacks()

@@ -1,4 +1,4 @@
-"""The folder in which the processes of one user leave notes for each other."""
+"""The per-user folder in which running brokers record their addresses, so that commands can find them."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from walrusmq.runtime.system import system
 
 
 def user_folder() -> Path:
-    """It may not exist yet."""
+    """Return the folder's path. The folder may not exist yet."""
     if base := os.environ.get("XDG_RUNTIME_DIR"):
         return Path(base, "walrusmq")
     return system.user_folder()

@@ -18,7 +18,7 @@ MIN_TO_CLEAR = 64
 
 
 class Deferred:
-    """A handler returns one when the answer must wait; whoever ends the wait resolves it, once."""
+    """A response that isn't ready yet. A handler returns it, and other code resolves it later. It is a cheap future."""
 
     __slots__ = ("_callback", "is_done", "response")
 
@@ -60,7 +60,7 @@ class Deadlines:
     __slots__ = ("_buckets", "_when_needed")
 
     def __init__(self, when_needed: Callable[[], None] = lambda: None) -> None:
-        """``when_needed`` is called for a wait that may be the only one."""
+        """``when_needed`` is called for each new bucket, so that the node can start its timer if that has stopped."""
         self._buckets: dict[int, dict[object, Callable[[], None]]] = {}
         self._when_needed = when_needed
 

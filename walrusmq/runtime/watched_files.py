@@ -1,4 +1,4 @@
-"""`Files` that note which calls are under way, and which have failed. `disk_health` judges that."""
+"""Wraps `Files` to record which calls are running and which have failed, so that ``disk_health`` can check them."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ NOT_THE_DISKS_FAULT = frozenset({
     errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.EBADF,
     errno.ENOENT, errno.EEXIST, errno.EISDIR, errno.ENOTDIR, errno.ENOTEMPTY, errno.ENAMETOOLONG,
 })  # fmt: skip
-"""A lack of space, a limit of the process, or a name that is or isn't there."""
+"""Errors that don't indicate a broken disk: no space, a limit of the process, or a problem with a file's name."""
 MAX_FAILURES = 100
 """How many failed calls are kept until somebody checks."""
 
@@ -31,7 +31,7 @@ class Call:
     name: str
     path: str
     checks: int = 0
-    """How often it has been found under way. A clock would also count the time in which the process was frozen."""
+    """How many health checks have found the call running. Unlike a clock, this ignores pauses of the whole process."""
 
 
 class Failure(NamedTuple):
@@ -44,12 +44,15 @@ class Failure(NamedTuple):
 
 
 class WatchedFiles:
-    """Any thread may make calls. They change ``under_way`` and ``failures`` only in single, atomic steps."""
+    """Records every call.
+
+    It is thread-safe without a lock, because each update of its state is a single atomic step.
+    """
 
     def __init__(self, files: Files) -> None:
         self.unwatched = files
         self.under_way: dict[int, Call] = {}
-        """The oldest first."""
+        """The running calls, with the oldest first."""
         self.failures: deque[Failure] = deque(maxlen=MAX_FAILURES)
         self._numbers = count()
         self._paths: dict[int, str] = {}
@@ -76,7 +79,7 @@ class WatchedFiles:
 
     def open(self, path: str, /, *, create: bool = False) -> int:
         fd = self._watch("open", path, create, lambda: self.unwatched.open(path, create=create))
-        self._paths[fd] = path.removesuffix(UNFINISHED)  # it may stay open after it has got its name
+        self._paths[fd] = path.removesuffix(UNFINISHED)  # the file may stay open after its final rename
         return fd
 
     def close(self, fd: int, /) -> None:
@@ -131,7 +134,7 @@ class WatchedFiles:
         return self._watch("statvfs", path, False, self.unwatched.total_bytes, path)
 
     def remove_tree(self, path: str, /) -> None:
-        """It is any number of calls, so how long it takes says nothing about the disk."""
+        """Remove a folder without timing the call. A large folder takes long even on a healthy disk."""
         try:
             self.unwatched.remove_tree(path)
         except OSError as error:
@@ -146,7 +149,10 @@ class WatchedFiles:
 
 
 def unwatched(files: Files) -> Files:
-    """For appends on the event loop, where each call counts. If one hangs, nothing on the loop could notice anyway."""
+    """Unwrap `WatchedFiles`, to save its overhead for appends on the event loop.
+
+    If such an append hangs, the health check can't run anyway.
+    """
     return files.unwatched if isinstance(files, WatchedFiles) else files
 
 

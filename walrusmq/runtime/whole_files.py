@@ -1,4 +1,4 @@
-"""Reads and writes that don't stop short, and atomic writes: under another name, synced, and then renamed."""
+"""Reads and writes that continue after a partial result, and atomic replacement of files by write, sync and rename."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ UNFINISHED = ".new"
 """The suffix of unfinished files. The next start removes those that a crash left behind."""
 
 MAX_SMALL_FILE_BYTES = 1 << 30
-"""More than any file of a segment can need: a longer one isn't ours."""
+"""The most that `read_whole` reads. None of our metadata or index files is that large."""
 
 
 def write_exactly(files: Files, fd: int, data: Buffer, position: int) -> None:

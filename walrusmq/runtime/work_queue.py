@@ -15,7 +15,7 @@ Item = TypeVar("Item", bound=Hashable)
 
 
 class WorkQueue(Generic[Item]):
-    """An item waits only once, however often it is added. If it is added while it is in work, it gets another turn."""
+    """A priority queue without duplicates, and its workers. An item that is added while it runs will run again."""
 
     def __init__(
         self, work: Callable[[Item], Awaitable[None]], at_once: int, logger: logging.Logger, name: str
@@ -29,7 +29,7 @@ class WorkQueue(Generic[Item]):
         self._order: list[tuple[int, int, Item]] = []
         self._arrivals = count()
         self._ranks: dict[Item, int] = {}
-        """The items that wait."""
+        """The rank of each waiting item."""
         self._in_work: set[Item] = set()
         self._is_stopped = False
 
@@ -37,7 +37,7 @@ class WorkQueue(Generic[Item]):
         return len(self._ranks) + len(self._in_work)
 
     def add(self, item: Item, rank: int = 0) -> None:
-        """The lowest rank goes first, and then the earliest item."""
+        """Queue an item. Lower ranks run first, and equal ranks run in order of arrival."""
         if self._is_stopped or self._ranks.get(item, rank + 1) <= rank:
             return
         self._ranks[item] = rank

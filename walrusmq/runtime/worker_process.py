@@ -37,7 +37,10 @@ class WorkerTooSlow(WorkerLost):
 
 
 class WorkerProcess:
-    """One thread makes the calls, which block. The process ends with its input, so it doesn't outlive this one."""
+    """Calls an object in a child process.
+
+    Calls block, and must come from one thread. The child exits when its input closes, so it never outlives its parent.
+    """
 
     def __init__(self, make: Callable[[], object]) -> None:
         """``make`` creates the object in the child, which must be able to import it. Raises WorkerLost."""
@@ -54,7 +57,7 @@ class WorkerProcess:
         self._has_greeted = self._is_late = False
 
     def call(self, method: Callable[..., Any], *arguments: Any) -> Any:
-        """Return or raise what a method of the object does. Raises WorkerLost."""
+        """Call a method of the child's object, and return its result or raise its error. Also raises WorkerLost."""
         timer = threading.Timer(MAX_CALL_S, self._give_up)
         timer.start()
         try:

@@ -1,9 +1,9 @@
 """Avro, JSON Schema and Protobuf, as a schema registry and its clients need them. Nothing here does I/O.
 
-- ``schema`` is the contract: what every format can do with a parsed schema, and the errors.
+- ``schema`` is the interface that every format implements, with its errors.
 - ``framing`` is how a record names its schema.
 - ``formats`` finds a format's class by its name, and says what to install if a library is missing.
-- ``sources`` answers a registry's questions about texts, and caches their parsed schemas.
+- ``sources`` parses and compares schemas for the registry, with a cache.
 - ``limits`` has the limits on size, depth and steps that all formats share.
 - ``json_text`` reads and prints the JSON in which two of the formats are written.
 - ``avro`` is the Avro format.

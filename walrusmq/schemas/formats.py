@@ -21,7 +21,7 @@ class MissingExtra(ImportError):
 
 
 def require(*schema_types: str) -> None:
-    """Raises ``MissingExtra`` unless these formats, or all if none is named, have their libraries. Imports none."""
+    """Raise ``MissingExtra`` unless the libraries for these formats (by default all) are installed. It imports none."""
     for schema_type in schema_types or SCHEMA_TYPES:
         if schema_type not in _FORMATS:
             raise InvalidSchema(f"{schema_type!r} is no schema type. Use one of {', '.join(SCHEMA_TYPES)}.")
@@ -31,7 +31,7 @@ def require(*schema_types: str) -> None:
 
 
 def schema_class(schema_type: str) -> type[Schema]:
-    """Raises ``InvalidSchema`` for an unknown type, and ``MissingExtra``."""
+    """Import and return a format's class. Raises ``InvalidSchema`` for an unknown format, and ``MissingExtra``."""
     require(schema_type)
     module, name, _ = _FORMATS[schema_type]
     found: type[Schema] = getattr(import_module(module), name)

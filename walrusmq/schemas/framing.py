@@ -1,4 +1,4 @@
-"""How a record names its schema: by an id before its data, or by a GUID in a header."""
+"""Confluent's wire format, in which a record names its schema by an id before its data, or by a GUID in a header."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from uuid import UUID
 
 KEY_HEADER, VALUE_HEADER = "__key_schema_id", "__value_schema_id"
 BY_ID, BY_GUID = 0, 1
-"""The first byte."""
+"""The values of the magic byte, which says whether an id or a GUID follows."""
 ID_BYTES, GUID_BYTES = 4, 16
 MAX_ID = 2**31 - 1
 
@@ -27,9 +27,9 @@ def frame(schema_id: int, payload: bytes) -> bytes:
 
 
 def unframe(data: bytes, headers: Sequence[tuple[str, bytes | None]] = (), *, is_key: bool = False) -> Framed | None:
-    """The schema that a key or value seems to name, or None. Other data can begin with byte 0 too.
+    """Split a key or value into schema id and payload, or return None. Plain data can look framed by chance.
 
-    The last header of the right name wins over the data's first bytes.
+    A schema id header takes precedence over the data's first bytes. If it is repeated, the last header counts.
     """
     wanted = KEY_HEADER if is_key else VALUE_HEADER
     header = next((value for name, value in reversed(headers) if name == wanted), None)

@@ -14,7 +14,7 @@ from walrusmq.schemas.schema import InvalidSchema
 MAX_SHOWN_CHARACTERS = 60
 """How much of a user's value an error repeats."""
 MAX_DIGITS = 1000
-"""The length of one number."""
+"""The most characters that one number may have."""
 
 _SURROGATE = re.compile("[\ud800-\udfff]")
 _ESCAPE = re.compile(r"\\(?:u[0-9a-f]{4}|.)")
@@ -22,7 +22,7 @@ _STRING_OR_COMMENT = re.compile(r'"(?:[^"\\]|\\.)*+"?|//[^\r\n]*|/\*.*?(?:\*/|\Z
 
 
 class Fraction(float):
-    """A number with a point or an exponent. It keeps its spelling, since ``1.10`` and ``1.1`` make two schemas."""
+    """A float that remembers its spelling, because a registry treats ``1.10`` and ``1.1`` as different schemas."""
 
     __slots__ = ("spelling",)
     spelling: str
@@ -31,7 +31,7 @@ class Fraction(float):
 def read_schema(text: str) -> Any:
     """The JSON in a schema's text, which may begin with a BOM. Raises ``InvalidSchema``.
 
-    Of a repeated key the last value counts, as in Confluent's registry.
+    If a key is repeated, its last value counts, as in Confluent's registry.
     """
     check_size(text)
     try:
@@ -42,7 +42,7 @@ def read_schema(text: str) -> Any:
 
 
 def without_comments(text: str) -> str:
-    """Java's Avro parser allows comments. Blanks in their place keep the lines and columns of errors right."""
+    """Replace comments, which Java's Avro parser allows, with spaces. Errors then keep their lines and columns."""
 
     def blanked(found: re.Match[str]) -> str:
         is_kept = found[0].startswith('"') or (found[0].startswith("/*") and not found[0].endswith("*/"))
@@ -57,7 +57,7 @@ def check_size(text: str) -> None:
 
 
 def read(text: str, parse_float: Any = None, make_object: Any = None) -> Any:
-    """Like ``json.loads``, but repeated keys, NaN, half characters and deep nesting are a ``ValueError`` too."""
+    """Like ``json.loads``, but repeated keys, NaN, lone surrogates and deep nesting raise ``ValueError`` too."""
     try:
         document = json.loads(text, object_pairs_hook=make_object or _object, parse_float=parse_float)
     except json.JSONDecodeError as error:

@@ -1,4 +1,4 @@
-"""The limits that all formats share."""
+"""The limits that keep a hostile schema or value from using unbounded time or memory, in any format."""
 
 from collections.abc import Iterable
 from itertools import islice
@@ -13,17 +13,17 @@ MAX_STEPS = 1_000_000
 """How many parts of schemas or values one call may visit."""
 BASE_STEPS = 50_000
 STEPS_PER_BYTE = 4
-"""Where the input's size is known, it sets the budget, so a few hostile bytes can't buy all ``MAX_STEPS``."""
+"""If the input's size is known, the budget grows with it, so that a tiny input can't use all ``MAX_STEPS``."""
 MAX_PROBLEMS = 50
 """How many problems one comparison reports."""
 
 
 class LimitExceeded(Exception):
-    """A walk went too deep or took too long. Each format turns this into the error that its contract names."""
+    """A traversal went too deep or took too long. Each format converts this to one of the errors in ``schema``."""
 
 
 class Budget:
-    """The steps that one call has left."""
+    """Limits the work of one call. Visiting one part of a schema or a value costs about one *step*."""
 
     __slots__ = ("_left", "_steps")
 
@@ -44,7 +44,7 @@ class Budget:
 
 
 def first_problems(problems: Iterable[Problem], root: str) -> list[Problem]:
-    """The first few problems of a comparison. One that exceeds a limit proves nothing, which is a problem too."""
+    """Collect a comparison's first problems. If the comparison exceeds a limit, that is reported as the problem."""
     try:
         return list(islice(problems, MAX_PROBLEMS))
     except LimitExceeded as error:

@@ -1,4 +1,4 @@
-"""What every format can do with a schema."""
+"""The `Schema` interface that Avro, JSON Schema and Protobuf implement, and its errors."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any, Self
 
 
 class InvalidSchema(ValueError):
-    """The text is no schema of its format, or exceeds a limit. The message says where."""
+    """The text isn't a valid schema of its format, or exceeds a limit. The message says where."""
 
 
 class DoesNotFit(ValueError):
@@ -41,11 +41,14 @@ class Schema(ABC):
     @classmethod
     @abstractmethod
     def parse(cls, text: str, references: Mapping[str, Self]) -> Self:
-        """``references`` has the schemas that the text may name, by that name. Raises ``InvalidSchema``."""
+        """Parse a schema. ``references`` maps each name that it imports to a schema. Raises ``InvalidSchema``."""
 
     @classmethod
     def parse_stored(cls, text: str, references: Mapping[str, Self]) -> Self:
-        """Like ``parse``, for a text that some registry has accepted. It overlooks what older registries overlooked."""
+        """Like ``parse``, for a text that a registry has stored.
+
+        It tolerates the flaws that older registries accepted.
+        """
         return cls.parse(text, references)
 
     @abstractmethod
@@ -53,7 +56,7 @@ class Schema(ABC):
         """The text that a registry stores and compares."""
 
     def identity(self, *, normalize: bool = False) -> str:
-        """A text that is equal for all the spellings under which a subject finds this schema."""
+        """A key for lookups: a subject treats two schemas with the same identity as the same schema."""
         return self.canonical(normalize=normalize)
 
     @abstractmethod
@@ -66,8 +69,11 @@ class Schema(ABC):
 
     @abstractmethod
     def encode(self, value: Any, *, as_json: bool = False) -> bytes:
-        """What follows the schema's id in a record. With ``as_json``, the value is what ``json.loads`` gives."""
+        """Encode a value, without the schema id. With ``as_json``, the value is a result of ``json.loads``."""
 
     @abstractmethod
     def decode(self, data: bytes, *, as_json: bool = False) -> Any:
-        """The reverse of ``encode``. With ``as_json``, ``json.dumps`` takes the result. Both raise ``DoesNotFit``."""
+        """Decode a value.
+
+        With ``as_json``, the result suits ``json.dumps``. Like ``encode``, it raises ``DoesNotFit``.
+        """

@@ -1,4 +1,7 @@
-"""Answers a registry's questions about schemas' texts. Questions and answers can be sent to another process."""
+"""Parses, prints and compares schemas for the registry, with a cache.
+
+Arguments and results can be pickled, so that this work can run in a child process.
+"""
 
 from __future__ import annotations
 
@@ -12,11 +15,11 @@ MAX_CACHED_BYTES = 4 << 20
 """The limit on the texts whose parsed schemas are kept."""
 MIN_CHARGED_BYTES = 4 << 10
 FORMS = {"AVRO": "resolved", "PROTOBUF": "serialized"}
-"""The other form of a format's text. The API's ``format`` and the schema's method both have this name."""
+"""Each format's alternative output. The name is both a value of the API's ``format``, and a method of the schema."""
 
 
 class Source(NamedTuple):
-    """A schema's text with those that it refers to."""
+    """A schema's text, and the sources of the schemas that it references."""
 
     schema_type: str
     text: str
@@ -24,11 +27,11 @@ class Source(NamedTuple):
     size_bytes: int
     """Roughly the size of all these texts."""
     is_new: bool = False
-    """A text that some registry has accepted before gets fewer checks."""
+    """Whether the text is being registered now. A text that a registry has already accepted gets fewer checks."""
 
 
 class Sources:
-    """Each method raises ``InvalidSchema`` and ``MissingExtra``. Only one thread may use it."""
+    """A cache of parsed schemas, for one thread. Each method may raise ``InvalidSchema`` or ``MissingExtra``."""
 
     def __init__(self) -> None:
         self._cache: dict[bytes, tuple[Schema, int]] = {}
@@ -49,7 +52,10 @@ class Sources:
         return str(form())
 
     def harmless_counterpart(self, source: Source, is_import: bool) -> str:
-        """A Protobuf schema's other stored form, unless a record with that form's id could be misread. Else empty."""
+        """Return a Protobuf schema's other form (text or descriptor), whose id a lookup may use instead.
+
+        The result is empty if the forms are the same, or if a record with the other form's id could be misread.
+        """
         schema: Any = self._parsed(source)
         if not schema.positions.has_message_after_map():
             return ""

@@ -4,21 +4,22 @@
 
 In the test's process, which doesn't import the broker:
 
-- ``broker`` and ``cluster`` share their ``controls`` and ``waits``. They check ``arguments``, and give ``results``,
-  ``errors`` or a ``planned_fault``.
-- They forward calls through ``handles`` to the ``child``, as ``messages``. All of that uses only what is ``unpatched``.
+- ``broker`` and ``cluster`` are the public classes. Their common methods are in ``controls`` and ``waits``.
+- ``arguments`` checks what a test passes. ``results``, ``errors`` and ``planned_fault`` define what it gets back.
+- ``child`` starts the child process, ``handles`` forwards calls to it, and ``messages`` encodes those calls.
+- ``unpatched`` has threads and sleeps that work whatever the test has mocked.
 
 In the child process:
 
-- ``child_main`` answers the messages, from the objects that are ``hosted`` there.
-- ``local_broker`` and ``local_cluster`` share their ``local_controls``. Like an ``existing`` broker, which is read
-  over the ``wire``, they have ``contents``.
-- A ``host`` runs one node, with its ``broker_thread``, ``disk``, ``clock`` and ``reserved_ports``. The ``network``
-  links the hosts. ``security`` gives them users, TLS and ACLs. ``logs`` keeps their noise out of reports.
-- Inside a node: ``faults``, ``refusals``, ``records``, ``topics``, ``groups``, ``shares``, ``transactions``,
-  ``maintenance``, ``copies``.
+- ``child_main`` receives the calls, and ``hosted`` finds the object for each.
+- ``local_broker``, ``local_cluster``, ``local_controls`` and ``contents`` implement the public methods.
+- ``host`` runs one node, using ``broker_thread``, ``disk``, ``clock`` and ``reserved_ports``. ``network`` cuts the
+  links between nodes, ``security`` sets up users, TLS and ACLs, and ``logs`` hides expected warnings.
+- These modules run on a node's event loop: ``faults``, ``refusals``, ``records``, ``topics``, ``groups``, ``shares``,
+  ``transactions``, ``maintenance`` and ``copies``.
 
-``container`` runs a node in Docker instead, and ``without_docker`` does the reverse for testcontainers' own classes.
+``existing`` and ``wire`` inspect a broker that the kit hasn't started, through the Kafka protocol.
+``container`` runs a node in Docker instead, and ``without_docker`` lets testcontainers' classes run without Docker.
 ``whole_run`` applies the options of pytest.
 """
 

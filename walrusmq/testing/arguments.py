@@ -1,4 +1,4 @@
-"""Checks a test's arguments, and turns them into values that the child process can load."""
+"""Checks the arguments that a test passes to the kit, and makes them picklable for the brokers' child process."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def checked_password(name: object, password: object) -> str:
 
 
 def checked_acls(rules: Iterable[Any] | None) -> list[Acl] | None:
-    """``Acl.producer`` and ``Acl.consumer`` give lists, which needn't be unpacked."""
+    """Check and flatten a list of rules. It may contain lists, as ``Acl.producer`` and ``Acl.consumer`` return."""
     if rules is None:
         return None
     from walrusmq.protocol.acls import Acl
@@ -40,7 +40,7 @@ def checked_acls(rules: Iterable[Any] | None) -> list[Acl] | None:
 
 
 def portable(value: Any) -> Any:
-    """The same value without the test's own classes, such as an enum of topics. The child can't import those."""
+    """Convert instances of the test's own classes, such as enums, to built-in types. The child can't import them."""
     kind = type(value)
     if value is None or kind in (str, bytes, bool, int):
         return value
@@ -67,7 +67,7 @@ def portable(value: Any) -> Any:
 
 
 class Unusable:
-    """Stands for an argument that no call accepts. It arrives with the name and the repr that an error would show."""
+    """Replaces an invalid argument. It keeps the type's name and the repr, so that the child's error can show them."""
 
     def __init__(self, type_name: str, text: str) -> None:
         self._shown = type_name, text

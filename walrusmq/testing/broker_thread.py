@@ -1,4 +1,4 @@
-"""The broker's own thread, so that it responds even while the test's thread blocks."""
+"""The thread and event loop in which one test node runs. A test can pause the loop, or cut its network links."""
 
 from __future__ import annotations
 
@@ -32,7 +32,11 @@ class CuttableLoop(RealTimeLoop):
         self._dialed: weakref.WeakKeyDictionary[asyncio.Transport, str] = weakref.WeakKeyDictionary()
 
     async def create_connection(self, protocol_factory: Any, host: Any = None, port: Any = None, **options: Any) -> Any:
-        """Connect, or fail as if there were no route. A refusal would mean that the other process is gone."""
+        """Connect, unless the address is unreachable.
+
+        The error is then "no route to host", because a node would conclude from "connection refused" that its peer has
+        died.
+        """
         connected = options.get("sock")  # where refusals are slow, `dial` connects a socket of its own
         address = "{}:{}".format(*(connected.getpeername() if connected else (host, port)))
         if address in self.unreachable:
@@ -108,7 +112,7 @@ class BrokerThread(LoopThread):
             while not self._may_go_on.wait(RESPONSE_TIMEOUT_S):  # gevent refuses an endless wait for another thread
                 pass
 
-        self.run(asyncio.sleep(0))  # a thread that is stuck must not be left paused
+        self.run(asyncio.sleep(0))  # if the thread is stuck, time out before marking it as paused
         self._may_go_on.clear()
         self.loop.call_soon_threadsafe(hold)
         self.result(stands_still)
@@ -120,7 +124,7 @@ class BrokerThread(LoopThread):
         self._may_go_on.set()
 
     def cut_off(self, addresses: Set[str]) -> None:
-        """Keep the thread from reaching these addresses, and no others. A paused one notices when it resumes."""
+        """Replace the set of unreachable addresses. A paused thread drops those connections when it resumes."""
 
         async def drop() -> None:
             self.loop.drop_unreachable()

@@ -1,7 +1,9 @@
-"""The child process that runs all brokers of a test's process, as its parent sees it.
+"""Starts the child process that runs all of a test process's brokers, and makes calls to it.
 
-Two threads move the messages. So a caller may be interrupted at any moment, and the child can ask for the test's time
-while the test blocks.
+This module runs in the test's process, the *parent*. The child runs ``child_main``.
+
+One thread writes the messages, and another reads them. So Ctrl-C in a caller never cuts a message in half, and the
+child can ask for the test's time even while the test is blocked.
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ __tracebackhide__ = True
 SILENCE_S = 60.0
 """The child sends a heartbeat each second. If a call hears nothing for this long, the child is killed."""
 START_S = 300.0
-"""The same limit for its first message. Importing the broker can take a minute on an overloaded machine."""
+"""The timeout for the child's first message. Importing the broker can take a minute on an overloaded machine."""
 EXIT_S = 15.0
 """How long the parent waits for the child to remove its data and exit."""
 MAX_LOG_ENTRIES = 2000
@@ -49,14 +51,16 @@ sys.path[:] = dict.fromkeys(sys.path[1:] + sys.argv[2:])
 from walrusmq.testing.child_main import main
 main()
 """
-"""Imports the parent's copy of WalrusMQ. The parent's paths come last, so that no file of a test hides a library."""
+"""The child's program. It imports the same WalrusMQ as the parent. The parent's ``sys.path`` entries come last, so that
+a test's files can't shadow a library.
+"""
 _PYTHON, _ENVIRONMENT = sys.executable, dict(os.environ)  # a test may have patched them by the time a child starts
 _IS_FROZEN = getattr(sys, "frozen", False)
 _PACKAGE_FOLDER = os.path.dirname(walrusmq.__path__[0])
 
 
 class Log:
-    """The latest of what this process's brokers have logged."""
+    """The most recent log entries of this process's brokers."""
 
     def __init__(self) -> None:
         self._entries: deque[tuple[int, str, bool]] = deque(maxlen=MAX_LOG_ENTRIES)
@@ -227,7 +231,7 @@ class Child:
 
 
 class NoChild:
-    """Runs the brokers in this process, for a frozen program, which has no Python that it could start."""
+    """Replaces `Child` in a frozen executable, which has no interpreter to start. The brokers run in this process."""
 
     fate = None
     is_foreign = is_dismissed = False

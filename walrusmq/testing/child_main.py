@@ -1,4 +1,7 @@
-"""The program of the child process. It answers its parent's messages, and cleans up when the parent is gone."""
+"""The main program of the child process that runs the test brokers.
+
+It serves the calls of its parent, the test's process, and cleans up when the parent is gone.
+"""
 
 from __future__ import annotations
 
@@ -33,13 +36,13 @@ MAX_UNSENT = 10_000
 """While this many messages wait for a suspended parent, log entries are dropped."""
 HEARTBEAT_S = 1.0
 TIME_TIMEOUT_S = 10.0
-"""How long a node waits for the test's time. It then judges a timestamp by the real time alone."""
+"""How long a node waits for the test's (possibly mocked) time. After that, it validates timestamps by the real time."""
 STOP_S = 5.0
 """How long the brokers get to close their files when the parent is gone."""
 YOUNG_OBJECTS = 10_000
 """The garbage collector's first threshold. With the default of 700, it would scan each starting node many times."""
 BUGS = (AttributeError, KeyError, NameError)
-"""The kit raises none of these on purpose, so they come with the child's traceback."""
+"""These errors indicate a bug in the kit, so the child's traceback is attached to them."""
 LOG_FORMAT = "%(asctime)s %(levelname)s %(name)s: %(message)s"
 
 
@@ -68,7 +71,7 @@ def main() -> NoReturn:
 
 
 class Parent(io.TextIOBase):
-    """Sends messages from any thread. As a text stream, it writes to the parent's log."""
+    """Sends messages to the parent, from any thread. It also replaces stdout and stderr, whose text goes to the log."""
 
     def __init__(self, pipe: io.FileIO) -> None:
         self._pipe = pipe
@@ -126,7 +129,7 @@ class LogForwarder(logging.Handler):
 
 
 class Server:
-    """Runs each call in a thread, so that a long one holds up no other. A thread of the test waits for each."""
+    """Runs each call in its own thread, so that a slow call delays no other. The test's threads limit their number."""
 
     def __init__(self, parent: Parent) -> None:
         self._parent = parent
@@ -138,7 +141,7 @@ class Server:
         self._working_folder: str | None = None
 
     def serve(self, incoming: io.FileIO) -> None:
-        """Return when the input ends, or the parent does: a fork by a C library may keep the input open."""
+        """Serve until the input closes or the parent exits. A C library's fork may keep a dead parent's pipe open."""
         parent_pid = os.getppid()
         reading = _in_thread(self._read, incoming)
         while not wait([reading], HEARTBEAT_S).done and os.getppid() == parent_pid:
@@ -183,12 +186,12 @@ class Server:
         self._parent.send(Kind.RESULT, number, answer)
 
     def _start(self, start: Callable[[], None]) -> None:
-        with self._surroundings_lock, suppress(OSError):  # without the folder, a relative path fails by itself
+        with self._surroundings_lock, suppress(OSError):  # if the folder is gone, a relative path fails later
             os.chdir(self._working_folder or os.sep)
         start()
 
     def _stop(self, stop: Callable[[], None], start: Future[None] | None) -> None:
-        if start is not None:  # it is still going on if the test was interrupted
+        if start is not None:  # the start may still be running if Ctrl-C interrupted the test
             wait([start])
         stop()
         with self._surroundings_lock:

@@ -26,7 +26,10 @@ class Clock(SystemClock):
         return system.real_now_ms() + self._ahead_ms
 
     def _clients_now_ms(self) -> int:
-        """The same by the test's clock. A node asks for it only before it refuses a timestamp."""
+        """The time by the test's clock, which may be mocked.
+
+        A node checks it before it refuses a record's timestamp.
+        """
         tests_ms = self._tests_now_ms()
         return self.now_ms() if tests_ms is None else tests_ms + self._ahead_ms
 

@@ -48,7 +48,7 @@ class Cluster(Controls):
         handle = Handle(("cluster", {"nodes": nodes, "ports": tuple(ports), **settings}))
         super().__init__(handle, RemoteClock(handle))
         self.brokers: tuple[Broker, ...] = ()
-        """The nodes, starting with the founder. Each is a full ``Broker``."""
+        """The nodes, each a full ``Broker``. The first is the node that created the cluster."""
 
     def __repr__(self) -> str:
         return f"<Cluster {self.bootstrap_servers if self.brokers else 'that is not running'}>"
@@ -83,7 +83,7 @@ class Cluster(Controls):
         self._call_with_nodes("heal", *brokers)
 
     def wait_for_copies(self, *, timeout: float = 30) -> None:
-        """Wait until all records and offsets have all their copies, on nodes that work.
+        """Wait until all records and committed offsets are fully replicated on working nodes.
 
         Raises AssertionError after ``timeout`` seconds, with what is missing.
         """
@@ -94,7 +94,7 @@ class Cluster(Controls):
         await InThread(partial(self.wait_for_copies, timeout=timeout))
 
     def _call_with_nodes(self, method: str, *brokers: Broker) -> Any:
-        """Anything but a node of this cluster is passed by its repr, for the error that it causes."""
+        """Call a method that takes nodes. An argument that isn't one of this cluster's nodes causes an error there."""
         nodes = [each._handle.reference if each in self.brokers else Unusable("Broker", repr(each)) for each in brokers]
         return self._handle.call(method, *nodes)
 

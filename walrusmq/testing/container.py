@@ -14,7 +14,7 @@ PORT = 9092
 READY = re.compile(r"walrusmq \S+ ready on")
 POLL_S = 0.05
 COPIES_LABEL = "walrusmq.copies"
-"""Older images lack this label, and refuse to start with a setting for copies."""
+"""The label of images that support replication. Older images refuse to start with ``allow.fewer.replicas``."""
 
 
 class WalrusMQContainer(DockerContainer):

@@ -26,7 +26,7 @@ View = Literal["read_committed", "read_uncommitted", "aborted"]
 
 
 class Span(NamedTuple):
-    """Where a partition begins and ends: the offsets of its first record and of the next one."""
+    """A partition's first offset, its end offset, and the ranges between them that hold no readable records."""
 
     start: int
     end: int
@@ -74,7 +74,7 @@ class Contents(Waits):
 
     @abstractmethod
     def _records(self, topic: str, view: View) -> list[Record]:
-        """These records of a topic, sorted by partition and offset."""
+        """A topic's committed, uncommitted or aborted records, sorted by partition and offset."""
 
     @property
     @abstractmethod

@@ -31,10 +31,10 @@ logger = logging.getLogger("walrusmq.testing")
 
 
 class Controls(Waits):
-    """What `Broker` and `Cluster` share: their life, their faults, and a view of the contents that no fault affects."""
+    """The methods that `Broker` and `Cluster` share: starting, stopping, injecting faults and inspecting contents."""
 
     _noun: str
-    """What messages call it."""
+    """The word for this object in error messages: "broker" or "cluster"."""
 
     def __init__(self, handle: Handle, clock: RemoteClock, *, is_running: bool = False) -> None:
         self._handle = handle
@@ -56,7 +56,7 @@ class Controls(Waits):
         try:
             await starting
         except BaseException:
-            if starting.join():  # the task was cancelled, but a thread can't be
+            if starting.join():  # cancelling the task doesn't stop the thread, so undo a successful start
                 self.stop()
             raise
         return self
@@ -72,7 +72,10 @@ class Controls(Waits):
         return self
 
     def __deepcopy__(self, memo: object) -> Self:
-        """A server can't be copied. Django tries that with everything that ``setUpTestData`` stores."""
+        """Return the same object.
+
+        Django deep-copies all that ``setUpTestData`` stores, but a server can't be copied.
+        """
         return self
 
     def start(self) -> None:
@@ -104,10 +107,10 @@ class Controls(Waits):
 
     @abstractmethod
     def _refresh(self) -> None:
-        """Fetch the addresses and ids. They are kept here, because a forked process needs them and can't ask."""
+        """Cache the addresses and node ids in this process, because a forked process can't call the child."""
 
     def _forget(self) -> None:
-        """Drop what holds only while it runs."""
+        """Mark this object as stopped, and clear its cached state."""
         self._is_running = False
 
     @property
@@ -140,13 +143,13 @@ class Controls(Waits):
         As for a consumer, a partition ends where its first open transaction begins, and aborted records are left out.
         With ``isolation_level="read_uncommitted"``, all are there.
 
-        With ``decode=True``, keys and values that name a schema of this broker's registry are decoded. For another
-        registry, pass its URL. What names no known schema, or doesn't fit it, stays bytes.
+        With ``decode=True``, keys and values are decoded with the schemas in this broker's registry. For another
+        registry, pass its URL. A key or value stays bytes if its schema is unknown, or doesn't fit.
         """
         return self._handle.call("records", topic, isolation_level=isolation_level, decode=decode)
 
     def aborted_records(self, topic: str) -> list[Record]:
-        """The records that a committed reader skips, because their transactions were aborted."""
+        """The records of aborted transactions, which a ``read_committed`` consumer skips."""
         return self._handle.call("aborted_records", topic)
 
     def send(
@@ -220,7 +223,7 @@ class Controls(Waits):
     def schema_registry_url(self) -> str:
         """The address of a schema registry with Confluent's API, which starts on first use.
 
-        All nodes of a cluster serve it. This is the first that runs, and each of ``brokers`` has its own address.
+        In a cluster, this is the URL of the first running node. Each node in ``brokers`` also has its own URL.
         """
         return _past_the_proxy(self._handle.get("schema_registry_url"))
 
@@ -324,7 +327,7 @@ class Controls(Waits):
         return self._handle.call("expire_locks", group, record)
 
     def delivery_counts(self, group: str, topic: str, partition: int = 0) -> dict[int, int]:
-        """How often a share group has handed out each record, by offset. Finished and untouched ones are left out."""
+        """A share group's delivery counts by offset, for the records that were delivered but aren't finished."""
         return self._handle.call("delivery_counts", group, topic, partition)
 
     def time_out_transaction(self, transactional_id: str) -> None:
@@ -332,7 +335,7 @@ class Controls(Waits):
         self._handle.call("time_out_transaction", transactional_id)
 
     def fence_producer(self, transactional_id: str) -> None:
-        """Act as a newer producer with this id: abort its open transaction, and refuse the present one from now on."""
+        """Fence the producer with this id, as a newer producer would. Its open transaction is aborted."""
         self._handle.call("fence_producer", transactional_id)
 
     def lose_commit_response(self, *, times: int | None = 1) -> Fault:
@@ -362,6 +365,6 @@ def warn_of_data_dir(settings: Mapping[str, object]) -> None:
 
 
 def _past_the_proxy(url: str) -> str:
-    """Say ``localhost`` if ``NO_PROXY`` has only that name. HTTP clients would send 127.0.0.1 to the proxy."""
+    """Replace 127.0.0.1 with ``localhost`` if ``NO_PROXY`` lists only the name, so that clients bypass the proxy."""
     exempt = (os.environ.get("no_proxy") or os.environ.get("NO_PROXY", "")).replace(",", " ").split()
     return url.replace("//127.0.0.1:", "//localhost:") if "localhost" in exempt and "127.0.0.1" not in exempt else url

@@ -1,4 +1,4 @@
-"""Finds what keeps a cluster from being fully copied."""
+"""Finds out why a test cluster isn't fully replicated yet, for ``wait_for_copies``."""
 
 from __future__ import annotations
 
@@ -10,14 +10,15 @@ from walrusmq.broker.metadata.members import possible_copies
 __tracebackhide__ = True
 
 FEWEST_SAFE_VOTERS = 3
-"""With fewer, the loss of one can stop the cluster."""
+"""With fewer Raft voters, the loss of one voter can stop the cluster."""
 
 
 def shortages(controller: Services, serving: Mapping[int, int], known: Set[int | None]) -> Iterator[str]:
-    """Each segment that lacks a copy, and each change of members that isn't finished.
+    """Describe each segment that lacks a replica, and each unfinished change of the cluster's membership.
 
-    ``serving`` has the incarnation of each node that works, by id: the controller may not have noticed a fault yet.
-    ``known`` are the ids that are on a disk. Any other node has been replaced.
+    ``serving`` maps each working node's id to its incarnation, which identifies its current run. The caller supplies
+    this, because the controller may not have noticed a fault yet. ``known`` has the ids of the nodes that still have
+    their disks. Any other node has been replaced.
     """
     image = controller.image
     working = {node_id for node_id, incarnation in serving.items() if image.is_current(node_id, incarnation)}

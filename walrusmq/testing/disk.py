@@ -32,11 +32,11 @@ class TemporaryDisk(OsFiles):
         """Skip the sync."""
 
     def boot_id(self) -> str:
-        """No boot happens during a test, whether or not the system can say so."""
+        """Return a constant, because the machine never reboots during a test."""
         return "temporary"
 
     def folder_id(self, path: str, /) -> int:
-        """Nobody copies this folder, so all files have the same id."""
+        """Return a constant. A node uses this id to detect a restored folder, and a test's folder is never restored."""
         return 0
 
     def open(self, path: str, /, *, create: bool = False) -> int:
@@ -69,7 +69,7 @@ class TemporaryDisk(OsFiles):
 
     def _check(self) -> None:
         if self.is_cut_off:
-            raise OSError(errno.EBADF, KILLED)  # as after a process has ended: no fault of the disk
+            raise OSError(errno.EBADF, KILLED)  # EBADF doesn't count as a disk failure
 
 
 class TemporaryFolder:

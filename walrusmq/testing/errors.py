@@ -1,4 +1,4 @@
-"""Why a call can't reach its broker."""
+"""The errors that the test kit raises when a call can't reach its broker."""
 
 NOT_RUNNING = "this broker isn't running: use it in a with block, or call start() first"
 FORKED = (

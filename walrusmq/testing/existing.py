@@ -1,4 +1,4 @@
-"""What the fixtures return for a broker that another process has started."""
+"""The object that the fixtures return with ``--walrus-bootstrap``, or for a broker that another process runs."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ ALREADY_GONE = (ErrorCode.GROUP_ID_NOT_FOUND, ErrorCode.UNKNOWN_TOPIC_OR_PARTITI
 
 logger = logging.getLogger("walrusmq.testing")
 _leftovers: dict[str, set[tuple[str, str]]] = {}
-"""For each existing broker, the kind and name of all that an earlier test created and that couldn't be deleted."""
+"""For each broker's address, the topics and groups that earlier tests created and failed to delete."""
 
 
 class ExistingBroker(OverTheWire):
@@ -65,10 +65,10 @@ class ExistingBroker(OverTheWire):
         raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}")
 
     async def _clean_up(self, admin: Admin) -> None:
-        """Delete all that can be deleted. The rest gets a warning, and another try after the next test."""
+        """Delete the test's topics and groups. A failure is logged, and retried after the next test."""
         topics, groups = await _names(admin)
         left = _leftovers.setdefault(self._bootstrap_servers, set())
-        # Topics go first. That deletes their offsets, even in a group that an open consumer joins again at once.
+        # Delete topics first. That also deletes their offsets, even if an open consumer keeps its group alive.
         for kind, names, earlier, delete in (
             ("topic", topics, self._topics, admin.delete_topic),
             ("group", groups, self._groups, partial(_delete_group, admin)),
@@ -84,9 +84,9 @@ class ExistingBroker(OverTheWire):
 
 
 async def _delete_group(admin: Admin, name: str) -> None:
-    """Remove the members too. A consumer that wasn't closed would hold up the next test until its session ends."""
+    """Remove a group's members, and delete the group. An unclosed consumer would otherwise delay the next test."""
     group = await admin.describe_group(name)
-    if group.members and group.protocol != "share":  # Kafka has no request that removes those of a share group
+    if group.members and group.protocol != "share":  # Kafka can't remove the members of a share group
         members = [MemberIdentity(member_id=each.member_id) for each in group.members]
         request = LeaveGroupRequest(group_id=name, members=members)
         await admin._cluster.ask_coordinator(name, request, lambda answer: [answer.error_code])

@@ -1,4 +1,4 @@
-"""Faults on demand: plan failures for the next requests, and track whether they happened."""
+"""Injects the faults that a test plans with ``fail``, ``delay`` and ``drop_connection``, by wrapping handlers."""
 
 from __future__ import annotations
 
@@ -29,9 +29,9 @@ AS_HEARTBEATS: dict[str, Callable[[int], bool]] = {
     "Heartbeat": lambda epoch: epoch > 0,
     "LeaveGroup": lambda epoch: epoch < 0,
 }
-"""The new group protocol does all of this with one request, in which the member's epoch says what is meant."""
+"""Lets a fault for a classic group request also hit ConsumerGroupHeartbeat, whose member epoch shows its purpose."""
 Handler = Callable[[Any, Any], Any]
-"""A fault's effect replaces this. It takes the handler, the request, its context and the plan."""
+"""A request handler. A fault's *effect* runs in its place, and gets the handler, request, context and `FaultPlan`."""
 
 
 class FaultPlan:
@@ -64,7 +64,7 @@ class FaultPlan:
         return handle_or_fail
 
     async def delayed(self, outcome: Any, seconds: float) -> Any:
-        """A handler's response, after that time or `end_delays`."""
+        """Return a handler's response after ``seconds``, or earlier if `end_delays` is called."""
         ends_s = asyncio.get_running_loop().time() + seconds
         is_over = self._is_over
         response = await outcome if asyncio.iscoroutine(outcome) else outcome

@@ -58,7 +58,7 @@ async def expire_session(node: Services, member: Member) -> None:
 
 
 async def _remove_members(node: Services, group: AnyGroup, member_ids: list[str]) -> bool:
-    """Returns whether the group had them all."""
+    """Remove these members. Returns whether all of them were in the group."""
     if isinstance(group, ShareGroup):
         removed = await node.groups().shares.run(group, share_requests.remove_members(group, member_ids))
         return len(removed) == len(member_ids)

@@ -1,4 +1,4 @@
-"""Stand-ins for the objects that live in the child process: brokers, clusters, clocks and faults."""
+"""The test process's proxies for the objects in the brokers' child process: brokers, clusters, clocks and faults."""
 
 # mypy: disable-error-code="no-any-return"
 
@@ -43,7 +43,7 @@ class Handle:
 
     @property
     def is_foreign(self) -> bool:
-        """Whether the object belongs to another process, from which a fork or a pickle has brought this handle."""
+        """Whether this handle came from another process, through a fork or a pickle. It can't make calls then."""
         return self.reference is not None and (self._child is None or self._child.is_foreign)
 
     @property
@@ -60,7 +60,7 @@ class Handle:
         return self._ask("get", attribute)
 
     def prepare_start(self) -> None:
-        """Pass on the test's surroundings. If the object's process is gone, create the object again in a new one."""
+        """Send the test's environment to the child. If that child has died, re-create the object in a new child."""
         temporary = getattr(sys.modules.get("tempfile"), "tempdir", None)
         surroundings = Surroundings(dict(os.environ), working_folder(), temporary, _logger.getEffectiveLevel())
         for is_last_try in (False, True):  # the child may have died so recently that nobody has noticed
@@ -71,13 +71,13 @@ class Handle:
                 return
 
     def clean_up(self, method: str) -> None:
-        """Call a method that ends something. The child's death has ended it too, and is reported only once."""
+        """Call a cleanup method such as ``stop``, unless the child is already known to have ended."""
         is_known = self._has_reported_death or (self._child is not None and self._child.is_dismissed)
         if not is_known:
             self.call(method)
 
     def wait_for_log(self) -> None:
-        """Wait until all that the child has logged so far has arrived, which is so after any answer."""
+        """Wait for the child's pending log messages. Messages arrive in order, so any round trip is enough."""
         if self._child is not None and self.is_reachable:
             with suppress(ProcessDied):  # the log says so
                 self._child.call("get", self.reference, "is_open")
@@ -113,7 +113,7 @@ def _with_handles(child: Child | NoChild, result: object) -> object:
 
 
 def _restored(recipe: Recipe | None, reference: Reference | None) -> Handle:
-    """A copy of a handle is the handle itself. In another process, it is foreign."""
+    """Unpickle a handle. The original process gets the same handle back, and any other gets a foreign handle."""
     if reference is None or (handle := _handles.get(reference)) is None:
         handle = Handle(recipe)
         handle.reference = reference

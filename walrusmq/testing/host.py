@@ -1,4 +1,4 @@
-"""The machine of one node: its thread, its disk and its ports. The node in it can die, and start again."""
+"""A *host* imitates one node's machine: a thread, a disk and ports. Its node can be killed and started again."""
 
 from __future__ import annotations
 
@@ -40,13 +40,15 @@ DEFAULTS = {
     "group.share.min.session.timeout.ms": 1,
     "group.share.min.record.lock.duration.ms": 1000,
 }
-"""Free ports for all listeners. The data is temporary, so nothing is synced. Topics may ask for production's copies.
+"""The settings of a test node. Ports are free ones, nothing is synced, and a replication factor may exceed the number
+of nodes. Groups send heartbeats often, and accept very short timeouts.
 
-Groups notice changes soon, and a test may give them any short timeout."""
+Groups notice changes soon, and a test may give them any short timeout.
+"""
 
 
 def _defaults_besides(environment: Mapping[str, str]) -> Mapping[str, object]:
-    """The `DEFAULTS` that no variable sets. They are passed like flags, so they would win over the variables."""
+    """Return `DEFAULTS` without the settings that environment variables give, which they would otherwise override."""
     if not environment:
         return DEFAULTS
     from walrusmq.kafka_images.settings.given import name_of
@@ -79,7 +81,7 @@ class Host:
         self.addresses: dict[str, str] = {}
         """The addresses of its listeners. A restart reuses them."""
         self._ending: Node | None = None
-        """The node that is stopping. If that wait is interrupted, the next one takes over."""
+        """The node that is stopping. If `_end` is interrupted, its next call finishes stopping this node."""
         self._starting: asyncio.Task[None] | None = None
         self._started: Future[None] | None = None
         """The outcome of a start, until somebody has waited for it."""
@@ -91,7 +93,7 @@ class Host:
 
     @property
     def is_starting(self) -> bool:
-        """Whether a start has begun, and nobody has seen its end."""
+        """Whether a start has begun, and has neither succeeded nor been waited for."""
         return self._started is not None and self.node is None
 
     @property
@@ -101,12 +103,12 @@ class Host:
 
     @property
     def is_awake(self) -> bool:
-        """Whether other nodes get answers from it, unless a link is cut."""
+        """Whether a node is starting or running, and isn't paused."""
         return self.is_on and self.thread is not None and not self.thread.is_paused
 
     @property
     def node_id(self) -> int | None:
-        """The id that is on its disk."""
+        """The node id that is stored on this host's disk. None if the disk is empty."""
         return None if self.last_node is None else self.last_node.node_id
 
     @property
@@ -118,7 +120,7 @@ class Host:
         )
 
     def own_thread(self) -> BrokerThread:
-        """Its thread. Raises RuntimeError unless it is open, and in this process."""
+        """Return the host's thread. Raises RuntimeError if the host isn't open, or belongs to another process."""
         if self.thread is None:
             raise RuntimeError(NOT_RUNNING)
         if self.thread.is_forked:
@@ -141,7 +143,7 @@ class Host:
         return self.own_thread().run(question(node))
 
     def open(self) -> None:
-        """Take a thread, a folder and ports. There is no node yet."""
+        """Create the thread and the data folder, and reserve ports. This doesn't start a node."""
         if self.thread is not None:
             raise RuntimeError("this broker is already running")
         folder, thread = TemporaryFolder(), BrokerThread("walrusmq-broker")
@@ -151,7 +153,7 @@ class Host:
         self._reserve_addresses()
 
     def close(self) -> None:
-        """End the node, and give everything back. Does nothing unless it is open, and in this process."""
+        """Kill the node, and free the thread, folder and ports. Does nothing if the host is closed, or after a fork."""
         thread, folder = self.thread, self.folder
         if thread is None or folder is None or thread.is_forked:
             return
@@ -200,7 +202,10 @@ class Host:
         self.folder, self.last_node = TemporaryFolder(), None
 
     def registry_url(self) -> str:
-        """Start the schema registry, if the node runs, and with each later start. Raises ImportError for the extra."""
+        """Turn the schema registry on, also for later starts, and return its URL.
+
+        Raises ImportError without the extra.
+        """
         from walrusmq.schemas.formats import require
 
         require()
@@ -256,7 +261,11 @@ class Host:
         self.node = self.last_node = node
 
     def _found(self, settings: Settings) -> None:
-        """Give an empty folder its identity. Otherwise the node would first listen for a cluster that has lost it."""
+        """Initialize an empty data folder as a new cluster's.
+
+        This saves time: a node with an empty folder would first wait to hear from a cluster that it may have belonged
+        to.
+        """
         folder = DataFolder(settings.data_dir, self._disk)
         folder.open(settings.node_id, settings.cluster_id)
         folder.close()

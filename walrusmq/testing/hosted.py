@@ -19,7 +19,7 @@ logger = logging.getLogger("walrusmq.testing")
 
 
 class Hosted:
-    """Brokers, clusters and faults by number. Any thread may call it."""
+    """The child's brokers, clusters and faults, which the parent refers to by number. Any thread may call this."""
 
     def __init__(self, tests_now_ms: Callable[[], int | None], adopt: Callable[[Surroundings], None]) -> None:
         """``tests_now_ms`` reads the test's clock, and ``adopt`` gives this process the test's surroundings."""
@@ -28,7 +28,7 @@ class Hosted:
         self._objects: dict[int, Any] = {}
         self._numbers = itertools.count(int.from_bytes(os.urandom(7)))  # no other child uses the same numbers
         self._created: dict[int, LocalControls] = {}
-        """The brokers and clusters, without the clusters' nodes. A running one stays here after its release."""
+        """The brokers and clusters that `create` has made. They stay here while they run, even after `release`."""
 
     def create(self, kind: str, arguments: dict[str, Any]) -> Reference:
         """Create a ``broker`` or a ``cluster``, which doesn't run yet."""
@@ -42,7 +42,7 @@ class Hosted:
         return Reference(number)
 
     def prepare_start(self, target: Reference, surroundings: Surroundings) -> None:
-        """Adopt the test's surroundings, and free the target's ports from brokers that nobody can stop any more.
+        """Adopt the test's environment, and stop any abandoned broker that has one of the target's ports.
 
         A notebook leaves such a broker behind when it runs a cell again.
         """

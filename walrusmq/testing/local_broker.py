@@ -21,7 +21,10 @@ T = TypeVar("T")
 
 
 class LocalBroker(LocalControls):
-    """Carries out the calls of a `Broker`, which describes them. Any thread may call it."""
+    """Implements `Broker`, where the methods are documented. Any thread may call it.
+
+    A `LocalCluster` passes the same ``clock`` and ``security`` to all its nodes.
+    """
 
     def __init__(
         self,

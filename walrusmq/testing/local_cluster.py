@@ -43,11 +43,11 @@ QUICK = {
     "offsets_topic_num_partitions": 3,
     "transaction_state_log_num_partitions": 3,
 }
-"""Recovery in seconds. Shorter timeouts would expire on a busy machine, where the nodes share a core with the test."""
+"""Settings that let a cluster recover within seconds. Shorter timeouts would expire by accident on a busy machine."""
 
 
 class LocalCluster(LocalControls):
-    """Carries out the calls of a `Cluster`, which describes them. Any thread may call it."""
+    """Implements `Cluster`, where the methods are documented. Any thread may call it."""
 
     def __init__(
         self, clock: Clock | None = None, /, *, nodes: int = 3, ports: Sequence[int] = (), **settings: Any
@@ -84,7 +84,8 @@ class LocalCluster(LocalControls):
             for broker in brokers:
                 broker._network = network
                 broker._host.open()
-            with _without_warnings(network.hosts if len(brokers) > 2 else ()):  # that two nodes are too few
+            # While the nodes join one by one, they would warn that a cluster of two is too small.
+            with _without_warnings(network.hosts if len(brokers) > 2 else ()):
                 network.start(network.hosts)
             self._thread = BrokerThread("walrusmq-client")
             self._thread.start()
@@ -130,7 +131,7 @@ class LocalCluster(LocalControls):
         return wire._unread(group) if (wire := self._wire()) else super()._unread(group)
 
     def _wire(self) -> OverTheWire | None:
-        """A view through the protocol, if some node isn't one of ``brokers``."""
+        """A client to inspect the cluster with, if a node has joined from outside and can't be read directly."""
         return OverTheWire(self._own_addresses(), self._thread) if self._network.guests() else None
 
     def leader(self, topic: str, partition: int = 0) -> LocalBroker:
@@ -176,7 +177,7 @@ class LocalCluster(LocalControls):
         return "; ".join([super().summary(), *self._faults()])
 
     def _faults(self) -> list[str]:
-        """What the test has broken."""
+        """Describe each node that is down or paused, and each link that is cut."""
         names = {host: f"brokers[{at}]" for at, host in enumerate(self._hosts)}
         links = sorted(" and ".join(sorted(names[host] for host in link)) for link in self._network.cut_links)
         nodes = [f"{names[host]} is {'paused' if host.is_on else 'down'}" for host in names if not host.is_awake]
@@ -291,6 +292,6 @@ def _close_all(hosts: Sequence[Host]) -> None:
 
 
 def _without_warnings(hosts: Sequence[Host]) -> AbstractContextManager[None]:
-    """Drop these nodes' warnings: a missing node is no news while a cluster starts or stops. Errors stay."""
+    """Suppress these nodes' warnings, because missing peers are expected while a cluster starts or stops."""
     threads = {host.thread.ident for host in hosts if host.thread is not None}
     return without_logs(lambda record: record.levelno == logging.WARNING and record.thread in threads)

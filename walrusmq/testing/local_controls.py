@@ -1,4 +1,8 @@
-"""Carries out what a test does to a broker. A cluster does the same to all nodes, or to the one that is concerned."""
+"""Implements the methods of `Controls` in the process where the nodes run.
+
+Each node runs in a `Host`, which has its own thread. A method works by running a coroutine, called a *question*, in the
+thread of the right node, such as a partition's leader.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +57,7 @@ class LocalControls(Contents):
 
     _hosts: Sequence[Host]
     _network: Network
-    """Its hosts, and those of the rest of its cluster."""
+    """The network of the whole cluster, even if this object is only one of its nodes."""
 
     def __enter__(self) -> Self:
         self.start()
@@ -73,7 +77,7 @@ class LocalControls(Contents):
 
     @abstractmethod
     def check_faults(self, *, has_failed: bool) -> None:
-        """Drop the planned faults. Fail for unused ones if the test asked for that, and has no error of its own."""
+        """Drop the planned faults. With ``assert_faults_used``, raise for unused faults unless the test has failed."""
 
     @property
     def is_open(self) -> bool:
@@ -99,7 +103,7 @@ class LocalControls(Contents):
 
     @abstractmethod
     def _leaders(self, wanted: Wanted) -> Mapping[TopicPartition, Host | None]:
-        """Who leads each of its partitions. None if a new leader is on its way."""
+        """The host that leads each wanted partition, or None during a failover."""
 
     def create_topic(
         self, name: str, *, partitions: int | None = None, replication_factor: int | None = None, **configs: object
@@ -183,7 +187,8 @@ class LocalControls(Contents):
         for host in self._open_hosts():
             host.forget_faults()
         self._ask_leaders(abort_transactions, of_topic(TRANSACTIONS_TOPIC))
-        self._ask(lambda node: delete_group_configs(node.services))  # first: a worker sets them when it joins again
+        # Delete the configs before the groups, because a share consumer sets them again when it rejoins.
+        self._ask(lambda node: delete_group_configs(node.services))
         self._ask_leaders(delete_groups, of_topic(OFFSETS_TOPIC))
         self._ask(lambda node: delete_quotas(node.services))
         self._keep_schema_ids()
@@ -282,7 +287,7 @@ class LocalControls(Contents):
         self._ask_each(lambda node: node.partitions.retention.apply())
 
     def _plan(self, fault: Fault) -> Fault:
-        """The nodes share one fault, so ``times`` counts the requests to all of them."""
+        """Add the same fault to every node, so that ``times`` counts the requests to all nodes together."""
         self._hosts_that_are_on()
         for host in self._hosts:
             host.plan.faults.append(fault)

@@ -7,12 +7,12 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 
 LOGGERS = ("cluster", "metadata", "transport", "replication", "rollovers", "partitions", "repair", "segments")
-"""These report missing nodes and failing disks."""
+"""The loggers that report missing nodes and failing disks."""
 
 
 @contextmanager
 def without_logs(is_noise: Callable[[logging.LogRecord], bool]) -> Iterator[None]:
-    """Drop such records until the end of the with block."""
+    """Drop the log records for which ``is_noise`` is true, until the end of the with block."""
 
     def is_wanted(record: logging.LogRecord) -> bool:
         return not is_noise(record)

@@ -1,4 +1,7 @@
-"""Runs the broker's periodic maintenance on demand."""
+"""Seals segments on demand, for a test's ``roll_over``, ``compact`` and ``apply_retention``.
+
+To *seal* a partition's open segment is to close it for writes, and begin a new segment.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""What a test's process and its child say to each other, over two pipes that no other process has."""
+"""The messages between a test's process (the parent) and the child process that runs its brokers.
+
+They use two pipes.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ class Kind(IntEnum):
     RELEASE = 3
     """To the child: the test has dropped the object with this number."""
     TIME = 4
-    """To the parent, it asks for the test's time. The answer has the same number."""
+    """To the parent: a request for the test's time. To the child: the reply, with the same number."""
     LOG = 5
     """To the parent: text for the log."""
     FOLDERS = 6

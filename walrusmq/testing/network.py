@@ -13,11 +13,11 @@ from walrusmq.testing.logs import without_logs
 __tracebackhide__ = True
 
 Link = frozenset[Host]
-"""The two ends."""
+"""The two hosts that a link connects."""
 
 
 class Network:
-    """Knows which nodes can work: a node needs a majority of the voters, even to start."""
+    """Tracks cut links, and which nodes can work. A node must reach a majority of the Raft voters even to start."""
 
     def __init__(self, hosts: Sequence[Host]) -> None:
         self.hosts = tuple(hosts)
@@ -36,7 +36,7 @@ class Network:
         return {frozenset((host, other)) for host in hosts for other in self.hosts if other is not host}
 
     def kill(self, hosts: Sequence[Host]) -> None:
-        """Kill their nodes. Those take a moment to end, in which they must not tell anybody that their disks fail."""
+        """Kill these hosts' nodes. Their links are cut meanwhile, or a dying node would report its disk as failed."""
         links = self.links_of(hosts) - self.cut_links
         self.set_cut_links(self.cut_links | links)
         try:
@@ -65,7 +65,7 @@ class Network:
         return elsewhere.difference(*(host.used_ids for host in self.hosts))
 
     def _members(self) -> Configuration | None:
-        """The members of the metadata log, according to the node that knows most."""
+        """The Raft membership, according to the node with the newest metadata."""
         nodes = [node for host in self.hosts if (node := host.last_node) is not None]
         return max(nodes, key=lambda node: node.image.applied_index).log.core.configuration if nodes else None
 
@@ -79,7 +79,7 @@ class Network:
     def start(self, hosts: Sequence[Host]) -> None:
         """Start a node on each of these hosts, and wait for all that have a majority.
 
-        One with an empty disk joins the others. If all disks are empty, the first founds the cluster.
+        A node with an empty disk joins the other nodes. If all disks are empty, the first node creates the cluster.
         """
         if self.cut_links:  # a host that has been closed has a new thread and new ports
             self.set_cut_links(self.cut_links)

@@ -1,4 +1,4 @@
-"""What a test knows of a fault that it has planned. ``faults`` makes it happen."""
+"""The `Fault` that a test gets from ``fail``, ``delay`` or ``drop_connection``. The module ``faults`` injects it."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ class Fault:
         self._is_cancelled = True
 
     def _use_if_due(self) -> bool:
-        """Use the fault if it is due. The nodes of a cluster may try that at once, and ``next`` is atomic."""
+        """Count one use, unless the fault is used up. Several nodes' threads may race here, but ``next`` is atomic."""
         if not self.is_due or (self.times is not None and next(self._turns) >= self.times):
             return False
         self.used += 1

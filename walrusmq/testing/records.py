@@ -23,7 +23,7 @@ __tracebackhide__ = True
 READ_BYTES = 1 << 20
 """How much is read from a partition at a time."""
 MAX_COUNTED_OFFSETS = 10_000
-"""Further from a partition's end, markers and aborted records count as lag."""
+"""How many offsets at a partition's end are searched for markers and aborted records. Earlier ones count as lag."""
 RETRY_S = 0.002
 """The retry interval while a segment's index is being built, or another node is asked."""
 

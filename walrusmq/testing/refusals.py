@@ -1,4 +1,4 @@
-"""Responses that fail a whole request, with the same error in every error field.
+"""Builds the error responses for a test's ``fail()``, with the same error code for every topic and partition.
 
 The request isn't carried out.
 """
@@ -73,7 +73,7 @@ def refuse(handle: Callable[[Any, Any], Any], request: Any, context: Context, ap
                 for topic in request.v3_and_below_topics
             ]
             return AddPartitionsToTxnResponse(error_code=code, results_by_topic_v3_and_below=results)
-        case "ShareFetch" | "ShareAcknowledge":  # an error per partition would claim that the session's epoch has moved
+        case "ShareFetch" | "ShareAcknowledge":  # a partition's error would imply that the session's epoch has advanced
             return api.response(error_code=code)
         case "DeleteTopics":
             named = [DeletableTopicResult(name=name, error_code=code) for name in request.topic_names]

@@ -1,4 +1,4 @@
-"""Values that the kit returns to a test. They cross from the child process, so they know nothing of the broker."""
+"""Values that the kit returns to a test. They are unpickled in the test's process, so they import no broker code."""
 
 from __future__ import annotations
 

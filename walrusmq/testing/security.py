@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 __tracebackhide__ = True
 
-#: A second port on loopback, through which ``send`` works whatever the users and rules are.
+#: The name of the kit's own listener, which lets ``send`` work regardless of the test's users and ACLs.
 OWN_LISTENER = "TESTING"
 OWN_PRINCIPAL = "User:walrusmq-testing"
 MECHANISMS = ("SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN")
@@ -46,7 +46,7 @@ class Security:
         self._lock = threading.Lock()
 
     def open(self) -> None:
-        """Note that a host needs the certificates."""
+        """Count one more host that uses the certificates."""
         with self._lock:
             self._open_hosts += 1
 
@@ -59,7 +59,7 @@ class Security:
                 self._folder = None
 
     def certificates(self, *clients: str) -> Certificates:
-        """The files, with a certificate for each of these clients. What is missing is made."""
+        """Return the certificate files, including one for each of these clients. Missing files are created."""
         from walrusmq.certificates import make_certificates
 
         if not self._has_tls:
@@ -69,7 +69,7 @@ class Security:
             return make_certificates(self._folder.name, clients=clients)
 
     def settings(self, given: Mapping[str, object]) -> dict[str, object]:
-        """A node's settings, in which the port in ``listen`` has the protocol."""
+        """Add the security settings to a node's settings. The port in ``listen`` gets TLS and SASL as requested."""
         settings = dict(given)
         if not self.is_on:
             return settings
@@ -84,12 +84,15 @@ class Security:
         if any(name.startswith("authorizer") for name in settings):
             settings["super.users"] = _joined(";", OWN_PRINCIPAL, given.get("super.users"))
         if self._has_tls and str(given["http.listen"]).endswith(":0"):
-            # for the schema registry; a test that has chosen the HTTP port chooses its protocol too
+            # The schema registry uses TLS too, unless the test has configured the HTTP port itself.
             settings.setdefault("http.security.protocol", "SSL")
         return {**self.certificates().settings(), **settings} if self._has_tls else settings
 
     async def set_up(self, node: Node, *, is_founder: bool) -> None:
-        """Prepare a node that has just started. The founder adds the users and rules."""
+        """Prepare a node that has just started.
+
+        The cluster's first node, its founder, also creates the users and ACLs.
+        """
         if not self.is_on:
             return
         next(port for port in node.listener.ports if port.name == OWN_LISTENER).anonymous = OWN_PRINCIPAL

@@ -1,4 +1,4 @@
-"""Creating topics without a client."""
+"""Creates and deletes topics, and deletes quotas, directly inside a test node, where no planned fault applies."""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ RETRY_S = 0.002
 
 
 async def transactions_in(node: Services, partition: Partition) -> dict[str, str]:
-    """The transactional ids in a partition of their topic, with their states."""
+    """The state of each transactional id that this partition of ``__transaction_state`` stores."""
     count = len(node.image.topics[partition.topic_id].partitions)
     found = await node.slicer.run(node.transactions().transactions())
     return {key: each.state.value for key, each in found if partition_for(key, count) == partition.index}
@@ -36,7 +36,7 @@ async def time_out(node: Services, transactional_id: str) -> None:
 
 
 async def fence(node: Services, transactional_id: str) -> None:
-    """Do what a newer producer with this id would."""
+    """Fence the current producer, as the start of a newer producer with this id would."""
     await node.transactions().fence(transactional_id)
 
 

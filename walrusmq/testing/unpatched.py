@@ -61,9 +61,10 @@ def _has_greenlets() -> bool:
 
 
 def patched_now_ms() -> int | None:
-    """The time by the test's clock, which is the one patch that a broker heeds. None if a mock gives no time.
+    """The time by the test's clock, even if it is mocked. None if the mock returns no usable time.
 
-    It uses ``datetime``, since freezegun gives some callers the real ``time``.
+    A broker needs this to accept records with mocked timestamps. It uses ``datetime``, because freezegun gives some
+    callers the real ``time.time``.
     """
     try:
         seconds = datetime.datetime.now().timestamp()

@@ -1,4 +1,4 @@
-"""Waits for records and conditions. They run in the test's own process, as its conditions must."""
+"""The ``wait_for`` methods of a test broker. They run in the test's process, because they call the test's functions."""
 
 from __future__ import annotations
 
@@ -107,7 +107,7 @@ def _has_passed(ends_s: float) -> bool:
 
 
 def _tried(call: Callable[[], T]) -> tuple[T | None, Exception | None]:
-    """The result of a call, or its error. Raises Unreachable, which no wait can mend."""
+    """Return a call's result or its error. Only Unreachable is raised, because waiting longer can't help then."""
     try:
         return call(), None
     except Unreachable:
@@ -142,7 +142,7 @@ async def _awaited(awaitable: Awaitable[T], ends_s: float) -> tuple[T | None, Ex
 
 
 def _advice() -> str:
-    """A hint for a wait that blocked the event loop, and so the clients that it waited for."""
+    """A hint for the timeout's message if the wait has blocked an event loop, and with it the test's clients."""
     if running_library() is None:
         return ""
     return "; this wait blocked the event loop: in a coroutine, await wait_for_async or wait_for_records_async"

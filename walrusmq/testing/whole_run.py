@@ -1,4 +1,4 @@
-"""What lasts for a whole run of pytest: the broker of ``--walrus-port``, and the stand-in for Docker."""
+"""Sets up ``--walrus-port`` and ``--walrus-containers``, which last for a whole pytest run."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ def _serve(port: int, registry_port: int | None, settings: dict[str, Any], clean
 
 
 def _check_is_free_in_ipv6(port: int) -> None:
-    """A broker only warns of another server on ::1. But these tests say ``localhost``, so they would write to that."""
+    """Raise if another server has the port on ::1, where tests that connect to ``localhost`` would reach it."""
     from walrusmq.runtime.sockets import IPV6_LOOPBACK, bound_socket
 
     try:

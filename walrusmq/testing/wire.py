@@ -22,7 +22,7 @@ __tracebackhide__ = True
 T = TypeVar("T")
 
 MARKER_CHECKS = 200
-"""How often a read checks whether the transactions that are ending have their markers."""
+"""How many times a read polls for ending transactions to finish, before it goes ahead anyway."""
 
 
 class OverTheWire(Contents):
@@ -128,7 +128,7 @@ async def _transactions(admin: Admin) -> dict[str, str]:
 
 
 async def _wait_for_markers(admin: Admin) -> None:
-    """Kafka confirms a commit before its records can be read."""
+    """Wait until no transaction is still ending. Kafka confirms a commit before its records can be read."""
     for _ in range(MARKER_CHECKS):
         if not any(state.startswith("Prepare") for state in (await _transactions(admin)).values()):
             return

@@ -34,7 +34,7 @@ else:
     #: The module with ``pread``, ``pwrite``, ``ftruncate``, and ``write`` and ``strerror`` for sockets. The hot path
     #: calls them directly, with no Python frame in between.
     native = os
-    #: Flags for ``os.open``: bytes as they are, and not for child processes.
+    #: Flags for ``os.open``: binary mode, and not inherited by child processes.
     PLAIN = os.O_CLOEXEC
-    #: Flags for a path that may be a link or a pipe.
+    #: Flags for an untrusted path: don't follow a symbolic link, and don't block on a named pipe.
     WARY = os.O_NOFOLLOW | os.O_NONBLOCK

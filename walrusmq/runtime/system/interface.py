@@ -1,4 +1,4 @@
-"""What WalrusMQ needs from an operating system. A default is the answer of a system that lacks the feature."""
+"""What WalrusMQ needs from an operating system. The default implementations suit a system that lacks the feature."""
 
 from __future__ import annotations
 
@@ -62,14 +62,14 @@ class DiskCalls(ABC):
 
     @abstractmethod
     def await_unlock(self, fd: int, *, waits: bool) -> None:
-        """Return once nobody else has a file's lock. Unless it ``waits``, raise BlockingIOError if someone has."""
+        """Wait until a file's lock is free. Without ``waits``, raise BlockingIOError instead of waiting."""
 
     @abstractmethod
     def free_and_total_bytes(self, path: str) -> tuple[int, int]:
         """What an ordinary user may still write to the file system of this path, and the size of that file system."""
 
     def created_ns(self, path: str) -> int:
-        """When a file was created, or 0 if the system has no such time that can tell a file from its copy."""
+        """A file's creation time, which tells it from a copy. 0 if the system has no reliable creation time."""
         return 0
 
     def boot_id(self) -> str:
@@ -87,7 +87,7 @@ class NetworkCalls:
     has_sendfile = False
     """Whether ``os.sendfile`` works as on Linux."""
     has_low_water = False
-    """Whether a reader is woken even if its SO_RCVLOWAT is above what the peer may send."""
+    """Whether SO_RCVLOWAT is safe: the kernel wakes a reader even if the mark exceeds the receive window."""
     can_reserve_ports = False
     """Whether a server may listen on a port that another socket holds by being bound to it."""
     needs_reuse_address = True
@@ -197,7 +197,7 @@ class CommandCalls(ABC):
 
     @abstractmethod
     def forwarded_signals(self) -> tuple[signal.Signals, ...]:
-        """The signals that a wrapper leaves to the command that it runs."""
+        """The signals that ``walrusmq run`` forwards to its command."""
 
     @abstractmethod
     def kill_tree(self, pid: int) -> None:

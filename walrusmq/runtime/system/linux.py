@@ -86,7 +86,7 @@ class Linux(Posix):
             return False
 
     def send_unpaced(self, connection: socket.socket) -> None:
-        """With BBR, a timer for each 64 KiB costs several times what sending them does."""
+        """Switch to Reno. BBR sets a pacing timer for each 64 KiB, which costs several times as much as the send."""
         with contextlib.suppress(OSError):  # if the system doesn't allow the change, its default stays
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CONGESTION, UNPACED)
 
@@ -102,7 +102,7 @@ class Linux(Posix):
         return None
 
     def parent_ids(self) -> dict[int, int]:
-        """Small images have no ``ps``. The parent is the fourth field (proc_pid_stat(5))."""
+        """Read each process's parent from /proc (proc_pid_stat(5)), because small container images have no ``ps``."""
         parents = {}
         for pid in filter(str.isdecimal, os.listdir("/proc")):
             with contextlib.suppress(OSError):  # it has ended

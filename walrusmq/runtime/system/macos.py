@@ -16,13 +16,14 @@ F_FULLFSYNC = 51
 """From bsd/sys/fcntl.h."""
 NOT_SUPPORTED = (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY)
 OPEN_MAX = 10_240
-"""The least that kern.maxfilesperproc is by default (bsd/sys/syslimits.h)."""
+"""The lowest default of kern.maxfilesperproc (bsd/sys/syslimits.h)."""
 MAX_SYSCTL_BYTES = 64
 
 
 class MacOS(Posix):
     maxrss_unit_bytes = 1  # getrusage(2)
-    max_sync_threads = 4  # each ends with a flush, and a drive does about 46 of those a second (golang/go#28739)
+    # Each thread ends with a full flush, and a drive does only about 46 flushes a second (golang/go#28739).
+    max_sync_threads = 4
 
     def __init__(self) -> None:
         super().__init__()
@@ -30,7 +31,7 @@ class MacOS(Posix):
         """For each thread in a `sync_batch`, a descriptor on each device that it has yet to flush."""
 
     def sync(self, fd: int, /) -> None:
-        """A plain fsync leaves the bytes in the drive's cache (fsync(2))."""
+        """Flush the drive now, or at the end of a `sync_batch`. A plain fsync only reaches its cache (fsync(2))."""
         batch = self._batches.get(get_ident())
         if batch is not None and _join(batch, fd):
             os.fsync(fd)
@@ -62,7 +63,7 @@ class MacOS(Posix):
         return _capped(super().highest_file_limit())
 
     def unread_bytes(self, pipe: int) -> int | None:
-        """Once the reader has left, the size is 0 whatever it has read (pipe_stat in bsd/kern/sys_pipe.c)."""
+        """Return None once the reader has exited, because macOS then always reports 0 (bsd/kern/sys_pipe.c)."""
         size_bytes = super().unread_bytes(pipe)
         return None if self.has_reader_left(pipe, 0) else size_bytes
 

@@ -63,7 +63,7 @@ def working_folder() -> str | None:
 
 
 def claim_pipes() -> tuple[FileIO, FileIO]:
-    """In the child, return the input and the output, and keep all other code from using them."""
+    """In the child, return the pipes to the parent, and point the standard streams at the null device."""
     pipes = FileIO(os.dup(0), "r"), FileIO(os.dup(1), "w")
     with open(os.devnull, "r+b") as nothing:
         for fd in range(3):

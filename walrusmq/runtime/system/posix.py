@@ -161,7 +161,7 @@ def _send(pids: set[int], number: int) -> None:
 
 @cache
 def _clock_of_c_library() -> Callable[[], int]:
-    """It is loaded on demand, because importing ctypes would slow a node's start down."""
+    """Return a wall clock that calls the C library directly. It is loaded lazily, because ctypes is slow to import."""
     import ctypes
 
     timespec, clock_gettime = ctypes.c_long * 2, ctypes.PyDLL(None).clock_gettime
@@ -192,7 +192,7 @@ class _Terminal:
             return b""
 
     def _claim_terminal(self) -> bool:
-        """Have keys arrive without Enter. A shell undoes that at Ctrl-Z."""
+        """Make keys readable without Enter, which a shell undoes at Ctrl-Z. Returns False in a background job."""
         if os.tcgetpgrp(STDIN) != os.getpgrp():
             return False
         mode = termios.tcgetattr(STDIN)

@@ -72,7 +72,7 @@ if sys.platform == "win32":  # elsewhere this module is empty
         return "Address already in use" if code == errno.EADDRINUSE else ctypes.FormatError(code)
 
     def write(socket_fd: int, data: bytes, /) -> int:
-        """Send on a non-blocking socket, which is no file here."""
+        """Send on a non-blocking socket. ``os.write`` doesn't accept sockets on Windows."""
         borrowed = socket.socket(socket.AF_INET, socket.SOCK_STREAM, 0, socket_fd)
         try:
             borrowed.setblocking(False)
@@ -81,20 +81,23 @@ if sys.platform == "win32":  # elsewhere this module is empty
             borrowed.detach()
 
     def set_lock(fd: int, *, is_locked: bool) -> None:
-        """Not by ``msvcrt.locking``, whose error has no number under Wine."""
+        """Lock or unlock a file. This avoids ``msvcrt.locking``, whose error has no number under Wine."""
         call = _kernel.LockFile if is_locked else _kernel.UnlockFile
         if not call(HANDLE(msvcrt.get_osfhandle(fd)), LOCKED_POSITION, 0, 1, 0):
             raise ctypes.WinError(ctypes.get_last_error())
 
     def stop_syn_retransmissions(connection: socket.socket) -> bool:
-        """Returns whether Windows has accepted that."""
+        """Make a connection attempt fail at the first refusal. Returns whether Windows has accepted the option."""
         return not _winsock.WSAIoctl(
             HANDLE(connection.fileno()), DWORD(SIO_TCP_INITIAL_RTO), NO_SYN_RETRANSMISSIONS,
             len(NO_SYN_RETRANSMISSIONS), None, 0, ctypes.byref(DWORD()), None, None,
         )  # fmt: skip
 
     def volatile_key_time(name: str) -> int:
-        """When this key of the current user was made. If it is missing, it is made now, which ``winreg`` can't do."""
+        """The creation time of a volatile registry key of this user.
+
+        A missing key is created, which ``winreg`` can't do.
+        """
         key = HANDLE()
         code = ctypes.WinDLL("advapi32").RegCreateKeyExW(
             HANDLE(winreg.HKEY_CURRENT_USER), name, 0, None, winreg.REG_OPTION_VOLATILE, winreg.KEY_READ, None,
@@ -129,7 +132,7 @@ if sys.platform == "win32":  # elsewhere this module is empty
     FUNCTION_KEY = ("\0", "\xe0")
 
     class Console:
-        """A console hands over single keys without a change of its mode."""
+        """Reads keys from standard input. Unlike a POSIX terminal, a console needs no change of mode for that."""
 
         def read(self, size_bytes: int) -> bytes | None:
             """What has arrived, or None if nothing has. It is empty at the end."""

@@ -1,5 +1,5 @@
 # mypy: disable-error-code="attr-defined, no-any-return"
-"""Windows. Unless another source is named, a fact is from Microsoft's page on the function or the topic in brackets.
+"""Windows. A name in parentheses is the page of Microsoft's documentation that a fact comes from.
 
 This module can be imported anywhere, so that the tests can run it on Linux with a stand-in for ``win32``.
 """
@@ -79,7 +79,10 @@ class Windows(System):
         return 0
 
     def boot_id(self) -> str:
-        """Windows documents none. But a volatile key is only in memory (RegCreateKeyExW), so a boot renews its time."""
+        """Use a volatile registry key's creation time, since Windows has no boot id.
+
+        A reboot deletes such a key (RegCreateKeyExW).
+        """
         try:
             return f"{win32.volatile_key_time(BOOT_KEY):x}"
         except OSError:  # this user may not write to the registry
@@ -109,7 +112,7 @@ class Windows(System):
         return os.environ.get("USERNAME", "unknown")
 
     def is_private(self, facts: os.stat_result) -> bool:
-        """No mode says so (Python's manual, on os.chmod). A file has the rights of its folder."""
+        """Always True: a file inherits its folder's rights, which its mode doesn't show (Python's manual, os.chmod)."""
         return True
 
     def user_folder(self) -> Path:
@@ -132,7 +135,7 @@ class Windows(System):
         return win32.Console()
 
     def wait_for_eof(self) -> None:
-        """It polls, since a waiting read would block each other use of the pipe."""
+        """Poll until standard input closes. A blocking read would block every other use of the pipe."""
         while self.keyboard().read(1) != b"":
             time.sleep(INPUT_POLL_S)
 

@@ -12,6 +12,7 @@ import asyncio
 def channel_binding(transport: asyncio.BaseTransport) -> bytes:
     """A hash of the accepting end's certificate, or nothing without TLS.
 
-    Both ends have the same, unless somebody in between decrypts. So a proof that covers it can't be relayed.
+    Both ends get the same hash, unless a man in the middle terminates TLS. So an authentication proof that includes the
+    hash can't be relayed.
     """
     return transport.get_extra_info("channel_binding") or b""

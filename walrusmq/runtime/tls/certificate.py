@@ -19,7 +19,7 @@ _KEYWORDS = {
     "0.9.2342.19200300.100.1.1": "UID",
     "0.9.2342.19200300.100.1.25": "DC",
 }
-#: By the tag of each kind of string.
+#: The text encoding for each ASN.1 string tag.
 _ENCODINGS = {0x0C: "utf-8", 0x13: "ascii", 0x14: "latin-1", 0x16: "ascii", 0x1B: "ascii", 0x1E: "utf-16-be"}
 _VERSION = 0xA0
 _EXTENSIONS = 0xA3

@@ -1,7 +1,10 @@
-"""One TLS connection: the protocol of a socket's transport, and the transport of the protocol above it.
+"""One TLS connection. It acts as an asyncio protocol towards the socket, and as a transport towards the application.
 
 asyncio has such a layer too. But it keeps 256 KB for each connection, reads ahead without regard to the protocol's
 limits, and tells a server nothing about handshakes that are in progress or have failed.
+
+Here, a *record* is a TLS record, *the protocol* is the application's, and a *turn* is an event loop iteration. The *low
+water* mark (SO_RCVLOWAT) is how many bytes must arrive before the kernel wakes the loop.
 """
 
 from __future__ import annotations
@@ -25,7 +28,7 @@ DECRYPTED_BYTES = 1 << 15
 ENCRYPTED_BYTES = 1 << 17
 #: A handshake takes a few KB, even with a long chain of certificates.
 MAX_HANDSHAKE_BYTES = 1 << 17
-#: A peer may send one byte in each record. This many take about a millisecond.
+#: Limits a turn to about a millisecond, even if the peer sends only one byte in each record.
 MAX_RECORDS_PER_TURN = 1024
 #: Waiting for less than this isn't worth two system calls.
 MIN_LOW_WATER_BYTES = 1024
@@ -47,7 +50,7 @@ class NotTls(PicklableError, ssl.SSLError):
 
 
 class Owner(Protocol):
-    """Who accepts or opens connections."""
+    """The acceptor or dialer that created a connection, and is told how its handshake goes."""
 
     receive_view: memoryview
 
@@ -68,7 +71,7 @@ class Owner(Protocol):
 
 
 class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
-    """The protocol above learns of the connection after the handshake."""
+    """Encrypts one connection. The application's protocol is attached only after the handshake."""
 
     def __init__(self, owner: Owner, context: ssl.SSLContext, own_certificate: bytes | None) -> None:
         """``own_certificate`` is given at the accepting end, in DER."""
@@ -93,7 +96,7 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
         self._partial_bytes = 0
         self._low_water = 1
         self._low_water_timer: asyncio.TimerHandle | None = None
-        #: The records of this turn, and whether there may be more.
+        #: How many records this turn has decrypted, and whether more may be waiting.
         self._records = 0
         self._has_more = False
         self._error: OSError | None = None
@@ -304,7 +307,7 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
             self._socket.close()
 
     def _say_goodbye(self) -> None:
-        with contextlib.suppress(ssl.SSLError):  # it asks for the peer's goodbye, which nobody needs
+        with contextlib.suppress(ssl.SSLError):  # OpenSSL wants the peer's close_notify, which we don't wait for
             self.session.unwrap()
         self._flush()
         self._has_said_goodbye = True

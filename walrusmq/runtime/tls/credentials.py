@@ -19,7 +19,7 @@ from typing import NamedTuple
 from walrusmq.runtime import shared_files
 from walrusmq.runtime.tls.certificate import Certificate, read_certificate
 
-#: A bundle of all public CAs has a fifth of this.
+#: The size limit for a PEM file. A bundle of all public CAs is a fifth of this size.
 MAX_FILE_BYTES = 1 << 20
 #: Files here reach no disk, and even a read-only container can write them.
 IN_MEMORY = "/dev/shm"
@@ -29,7 +29,7 @@ _VERIFY_MODES = {"none": ssl.CERT_NONE, "requested": ssl.CERT_OPTIONAL, "require
 _BEGIN, _END = b"-----BEGIN CERTIFICATE-----", b"-----END CERTIFICATE-----"
 _LAST_LINE = re.compile(rb"\n-----END [A-Z0-9 ]++-----\s*?(?:\n|\Z)")
 _JAVA_KEYSTORES = (b"\xfe\xed\xfe\xed", b"\xce\xce\xce\xce")
-#: A sequence that begins with version 3.
+#: The start of a PKCS #12 file: an ASN.1 sequence whose first element is the version, 3.
 _PKCS12 = re.compile(rb"\x30(?:\x80|\x82..|\x83...)\x02\x01\x03", re.DOTALL)
 
 
@@ -49,7 +49,7 @@ class TlsOptions:
     client_auth: str = "none"
     versions: tuple[str, ...] = ("TLSv1.2", "TLSv1.3")
     is_for_nodes: bool = False
-    """Whether both ends of a connection use such files, and check each other's."""
+    """Whether the port is for connections between nodes, which verify each other's certificates."""
 
     @property
     def files(self) -> dict[str, str]:
@@ -70,15 +70,15 @@ class Loaded(NamedTuple):
     accepting: ssl.SSLContext
     dialing: ssl.SSLContext
     own_certificate: bytes
-    """In DER."""
+    """The node's own certificate, in DER format."""
     expiries_s: dict[str, float]
-    """By path: when the certificate's chain ends, and when the last of the CAs does."""
+    """Each file's expiry time: the earliest in the certificate's chain, and the latest among the CAs."""
     fingerprint: bytes
     contents: _Contents
 
 
 class Credentials:
-    """Whoever makes a connection takes ``loaded``, which is replaced when the files have changed."""
+    """A port's current TLS contexts. Each new connection uses ``loaded``, which is replaced when the files change."""
 
     def __init__(self, options: TlsOptions) -> None:
         """Reads the files. Raises BadCredentials."""
@@ -87,7 +87,7 @@ class Credentials:
 
 
 def fingerprint(options: TlsOptions) -> bytes:
-    """Changes whenever one of the files does. Raises BadCredentials."""
+    """A hash of the files' contents, for detecting changes. Raises BadCredentials."""
     return _fingerprint({name: _read(name, path) for name, path in options.files.items()})
 
 
@@ -125,9 +125,9 @@ def load(options: TlsOptions) -> Loaded:
 
 
 def with_present_cas(options: TlsOptions, loaded: Loaded) -> Loaded:
-    """The certificate that is in use, with the CAs that are in their file now. Raises BadCredentials, OSError.
+    """Reload only the CAs, and keep the loaded certificate and key. Raises BadCredentials and OSError.
 
-    A CA that has been removed mustn't stay trusted because the other files can't be used.
+    This lets a removed CA lose its trust even while the certificate or key file is broken.
     """
     if options.ca is None or (content := _read(CA, options.ca)) == loaded.contents[CA]:
         return loaded
@@ -144,7 +144,11 @@ def with_present_cas(options: TlsOptions, loaded: Loaded) -> Loaded:
 
 
 def _contexts(options: TlsOptions, trusted: Iterable[bytes], own: bytes) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-    """For accepting and for dialing. The gateway and the page are clients with the node's own certificate."""
+    """Build the server context and the client context.
+
+    A port for clients also trusts the node's own certificate, because the gateway and the overview page connect with
+    it.
+    """
     with_own = b"".join(dict.fromkeys((*trusted, own)))
     accepting = _context(ssl.PROTOCOL_TLS_SERVER, options, b"".join(trusted) if options.is_for_nodes else with_own)
     accepting.verify_mode = _VERIFY_MODES[options.client_auth]
@@ -157,7 +161,10 @@ def _contexts(options: TlsOptions, trusted: Iterable[bytes], own: bytes) -> tupl
 def client_context(
     ca: str | None, certificate: str | None, key: str | None, key_password: str | None
 ) -> ssl.SSLContext:
-    """For a Kafka client. Without ``ca``, a file or a folder, it trusts the system's CAs. Raises BadCredentials."""
+    """Build a Kafka client's context.
+
+    ``ca`` is a file or a folder, and defaults to the system's CAs. Raises BadCredentials.
+    """
     if certificate is not None:
         options = TlsOptions(certificate, key, key_password)
         for each in _certificates(CERTIFICATE, certificate, _read(CERTIFICATE, certificate)).values():
@@ -182,7 +189,7 @@ def client_context(
 
 
 def day_of(time_s: float) -> str:
-    """A time for a message."""
+    """Format a time for an error message."""
     return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(time_s))
 
 
@@ -258,7 +265,10 @@ def _check_key(options: TlsOptions, content: bytes) -> None:
 
 
 def _check_lines(name: str, path: str) -> None:
-    """OpenSSL doesn't say which file it can't read. Text that was pasted from YAML or a variable is a usual cause."""
+    """Raise if a PEM file is indented or has lost its line breaks, as after pasting from YAML.
+
+    OpenSSL's own error wouldn't name the file.
+    """
     content = _read(name, path)
     if content.count(b"-----END") > len(_LAST_LINE.findall(content)):
         raise BadCredentials(
@@ -268,7 +278,7 @@ def _check_lines(name: str, path: str) -> None:
 
 
 def own_refusal(accepting: ssl.SSLContext, dialing: ssl.SSLContext) -> str | None:
-    """Shake hands with ourselves, and return why that fails."""
+    """Try a handshake between the two contexts in memory. Returns why it fails, or None if it succeeds."""
     there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
     try:
         for end in (dialing.wrap_bio(back, there), accepting.wrap_bio(there, back, server_side=True)) * 2:

@@ -18,13 +18,13 @@ from walrusmq.runtime.tls.credentials import Credentials
 HANDSHAKE_TIMEOUT_S = 5.0
 #: The handshakes in progress on one port. Each takes a file and about 50 KB.
 MAX_HANDSHAKES = 1024
-#: At that limit, a handshake that has taken this long makes room for a new one. Otherwise none might ever finish.
+#: At that limit, only a handshake this old is evicted for a new one. Evicting younger ones could starve them all.
 SLOW_HANDSHAKE_S = 1.0
 #: The alert "unexpected message". Kafka clients recognise it, and tell their user to turn TLS on.
 PLAINTEXT_ALERT = b"\x15\x03\x03\x00\x02\x02\x0a"
 
 _NO_VERSION = "there is no TLS version that both sides allow (see ssl.enabled.protocols)"
-#: By OpenSSL's name for the failure.
+#: An explanation for each of OpenSSL's error names. "It" is the peer.
 _REASONS = {
     "PEER_DID_NOT_RETURN_A_CERTIFICATE": "it has sent no certificate, and this port requires one",
     "TLSV13_ALERT_CERTIFICATE_REQUIRED": "it requires a certificate",
@@ -54,7 +54,7 @@ class Plaintext(NamedTuple):
     """What a port does about a peer that doesn't speak TLS."""
 
     advice: str | None
-    """For the log. None if the answer says enough."""
+    """The text to log. None if the response to the peer explains enough."""
     answer: bytes = PLAINTEXT_ALERT
 
 

@@ -1,6 +1,6 @@
-"""Avro. The ``avro`` library says which primitives read which, and reads and writes the binary primitives.
+"""Avro. The ``avro`` library encodes the primitive types, and knows which of them can be promoted to which.
 
-The walks over records, collections and unions are ours, since they must be bounded and must name the field.
+We traverse records, collections and unions ourselves, to limit the work and to name the field in each error.
 
 - ``schema`` is the format's class.
 - ``model`` has the types that a schema consists of.

@@ -1,4 +1,7 @@
-"""Avro's rules of schema resolution. As in Confluent's registry, namespaces and logical types don't count."""
+"""Avro's rules of schema resolution. As in Confluent's registry, namespaces and logical types don't count.
+
+The *writer* is the schema that encoded the data, and the *reader* is the schema that must decode it.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +43,7 @@ class Comparison:
             yield from self._named(reader, writer, path, depth)
 
     def _union(self, reader: Type, writer: Type, path: str, depth: int) -> Iterator[Problem]:
-        """Judges the branch that a reader would take: libraries choose it by name and kind, not by its fields."""
+        """Check the union branch that a reader would choose. Libraries choose by name and kind, not by fields."""
         self._budget.spend(len(reader.members) // 8)
         alike = [branch for branch in reader.members if branch.kind == writer.kind]
         chosen = [branch for branch in alike if branch.full_name == writer.full_name]

@@ -41,7 +41,7 @@ class _Binary(BinaryDecoder):
 
 
 class Decoder:
-    """Reads one record's data, within one budget."""
+    """Decodes one key or value. A `Budget` limits the work."""
 
     def __init__(self, data: bytes, *, as_json: bool) -> None:
         self._binary = _Binary(data)
@@ -121,8 +121,8 @@ class Decoder:
         result: dict[Any, Any] = {}
         while count := self._binary.read_long():
             if count < 0:
-                self._binary.read_long()  # The block's size, for those who skip it.
-            # Nulls and empty records take no bytes. Paying for them in advance refuses a huge count at once.
+                self._binary.read_long()  # The block's size in bytes, which is only needed to skip it.
+            # Nulls and empty records take no bytes, so charge the budget up front to refuse a huge count at once.
             self._budget.spend(max(0, abs(count) - self._binary.left))
             for _ in range(abs(count)):
                 key = self._string() if type_.kind == "map" else len(result)
@@ -143,7 +143,7 @@ def _for_json(type_: Type, value: Any) -> Any:
 
 
 def _shortest(single: float) -> float:
-    """0.1 rather than 0.10000000149011612: few digits that stand for the same 32 bits."""
+    """Round a 32-bit float to few digits without changing its bits: 0.1 instead of 0.10000000149011612."""
     for digits in (6, 7, 8, 9):
         short = float(f"{single:.{digits}g}")
         if abs(short) < 3.4e38 and struct.pack("<f", short) == struct.pack("<f", single):

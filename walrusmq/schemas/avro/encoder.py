@@ -15,7 +15,7 @@ from walrusmq.schemas.json_text import shown
 from walrusmq.schemas.limits import Budget
 
 BYTES_PER_STEP = 64
-"""Long values cost steps too, since defaults and unions can have one written many times."""
+"""Long values use up more of the budget, because defaults and unions can cause a value to be written many times."""
 NOT_FINITE = ("NaN", "Infinity", "-Infinity")
 """JSON has no such numbers, so they are strings there."""
 
@@ -27,7 +27,7 @@ class Form(Enum):
     JSON = auto()
     """Bytes are strings of the code points 0 to 255, and logical types are readable text."""
     DEFAULT = auto()
-    """As in a schema: like JSON, but logical types are their underlying values."""
+    """A field's default in a schema. It is like JSON, except that logical types have their underlying values."""
 
 
 class _WrongType(Misfit):
@@ -35,7 +35,7 @@ class _WrongType(Misfit):
 
 
 class Encoder:
-    """Writes values to a buffer of its own, within one budget."""
+    """Encodes values into ``buffer``. A `Budget` limits the work."""
 
     def __init__(self, form: Form, budget: Budget) -> None:
         self.buffer = BytesIO()
@@ -162,11 +162,14 @@ class Encoder:
         raise _WrongType(f"expected one of {union}, got {shown(value)}")
 
     def _candidates(self, union: Type, value: Any) -> list[tuple[int, Any]]:
-        """The branches to try, in order. ``(name, value)`` in Python and ``{name: value}`` in JSON choose one."""
+        """The union branches to try, in order.
+
+        A value can name its branch: ``(name, value)``, or ``{name: value}`` in JSON.
+        """
         kinds = [branch.kind for branch in union.members]
         if value is None:
             return [(kinds.index("null"), None)] if "null" in kinds else []
-        if "float" in kinds and "double" in kinds[kinds.index("float") :]:  # A double loses less.
+        if "float" in kinds and "double" in kinds[kinds.index("float") :]:  # A double is more precise.
             first, second = kinds.index("float"), kinds.index("double")
             order = [second if index == first else index for index in range(len(kinds)) if index != second]
         else:

@@ -1,4 +1,4 @@
-"""Avro's logical types: between what is stored, Python's objects, and the text that people read and type.
+"""Converts Avro's logical types between three forms: the stored value, a Python object, and readable text for JSON.
 
 As the specification says, a logical type that is unknown or malformed counts as its underlying type.
 """
@@ -14,7 +14,7 @@ from walrusmq.schemas.avro.model import Misfit, Type
 from walrusmq.schemas.json_text import shown
 
 MAX_PRECISION = 1000
-"""The digits of a decimal. Converting one takes quadratic time."""
+"""The most digits that a decimal may have, because converting it takes quadratic time."""
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _LOCAL_EPOCH = _EPOCH.replace(tzinfo=None)
@@ -53,7 +53,7 @@ def _family(name: str) -> str:
 
 
 def from_json(name: str, value: Any) -> Any:
-    """The object for what somebody typed. A number stays as it is, except for a decimal."""
+    """Parse a value from JSON into a Python object. A number stays as it is, unless the type is decimal."""
     if name == "decimal" and isinstance(value, int | float) and not isinstance(value, bool):
         return Decimal(str(value) if isinstance(value, float) else value)
     if not isinstance(value, str):
@@ -105,7 +105,7 @@ def _decimal_bytes(type_: Type, value: Decimal) -> bytes:
 
 
 def from_stored(name: str, type_: Type, stored: Any) -> Any:
-    """The object for an underlying value, or that value if Python has none for it, as for the year 10000."""
+    """Convert a stored value to a Python object. A value that Python can't represent, like the year 10000, is kept."""
     family, unit = _family(name), _UNITS.get(name.rpartition("-")[2], timedelta(days=1))
     if family == "decimal":
         if len(stored) > MAX_PRECISION:

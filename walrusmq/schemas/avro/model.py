@@ -15,13 +15,13 @@ NO_DEFAULT: Any = object()
 
 @dataclass(slots=True, eq=False, repr=False)
 class Type:
-    """Any Avro type. Only the parser changes one. A named type exists once, so types may form cycles."""
+    """Any Avro type. It never changes after parsing. All uses of a named type share one object, so cycles can occur."""
 
     kind: str
     """A primitive's name, or ``record``, ``enum``, ``fixed``, ``array``, ``map`` or ``union``."""
     full_name: str = ""
     aliases: tuple[str, ...] = ()
-    """Full names."""
+    """The type's aliases, each with its namespace."""
     doc: str | None = None
     extras: dict[str, Any] = field(default_factory=dict)
     """The keys that Avro doesn't reserve, such as ``logicalType``."""
@@ -44,7 +44,7 @@ class Type:
 
     @property
     def label(self) -> str:
-        """What tells a union's branches apart."""
+        """The name that identifies this type among a union's branches."""
         return self.full_name or self.kind
 
     def __str__(self) -> str:
@@ -69,7 +69,7 @@ class Field:
 
 
 class Misfit(PicklableError):
-    """A value or its bytes don't fit a type. Each level adds its key on the way up, so success costs nothing."""
+    """A value or its bytes don't fit a type. The path is built as the error propagates, so valid data pays nothing."""
 
     def __init__(self, reason: str, *keys: Any) -> None:
         super().__init__(reason)

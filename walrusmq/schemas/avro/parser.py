@@ -15,7 +15,7 @@ from walrusmq.schemas.limits import Budget, LimitExceeded
 from walrusmq.schemas.schema import InvalidSchema
 
 MAX_NAME_CHARACTERS = 1000
-"""A namespace is repeated in each full name, so a long one would multiply."""
+"""The limit on a name's length. Every full name repeats its namespace, so a long namespace could use much memory."""
 
 _TYPE_KEYS = {"type", "name", "namespace", "doc", "aliases", "fields", "symbols", "size", "items", "values"}
 _FIELD_KEYS = {"name", "type", "doc", "default", "order", "aliases"}
@@ -31,7 +31,7 @@ class Parser:
         self._is_strict = is_strict
         self._with_defaults: list[tuple[str, Field]] = []
         self._undefined: dict[str, tuple[Type, str]] = {}
-        """The types that are used but not yet defined, each with the start of the error for that."""
+        """The types that are used but not yet defined, each with the error message to use if no definition follows."""
         self._repeated: list[tuple[str, Type]] = []
         self.has_forward_references = False
 

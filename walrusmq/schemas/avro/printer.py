@@ -11,7 +11,7 @@ from walrusmq.schemas.schema import InvalidSchema
 
 
 class Printer:
-    """Prints one schema. It defines each named type at its first use, and only names those of references."""
+    """Prints one schema. A named type is defined at its first use, unless it comes from a referenced schema."""
 
     def __init__(self, referenced: Iterable[str], *, normalize: bool) -> None:
         self._defined = set(referenced)
@@ -73,7 +73,7 @@ class Printer:
         return sorted(names) if self._normalize else list(names)
 
     def _value(self, value: Any) -> Any:
-        """A default or an extra key's value. Java reads its fractions as doubles, and so forgets their spelling."""
+        """Normalize a default or a custom attribute. Java reads fractions as doubles, so 1.10 becomes 1.1."""
         if isinstance(value, dict):
             return {key: self._value(value[key]) for key in self._ordered(value)}
         if isinstance(value, list):

@@ -1,4 +1,4 @@
-"""Avro behind the contract that all formats share."""
+"""Implements the `Schema` interface for Avro."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from walrusmq.schemas.schema import DoesNotFit, Problem, Schema
 
 
 class AvroSchema(Schema):
-    """An Avro schema. It may use every named type of its references, and of theirs, whatever the references' names."""
+    """An Avro schema. It may use any named type from the schemas that it references, directly or indirectly."""
 
     def __init__(self, text: str, references: Mapping[str, Self], *, is_strict: bool) -> None:
         self._referenced: dict[str, Type] = {}
@@ -27,7 +27,8 @@ class AvroSchema(Schema):
         self._root = parser.parse(text)
         self._named: dict[str, Type] = parser.named
         self._path = self._root.name or "value"
-        if parser.has_forward_references:  # Printing moves their definitions, and the result must be within the limits.
+        # Printing moves each definition to its first use, which can exceed the limits on size and depth.
+        if parser.has_forward_references:
             json_text.read_schema(self.canonical())
 
     @classmethod
@@ -42,7 +43,7 @@ class AvroSchema(Schema):
         return Printer(self._referenced, normalize=normalize).text(self._root)
 
     def identity(self, *, normalize: bool = False) -> str:
-        """Neither the order of extra keys and aliases counts, nor whether a type is referred to or written out."""
+        """A text that ignores the order of attributes and aliases, and whether types are referenced or inlined."""
         return Printer((), normalize=True).text(self._root)
 
     def resolved(self) -> str:

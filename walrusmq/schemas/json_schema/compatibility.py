@@ -1,6 +1,8 @@
 """Whether a reader's JSON Schema accepts every value that a writer's does. The rules have Confluent's names.
 
-What can't be proved counts as a problem. Two of Confluent's verdicts are followed although a value can break them:
+The *writer* is the schema that the data was written with, and the *reader* is the schema that must accept the data. If
+compatibility can't be proved, we report a problem. Like Confluent's registry, we allow two changes that can break some
+values:
 
 - A property may become required if it has a ``default``.
 - A ``oneOf`` may gain or widen a branch, even if a value could then fit two.
@@ -23,11 +25,11 @@ from walrusmq.schemas.schema import Problem
 
 _Problems = Iterator[Problem]
 _Parts = Sequence[Node]
-"""Schemas that all hold for a value."""
+"""Schemas that a value must all satisfy, as in ``allOf``."""
 
 _ONLY = {kind: Node(type=[kind]) for kind in ("null", "boolean", "integer", "number", "string", "array", "object")}
 _SIZES = {"string": "Length", "array": "Items", "object": "Properties"}
-# Keywords that must stay as they are, by the rule that says so.
+# Keywords that we can't analyse, and that therefore must not change. The key is the rule that a change breaks.
 _OPAQUE = {
     "CONDITION_CHANGED": ("if", "then", "else"),
     "CONTAINS_CHANGED": ("contains", "minContains", "maxContains"),
@@ -46,7 +48,9 @@ class Comparison:
         self._validation = Validation(size_bytes)
         self._budget = self._validation.budget
         self._compatible: dict[Any, None] = {}
-        """Pairs that are proved, or assumed while they are being compared, which ends cycles. Oldest first."""
+        """The compatible (reader, writers) pairs, oldest first. A pair is assumed to be compatible while it is being
+        compared, so that recursive schemas don't recurse forever.
+        """
         self._incompatible: dict[Any, list[Problem]] = {}
         self._equal: set[tuple[int, int]] = set()
         self._known_traits: dict[int, set[Any]] = {}
@@ -64,7 +68,7 @@ class Comparison:
         return list(dict.fromkeys(found))[:MAX_PROBLEMS]
 
     def _flat(self, nodes: _Parts) -> list[Node]:
-        """The nodes and all members of their ``allOf``s, once each, less those that constrain nothing."""
+        """Flatten the nodes' ``allOf`` lists. Duplicates and nodes without constraints are left out."""
         found: dict[int, Node] = {}
         waiting = list(nodes)
         for node in waiting:
@@ -164,7 +168,7 @@ class Comparison:
         yield from min(attempts, key=len, default=())
 
     def _traits(self, node: Node) -> set[Any]:
-        """Its properties' names and listed values. Trying the most similar branch first saves trying the others."""
+        """A node's property names and enum values. They let us try the most similar branch of a union first."""
         if id(node) not in self._known_traits:
             traits = self._known_traits[id(node)] = set()
             for properties in _values(self._flat([node]), "properties"):
@@ -250,7 +254,7 @@ class Comparison:
         return self._validation.property_schemas(writer, name) or [writer.get("additionalProperties", ANYTHING)]
 
     def _unlisted_properties(self, reader: Node, writers: _Parts) -> _Problems:
-        """Names that neither side lists. Any two patterns may overlap, unless they are the same."""
+        """Compare the properties that neither schema lists. Different patterns are assumed to overlap."""
         patterns = reader.get("patternProperties", {})
         for pattern, wanted in (*patterns.items(), (None, _others(reader))):
             attempts = []
@@ -342,7 +346,11 @@ def _spoken(kinds: list[str]) -> str:
 
 
 def _others(reader: Node) -> Node:
-    """Taking unevaluated properties for additional ones makes the reader stricter, so a proof still holds."""
+    """The reader's schema for unlisted properties.
+
+    Treating ``unevaluatedProperties`` like ``additionalProperties`` only makes the reader stricter, so no
+    incompatibility is missed.
+    """
     found: Node = reader.get("additionalProperties", reader.get("unevaluatedProperties", ANYTHING))
     return found
 

@@ -22,7 +22,7 @@ from walrusmq.schemas.limits import Budget, LimitExceeded
 from walrusmq.schemas.schema import InvalidSchema
 
 MAX_ADDRESS_CHARACTERS = 2000
-"""The length of an ``$id`` or ``$ref``."""
+"""The longest allowed ``$id`` or ``$ref``."""
 DEFAULT_DRAFT = 7
 """For a schema without a known ``$schema``, as in Confluent's registry."""
 
@@ -38,7 +38,7 @@ _PLAIN = (
     *("maximum", "minimum", "exclusiveMaximum", "exclusiveMinimum", "multipleOf", "maxLength", "minLength", "pattern"),
     *("maxItems", "minItems", "uniqueItems", "maxProperties", "minProperties", "required", "default"),
 )
-# The first draft that has each of the other keywords, by what the keyword holds.
+# The draft that introduced each other keyword. The tables are grouped by the kind of value that a keyword has.
 _NEWER_PLAIN = {"maxContains": 2019, "minContains": 2019, "dependentRequired": 2019}
 _ONE_SCHEMA = {"not": 4, "additionalProperties": 4, "contains": 6, "propertyNames": 6, "if": 7, "then": 7, "else": 7}
 _ONE_SCHEMA |= {"unevaluatedItems": 2019, "unevaluatedProperties": 2019}
@@ -57,7 +57,7 @@ class Document:
 
 @dataclass(frozen=True, slots=True)
 class _Place:
-    """What a subschema inherits from its surroundings."""
+    """A subschema's context: its document, its base URI, and its draft."""
 
     document: Document
     base: str
@@ -65,7 +65,10 @@ class _Place:
 
 
 def link(document: Document, size_bytes: int, *, is_strict: bool) -> Node:
-    """Raises ``InvalidSchema``. Unless strict, a ``$ref`` that leads nowhere allows anything."""
+    """Translate a document into a `Node`.
+
+    Raises ``InvalidSchema``. Unless ``is_strict``, an unresolvable ``$ref`` is accepted, and allows any value.
+    """
     validation = Validation(size_bytes)
     try:
         _check(validation, document.content, _draft_of(document.content, DEFAULT_DRAFT), "schema")
@@ -76,7 +79,7 @@ def link(document: Document, size_bytes: int, *, is_strict: bool) -> Node:
 
 @cache
 def _meta_schema(draft: int) -> Node:
-    """A draft's meta-schema, without the demands that make no difference to which values fit a schema."""
+    """A draft's meta-schema, relaxed to allow harmless flaws such as duplicates in lists or malformed annotations."""
     linker = _Linker(None, is_strict=True)
     root = linker.link(Document(REGISTRY.contents(_META_SCHEMAS[draft])))
     for node in linker.nodes.values():
@@ -109,15 +112,15 @@ def _joined(base: str, address: str) -> str:
 
 
 class _Linker:
-    """Links one schema. It translates only what a meta-schema has passed, so keywords have their proper types."""
+    """Links one schema. Its input has been validated against a meta-schema, so each keyword has the right type."""
 
     def __init__(self, validation: Validation | None, *, is_strict: bool) -> None:
         self._validation = validation
-        """None for the meta-schemas themselves."""
+        """Validates subschemas. It is None while a meta-schema itself is being linked."""
         self._is_strict = is_strict
         self._budget = Budget()
         self.nodes: dict[int, Node] = {}
-        """By the id() of their JSON."""
+        """The translated nodes, by the ``id()`` of their JSON objects."""
         self._loaded: set[Document] = set()
         self._targets: dict[tuple[Document, str], tuple[Any, _Place]] = {}
         """What an address names in a document: its root, a subschema with an ``$id``, or an anchor."""
@@ -126,7 +129,7 @@ class _Linker:
         self._waiting: deque[tuple[Node, str, str, _Place]] = deque()
         """References that are not yet resolved."""
         self._dynamic: deque[tuple[Node, str, str, _Place]] = deque()
-        """Those that wait until ``_entered_from`` is filled."""
+        """Dynamic references. They are resolved last, because they depend on ``_entered_from``."""
         self._entered_from: dict[str, _Place] = {}
         """For each base address, where the first reference to it stands."""
 
@@ -162,7 +165,7 @@ class _Linker:
         return place
 
     def _name(self, address: str, content: Any, place: _Place) -> None:
-        """``place`` surrounds the content, so the content's own ``$id`` is not yet applied to it."""
+        """Register ``content`` as an address's target. ``place`` is its parent's context, without its own ``$id``."""
         self._targets.setdefault((place.document, address), (content, place))
         self._anywhere.setdefault(address, place)
 
@@ -273,12 +276,13 @@ class _Linker:
             )
         self._entered_from.setdefault(self._inside(*found).base, place)
         content, place = found if keyword == "$ref" else self._outermost(address, found, place)
-        if id(content) not in self.nodes and self._validation is not None:  # No keyword holds it: still unchecked.
+        # A target under an unknown keyword hasn't been checked against the meta-schema yet.
+        if id(content) not in self.nodes and self._validation is not None:
             _check(self._validation, content, place.draft, shown(address))
         return self._node(content, place)
 
     def _outermost(self, address: str, found: tuple[Any, _Place], place: _Place) -> tuple[Any, _Place]:
-        """A dynamic reference takes the outermost anchor of its name, along the first way that leads to it."""
+        """Find a dynamic reference's outermost anchor, along the first chain of references that leads here."""
         anchor = address.partition("#")[2]
         key, wanted = ("$dynamicAnchor", anchor) if anchor else ("$recursiveAnchor", True)
 
@@ -324,7 +328,7 @@ class _Linker:
         return content, place
 
     def _height(self, node: Node, heights: dict[int, int | None], depth: int) -> int:
-        """Refuses a schema that applies itself to the same value, since validating it would never end."""
+        """How deeply subschemas nest for the same value. Raises for a cycle, on which validation would never end."""
         self._budget.spend(depth=depth)
         if id(node) not in heights:
             heights[id(node)] = None
@@ -337,7 +341,7 @@ class _Linker:
 
 
 def _simplify(node: Node) -> None:
-    """Where no other subschema evaluates anything, the unevaluated keywords mean the same as the older ones."""
+    """Replace ``unevaluatedProperties`` and ``unevaluatedItems`` with simpler keywords where that is equivalent."""
     if node.keys() & {"allOf", "if", "dependentSchemas", "contains"}:
         return
     for newer, older in (("unevaluatedProperties", "additionalProperties"), ("unevaluatedItems", "items")):

@@ -1,4 +1,4 @@
-"""A subschema after linking."""
+"""A `Node` is a JSON subschema that the ``linker`` has normalized, for validation and for compatibility checks."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Node(dict[str, Any]):
     __slots__ = ()
 
     def __repr__(self) -> str:
-        return "the schema"  # The validator prints schemas, and shared nodes would multiply.
+        return "the schema"  # Error messages include this text, and shared nodes could make a real repr huge.
 
     def in_place(self) -> list[Node]:
         """The subschemas that apply to the same value, not to a part of it."""
@@ -34,7 +34,7 @@ ANYTHING, NOTHING = Node(), Node(type=[])
 
 
 def identity(value: Any, budget: Budget) -> Hashable:
-    """Equal for values that JSON Schema counts as equal: 1 and 1.0, but not 1 and true."""
+    """A hashable key that is equal for values that JSON Schema counts as equal: 1 and 1.0, but not 1 and true."""
     if isinstance(value, dict):
         budget.spend(1 + len(value) // 8)
         return frozenset([(key, identity(item, budget)) for key, item in value.items()])
@@ -42,6 +42,6 @@ def identity(value: Any, budget: Budget) -> Hashable:
         budget.spend(1 + len(value) // 8)
         return tuple([identity(item, budget) for item in value])
     if isinstance(value, int | float) and not isinstance(value, bool):
-        # As bytes, since it is easy to find many integers with one hash.
+        # Use bytes, whose hash is randomized. An attacker could easily choose integers with the same hash.
         return repr(int(value) if value == int(value) else value).encode()
     return value  # type: ignore[no-any-return]

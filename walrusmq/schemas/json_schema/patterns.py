@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     import regex
 
 MAX_PATTERN_SIZE = 10_000
-"""A pattern's length with its repeats written out, as the compiler does: ``(ab){3}`` counts several times."""
+"""The limit on a pattern's length once its repeats are expanded, since the compiler expands ``(ab){3}`` too."""
 MAX_MATCHING_S = 1.0
 """The processor time that all patterns of one call may take."""
 
@@ -23,7 +23,7 @@ _UNCOUNTABLE = re.compile(r"\(\?(?:#|[\w-]*[xV][\w-]*[:)])")
 
 
 def size_of(pattern: str) -> int:
-    """Raises ``ValueError`` if the pattern is too large."""
+    """Estimate a pattern's length with its repeats expanded. Raises ``ValueError`` if it is too large."""
     if _UNCOUNTABLE.search(pattern):
         raise ValueError("JSON Schema's patterns have no comments and no verbose mode")
     groups, last, total = [0], 0, 0
@@ -59,7 +59,7 @@ def compiled(pattern: str) -> regex.Pattern[str]:
 
 
 class Matcher:
-    """Runs the patterns of one call, and keeps count of their time."""
+    """Matches the patterns of one validation or comparison, which together may take `MAX_MATCHING_S`."""
 
     def __init__(self) -> None:
         self._left_s = MAX_MATCHING_S

@@ -1,4 +1,4 @@
-"""JSON Schema behind the contract that all formats share."""
+"""Implements the `Schema` interface for JSON Schema."""
 
 from __future__ import annotations
 
@@ -39,7 +39,8 @@ class JsonSchema(Schema):
     def _link_leniently(self) -> Node:
         try:
             return link(self._document, self._size_bytes, is_strict=False)
-        except InvalidSchema:  # Stand in for it with a $ref that allows anything, and is compatible only with itself.
+        # Replace the schema with a $ref that allows any value, and is compatible only with itself.
+        except InvalidSchema:
             self._document = Document({"$ref": f"urn:sha256:{sha256(self.canonical().encode()).hexdigest()}"})
             return link(self._document, self._size_bytes, is_strict=False)
 
@@ -71,7 +72,7 @@ class JsonSchema(Schema):
             raise
         except ValueError as error:
             raise DoesNotFit(f"{self._path} can't be written as JSON: {error}.") from None
-        self.decode(data)  # What counts is what a reader gets: a list for a tuple, and a string for a numeric key.
+        self.decode(data)  # Validate what a reader will get: tuples become lists, and numeric keys become strings.
         return data
 
     def decode(self, data: bytes, *, as_json: bool = False) -> Any:
@@ -89,7 +90,7 @@ class JsonSchema(Schema):
 
 
 def _check_is_json(value: Any, path: str, depth: int) -> None:
-    """``json.dumps`` would refuse the same values, but wouldn't say where they are."""
+    """Raise for a value that JSON can't represent. Unlike ``json.dumps``, this names the field."""
     if depth > MAX_DEPTH:
         raise DoesNotFit(f"{path}: it nests more than {MAX_DEPTH} levels deep.")
     if not isinstance(value, dict | list | tuple):

@@ -1,4 +1,8 @@
-"""Runs the library's validator on linked nodes. Each keyword is paid for, and those that could run away are ours."""
+"""Validates values with the ``jsonschema`` library, within a limit on the work.
+
+Each keyword that is evaluated uses up part of a `Budget`. Where the library's implementation of a keyword could take
+unbounded time, as for ``pattern`` and ``uniqueItems``, we replace it.
+"""
 
 from __future__ import annotations
 
@@ -52,7 +56,7 @@ _current: ContextVar[Validation] = ContextVar("validation")
 
 
 def _cause(error: ValidationError) -> ValidationError:
-    """Of the branches that a value doesn't fit, the one that it got furthest in, unless its type suits none."""
+    """Pick the most useful error of a failed union: the deepest, among the branches that allow the value's type."""
     while causes := [cause for cause in error.context or () if cause.path or cause.validator != "type"]:
         error = max(causes, key=lambda cause: len(cause.path))
     return error
@@ -124,7 +128,7 @@ def _unevaluated_properties(validator: Any, schema: Node, instance: Any, node: N
 
 
 def _applied(validator: Any, node: Node, instance: dict[str, Any]) -> Iterator[Node]:
-    """The node, and those of its subschemas in place whose properties count as evaluated."""
+    """Yield the node, and each subschema that applies to the same object, for ``unevaluatedProperties``."""
     _current.get().budget.spend(1 + len(instance) // 4)
     yield node
 

@@ -21,7 +21,7 @@ _NEW_NUMBER = "Keep the field as it was, and add another with a new number."
 
 
 def problems(readers: list[Any], writers: list[Any]) -> Iterator[Problem]:
-    """Each list has a schema's imports and then its own file."""
+    """Yield the incompatibilities. Each list has the descriptors of a schema's imports, and then of its own file."""
     if readers[-1].package != writers[-1].package:
         reason = f"the reader's package is {readers[-1].package!r}, the writer's {writers[-1].package!r}"
         yield Problem("PACKAGE_CHANGED", "package", reason, "Keep the package, or use a new subject.")
@@ -69,7 +69,7 @@ def _local_names(files: list[Any]) -> dict[str, str]:
 
 
 def _delimited(files: list[Any]) -> set[tuple[str, int]]:
-    """The fields, by message and number, for which an edition's feature puts an end mark in place of a length."""
+    """The (message, number) of each field with the DELIMITED encoding, which has an end tag instead of a length."""
     return {
         (name, field.number)
         for file in files

@@ -14,7 +14,7 @@ from walrusmq.schemas.protobuf.parser import KEYWORDS, Field, Option, Parser
 from walrusmq.schemas.schema import InvalidSchema
 
 MAX_NAME_LENGTH = 511
-"""Of a package, or of a message with its package and the messages around it."""
+"""The limit on a package's name, and on a message's fully qualified name."""
 
 _META = " ".join(
     f"extend google.protobuf.{kind}Options {{ Meta {name}_meta = 1088; }}"
@@ -34,7 +34,7 @@ _CONFLUENT = {
 
 
 def add_built_in(name: str, files: dict[str, Any]) -> None:
-    """Adds a file that needs no reference, after those that it imports. Does nothing for any other name."""
+    """If ``name`` is one of Google's or Confluent's well-known files, add its imports and then itself to ``files``."""
     if name in files:
         return
     if name in _CONFLUENT:
@@ -124,7 +124,7 @@ class Names:
 
 
 def link(file: Any, imports: dict[str, Any], names: Names, custom_options: list[Option]) -> Any:
-    """Completes ``file`` in place, and returns a pool of its own that holds it and its imports."""
+    """Resolve the names and options of ``file`` in place. Returns a new descriptor pool with it and its imports."""
     for scope, owner in _scopes(file):
         for field in (*getattr(owner, "field", ()), *owner.extension):
             if field.type == Field.TYPE_GROUP:
@@ -148,7 +148,7 @@ def link(file: Any, imports: dict[str, Any], names: Names, custom_options: list[
 def _load(pool: Any, file: Any, imports: dict[str, Any]) -> None:
     try:
         pool.AddSerializedFile(file.SerializePartialToString())
-    except (TypeError, ValueError):  # Few files need the copy, which is slow to make.
+    except (TypeError, ValueError):  # Retry with a repaired copy. That is slow to make, and few files need it.
         try:
             pool.AddSerializedFile(loadable(file, imports).SerializePartialToString())
         except (TypeError, ValueError) as error:
@@ -156,7 +156,7 @@ def _load(pool: Any, file: Any, imports: dict[str, Any]) -> None:
 
 
 def _interpret(option: Option, scope: str, names: Names, pool: Any) -> None:
-    """Sets an option. One that nothing defines, or whose value doesn't fit, is kept as it was written."""
+    """Set a custom option. If it is undefined or its value doesn't fit, keep it as an uninterpreted option."""
     try:
         path = [
             f"({names.resolve(part[1:-1], scope, 'extension')[1:]})" if part.startswith("(") else part
@@ -172,7 +172,10 @@ def _interpret(option: Option, scope: str, names: Names, pool: Any) -> None:
 
 
 def loadable(file: Any, imports: dict[str, Any]) -> Any:
-    """A copy for the same records, without the flaws that Confluent's registry accepts and the library refuses."""
+    """Copy a descriptor without the flaws that Confluent's registry accepts, but the ``protobuf`` library refuses.
+
+    The copy encodes records in the same way.
+    """
     copy = descriptor_pb2.FileDescriptorProto()
     copy.CopyFrom(file)
     public = {file.dependency[index] for index in file.public_dependency}
@@ -213,7 +216,7 @@ def _separate_json_names(fields: Any) -> None:
 
 
 def with_extensions(options: Any, pool: Any) -> Any:
-    """The same options, as a message that knows the custom ones of ``pool``."""
+    """Parse an options message again, so that the custom options defined in ``pool`` become readable."""
     try:
         descriptor = pool.FindMessageTypeByName(options.DESCRIPTOR.full_name)
     except KeyError:  # without descriptor.proto, a schema has no custom options

@@ -1,4 +1,7 @@
-"""Turns ``.proto`` text into a descriptor. ``protoc`` would read imports from disk, and its wheel pins ``protobuf``."""
+"""Parses ``.proto`` text into a descriptor.
+
+We don't use ``protoc``, because it reads imports from disk, and its wheel pins the version of ``protobuf``.
+"""
 
 from __future__ import annotations
 
@@ -40,11 +43,11 @@ class Option(NamedTuple):
     """An option as it was written."""
 
     target: Any
-    """The descriptor's options that it belongs to."""
+    """The options message in which this option must be set."""
     scope: str
-    """The messages around it, without the package."""
+    """The dotted names of the enclosing messages, without the package."""
     path: list[str]
-    """The parts of its name. That of an extension is in parentheses."""
+    """The parts of the option's name. An extension's name is in parentheses."""
     value: str
 
     def as_text_format(self) -> str:
@@ -111,7 +114,10 @@ class Parser:
         return self._next_token()
 
     def _name(self) -> str:
-        """A name with dots. Kafka Connect makes packages of topic names, so it may have hyphens and leading digits."""
+        """Read a dotted name.
+
+        Hyphens and leading digits are allowed, because Kafka Connect names packages after topics.
+        """
         pieces: list[str] = []
         while not pieces or pieces[-1].endswith(".") or self._token.startswith("."):
             piece = _NAME_PIECE.match(self._text, self._start) if self._token else None
@@ -198,7 +204,10 @@ class Parser:
             self._expect("]")
 
     def _statements(self, owner: Any) -> Iterator[None]:
-        """Stops at each statement of a block, except the empty ones and the options."""
+        """Yield before each statement of a block, for the caller to parse.
+
+        Options and empty statements are handled here.
+        """
         self._expect("{")
         while not self._accept("}"):
             if owner is not None and self._accept("option"):

@@ -1,7 +1,11 @@
-"""How a record names its message: by its index in the file, and then in each message around it.
+"""Maps Protobuf messages to their *positions*, by which a record says which message of its schema it holds.
 
-A field ``map<K, V>`` implies a nested message, the map's entry. Clients that work with descriptors count that entry.
-Java's clients count only what the text declares. Both agree if the text declares the entry, or if no message follows.
+A position is a list of indexes: the outermost message's index in the file, then each nested message's index in its
+parent.
+
+A field ``map<K, V>`` implies a hidden nested message, the map's *entry*. Clients that work with descriptors count that
+entry, but Java's clients count only the messages that the text declares. So they agree on positions only if the text
+declares the entry explicitly, or if no nested message follows the map.
 """
 
 from __future__ import annotations
@@ -19,13 +23,13 @@ class Positions:
     """The positions of a file's messages. All names are full names, and begin with a dot."""
 
     def __init__(self, file: Any, implied_entries: Collection[str]) -> None:
-        """``file`` is a linked descriptor. ``implied_entries`` are those of the parser that has read its text."""
+        """``file`` is a linked descriptor. ``implied_entries`` names the entries that its text didn't declare."""
         self._file = file
         self._root = f".{file.package}" if file.package else ""
         self._implied = {f"{self._root}.{name}" for name in implied_entries}
         self._entries = {name for name, message in messages_of(file) if message.options.map_entry}
         self._uncounted: list[Collection[str]] = [(), self._implied]
-        """What each kind of client leaves out. We write as the first one does."""
+        """For each way of counting, the messages that it skips. We write records in the first way."""
 
     def settle(self, count_map_entries: bool) -> None:
         """From now on, assume that all clients count the implied entries, or that none does."""
@@ -45,9 +49,9 @@ class Positions:
         return indexes
 
     def readings(self, indexes: list[int]) -> list[str | None]:
-        """The message at a position for each kind of client. None where there is none."""
+        """The message at this position for each way of counting, or None where that way finds no message."""
         names = [self._name_at(indexes, each) for each in self._uncounted]
-        # No record holds an entry. So a client that seems to name a declared one doesn't count those either.
+        # A record never holds an entry. If no way finds a message, the writer must have skipped declared entries too.
         return names if any(names) else [self._name_at(indexes, self._entries)]
 
     def has_message_after_map(self) -> bool:
@@ -88,7 +92,7 @@ class Positions:
         }
 
     def foldable_entries(self) -> dict[str, Any]:
-        """Those of `map_entries` that can be printed as ``map<K, V>`` without moving a message for any client."""
+        """The entries that can be printed as ``map<K, V>`` without changing any message's position for any client."""
         entries = self.map_entries()
         for name, message in messages_of(self._file):
             nested = [f"{name}.{each.name}" for each in message.nested_type]

@@ -1,4 +1,7 @@
-"""Prints a linked descriptor. Type names don't depend on how they were written, so both forms print alike."""
+"""Prints a linked descriptor as canonical ``.proto`` text.
+
+Type names are normalized, so that a schema prints the same whether it arrived as text or as a descriptor.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ def _quoted(text: str) -> str:
 
 
 def _aggregate(value: Any) -> str:
-    """An option's value that is a message. Java misreads a single one of Confluent's params unless it is in a list."""
+    """Print an option whose value is a message. A single ``params`` entry is printed as a list, or Java misreads it."""
     if value.DESCRIPTOR.full_name != "confluent.Meta" or len(getattr(value, "params", ())) != 1:
         return f"{{ {text_format.MessageToString(value, as_one_line=True)} }}"
     params = text_format.MessageToString(type(value)(params=value.params), as_one_line=True)
@@ -62,7 +65,7 @@ class Printer:
         """``entries`` are the messages to print as ``map<K, V>``, by their full names."""
         self._entries = entries
         self._groups: dict[str, Any] = {}
-        """The messages of the scopes that have been entered. A group's field removes its own."""
+        """The messages that can be the body of a proto2 group, by full name. Printing a group removes its message."""
         self._file, self._pool, self._normalize = file, pool, normalize
         self._names = names
         self._scope = f".{file.package}" if file.package else ""
@@ -145,7 +148,7 @@ class Printer:
         oneofs = [self._oneof(message.oneof_decl[index], fields) for index, fields in members.items()]
         extends = self._extends(message)
         if blocks := [each for each in oneofs + extends if _has_group(each.fields)]:
-            # These must mix with the maps and groups. All other fields come first, so that printing again is stable.
+            # Blocks with groups must be ordered among the maps and groups. Other fields go first, for a stable result.
             plain = sorted(plain, key=lambda each: self._implies_message(each.fields[0])) + blocks
         first, rest = self._in_position(plain, message.nested_type)
         printed = _block(
@@ -162,9 +165,12 @@ class Printer:
         return printed
 
     def _in_position(self, statements: list[_Statement], messages: Any) -> tuple[list[str], list[str]]:
-        """The statements with the messages that must stand among them, and the messages that may follow.
+        """Interleave nested messages with the statements.
 
-        A map or a group implies a message, which has a position too. So what is declared before it stays before it.
+        Returns those lines, and the messages that can follow them.
+
+        A map or a group implies a nested message, which has a position too. So a message that was declared before such
+        a field must also be printed before it.
         """
         positions = {f"{self._scope}.{each.name}": index for index, each in enumerate(messages)}
 

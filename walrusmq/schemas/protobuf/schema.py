@@ -1,4 +1,7 @@
-"""A Protobuf schema, from text or from a descriptor in base64."""
+"""Implements the `Schema` interface for Protobuf. A schema is ``.proto`` text, or a descriptor in base64.
+
+``positions`` explains a message's *position*, and why clients disagree about counting a map's *entry*.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ class ProtobufSchema(Schema):
     def __init__(self, parser: Parser, references: Mapping[str, Self]) -> None:
         self._file = file = parser.file
         self._references = references
-        self._imports: dict[str, Any] = {}  # each after those that it imports
+        self._imports: dict[str, Any] = {}  # in dependency order
         file.name = _OWN_NAME
         for name in dict.fromkeys(file.dependency):
             if name in references:
@@ -50,7 +53,8 @@ class ProtobufSchema(Schema):
     def parse(cls, text: str, references: Mapping[str, Self]) -> Self:
         parser = _parsed(text)
         if _is_descriptor(text):
-            # Through its text, so that both forms pass the same checks and the stored text always parses.
+            # Print the descriptor and parse the result, so that both forms get the same checks and the stored text
+            # parses.
             try:
                 return cls.parse(cls(parser, references).canonical(), references)
             except (DecodeError, TypeError, LookupError, AttributeError, UnicodeError) as error:
@@ -63,7 +67,7 @@ class ProtobufSchema(Schema):
         return list(_parsed(text).file.dependency)
 
     def canonical(self, *, normalize: bool = False) -> str:
-        # A Java client that asks to normalize counts no map's entry, whichever form it has sent.
+        # When a Java client asks for normalization, it never counts map entries, whether it sent text or a descriptor.
         entries = self.positions.map_entries() if normalize else self.positions.foldable_entries()
         return Printer(self._file, self._pool, self._names, entries, normalize).text()
 
@@ -82,11 +86,14 @@ class ProtobufSchema(Schema):
         return base64.b64encode(loadable(whole._file, whole._imports).SerializeToString()).decode()
 
     def with_maps(self) -> str:
-        """The text with each entry written as ``map<K, V>``, even where that moves a message for Java."""
+        """The text with every map entry written as ``map<K, V>``, even if that changes a position for Java."""
         return Printer(self._file, self._pool, self._names, self.positions.map_entries(), False).text()
 
     def counterpart(self) -> str:
-        """If a message follows a map, a file and its descriptor are stored differently. This is the other of them."""
+        """Return the descriptor form of a schema that came as text, and the reverse.
+
+        A registry stores the two forms as different schemas if a nested message follows a map.
+        """
         text = self.with_maps()
         return self.serialized() if text == self.canonical() else text
 
@@ -124,7 +131,7 @@ class ProtobufSchema(Schema):
         """A dict in Protobuf's JSON mapping, with the schema's field names, or an instance of the class ``into``."""
         count, at = _read_zigzag(data, 0)
         indexes = []
-        for _ in range(min(count, 100)):  # deeper than messages nest, so that a longer path fails below
+        for _ in range(min(count, 100)):  # messages never nest this deeply, so a longer path fails below
             index, at = _read_zigzag(data, at)
             indexes.append(index)
         kinds = self._classes(indexes or [0])

@@ -13,7 +13,7 @@ from walrusmq.testing.without_docker import needs_docker
 
 #: Confluent's image looks here for the files that `_SECRET_FILE_VARIABLE` names.
 SECRETS_FOLDER = "/etc/kafka/secrets"
-#: Kafka accepts PEM text in these variables. The broker reads files, so each becomes one.
+#: Kafka accepts PEM text in these variables. WalrusMQ needs files, so each text is written to a temporary file.
 PEM_VARIABLES = {
     "KAFKA_SSL_KEYSTORE_CERTIFICATE_CHAIN": "WALRUS_SSL_CERTIFICATE_LOCATION",
     "KAFKA_SSL_KEYSTORE_KEY": "WALRUS_SSL_KEY_LOCATION",

@@ -22,7 +22,7 @@ from walrusmq.testing.without_docker.files import Files
 from walrusmq.testing.without_docker.ports import LOOPBACK, Ports, port_number
 from walrusmq.testing.without_docker.start_script import variables_of
 
-#: Those of our image's stand-ins for Kafka's tools that only talk to the broker.
+#: The Kafka tools that ``exec_run`` imitates. They are safe to run here, because they only talk to the broker.
 TOOLS = ("kafka-topics", "kafka-broker-api-versions", "kafka-cluster", "kafka-metadata-quorum")
 TOOL_TIMEOUT_S = 60.0
 #: The values of ``kill``'s argument that end a server.
@@ -187,7 +187,7 @@ class LocalContainer:
             self._files.remove()
 
     def _end(self, ending: Callable[[Broker], None]) -> None:
-        """As in Docker, the container may be paused, or may have ended already."""
+        """Shut down or kill the broker. As in Docker, this also works on a paused or stopped container."""
         if self.status != "exited":
             self._started().resume()
             ending(self._started())

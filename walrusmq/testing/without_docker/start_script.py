@@ -13,7 +13,7 @@ from walrusmq.testing.without_docker import needs_docker
 
 REDPANDA_PORT = 9092
 
-#: The group is a command. It ends at a comment, a line's end, ``;`` or ``&&``, unless that is in quotes.
+#: Captures one shell command, which ends at a comment, a newline, ``;`` or ``&&`` outside of quotes.
 _COMMAND = re.compile(r"""#.*|&&|((?:'[^']*'|"(?:\\.|[^"\\])*"|\\.|(?!&&|(?<!\S)#)[^;\n])+)""")
 _INNER_SHELL = re.compile(r"(?:\S*sh\s+)?-c\s")
 _ASSIGNMENT = re.compile(r"(export\s+)?(\w+)=(.*)", re.DOTALL)
@@ -58,12 +58,13 @@ def _variables_of_command(command: str) -> dict[str, str]:
 
 
 def _variables_of_redpanda(command: str) -> dict[str, str]:
-    """Only the flags for ports and the node id matter. The others size Redpanda's process."""
+    """Translate ``redpanda start``. Only the ports and the node id matter: the other flags tune Redpanda itself."""
     flags = dict(re.findall(r"(?<!\S)--([\w-]++)[= ]++([^\s-]\S*)", command))
     ports = re.findall(r":([0-9]+)", flags.get("kafka-addr", f":{REDPANDA_PORT}"))
     registry_ports = re.findall(r":([0-9]+)", flags.get("schema-registry-addr", ""))
     return {
-        **({"WALRUS_SCHEMA_REGISTRY_LISTEN": registry_ports[-1]} if registry_ports else {}),  # the outer one is last
+        # The address for clients outside the container is listed last.
+        **({"WALRUS_SCHEMA_REGISTRY_LISTEN": registry_ports[-1]} if registry_ports else {}),
         "KAFKA_NODE_ID": flags.get("node-id", "0"),
         "KAFKA_LISTENERS": ",".join(f"PORT{port}://:{port}" for port in ports),
         "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": ",".join(f"PORT{port}:PLAINTEXT" for port in ports),
