@@ -55,6 +55,9 @@ MIN_FRAME_BYTES = 10
 FLUSH_AT_PARTS = 256
 #: About this much arrives with one wake-up. If less of a frame is missing, a low-water mark saves nothing.
 PACKET_BYTES = 1 << 16
+#: How long a busy producer's small requests collect in its socket, and from how many unanswered requests it is busy.
+GATHER_S = 0.002
+GATHER_FROM_REQUESTS = 3
 _ADVICE = {
     "an HTTP request": "this port speaks Kafka's protocol (see http.listen for /metrics)",
     "a TLS handshake": "this port is plaintext: use security.protocol=PLAINTEXT or SASL_PLAINTEXT",
@@ -102,6 +105,7 @@ class Connection(ClientSocket):
         "_listener",
         "_low_water",
         "_metrics",
+        "_most_in_flight",
         "_mute",
         "_on_closed",
         "_on_next_request",
@@ -162,7 +166,9 @@ class Connection(ClientSocket):
         self._backlog: memoryview | None = None
         #: Set during `_handle_frames`. A response that becomes ready meanwhile must not start a second, nested pass.
         self._is_parsing = False
-        #: The timer that ends the pause of a client over its quota. None unless the connection is muted.
+        #: The most unanswered requests seen after a read. The client's own limit is at least this high.
+        self._most_in_flight = 0
+        #: The timer that ends a pause, for a quota or for gathering requests. None unless the connection is muted.
         self._mute: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -227,12 +233,26 @@ class Connection(ClientSocket):
             is_one_frame = size == count - PREFIX_BYTES and self.min_frame_bytes <= size <= self.max_frame_bytes
             if not is_one_frame or outgoing.slots or outgoing.parts or outgoing.is_paused or outgoing.is_turn_due:
                 self._handle_frames(view, count)
+                if len(outgoing.slots) >= GATHER_FROM_REQUESTS and count < PACKET_BYTES:
+                    self._gather_requests()
                 return
             self.dispatcher.handle(self, view, PREFIX_BYTES, count)  # the usual case: one frame, and nothing pending
             if outgoing.parts:
                 self._listener.send_soon(self)
         except MemoryError:
             self.cut_off("there is no memory for its request")
+
+    def _gather_requests(self) -> None:
+        """Pause reading from a busy producer, so that its next requests share one wake-up, one sync and one fetch.
+
+        A pause must not stall a producer that limits its requests in flight, as Java's does at five. So it applies only
+        if the producer has shown that it can send as many requests again without getting a response.
+        """
+        in_flight = len(self.outgoing.slots)
+        self._most_in_flight = max(self._most_in_flight, in_flight)
+        has_handled_all = self._frame is None and self._backlog is None
+        if 2 * in_flight <= self._most_in_flight and has_handled_all and self._mute is None:
+            self.mute(GATHER_S)
 
     def eof_received(self) -> bool:
         return False
@@ -459,7 +479,8 @@ class Connection(ClientSocket):
             self._mute.cancel()
             self._mute, self.last_waited_at = None, self._listener.clock.monotonic()
             self.resume_after_memory()
-            self.schedule(self.resume)
+            if self._backlog is not None:
+                self.schedule(self.resume)
 
     def answered(self) -> None:
         """Send the responses that have become ready, and continue with the backlog. `ResponseWriter` calls this."""

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import errno
 import logging
+import math
 import os
 import random
 import socket
@@ -68,6 +69,28 @@ async def test_behind_an_unsynced_produce_a_ready_response_waits_and_other_reque
             await until(lambda: node.metrics.requests[PRODUCE_KEY] == 3)
         stored, refused, fetched = [only_partition(await wire.receive(request, 9)) for request in requests]
         assert (stored.error_code, refused.error_code, fetched.high_watermark) == (0, 3, 2)
+
+
+@pytest.mark.usefixtures("unsliced")
+@pytest.mark.parametrize(
+    ("bursts", "gathers"),
+    [([1, 1, 1], False), ([20, 1, 2, 1], False), ([5, 3, 4, 5], False), ([20, 20, 11], False), ([20, 10], True)],
+)
+async def test_requests_gather_only_if_their_producer_can_send_more(tmp_path, monkeypatch, bursts, gathers):
+    monkeypatch.setattr("walrusmq.broker.server.connection.GATHER_S", 3600)
+    request = produce("t", batch_of(b"x"))
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        (connection,) = node.listener.connections
+        monkeypatch.setattr(node.listener, "turn_s", math.inf)
+        monkeypatch.setattr("walrusmq.broker.server.listener.FIRST_S", math.inf)
+        for count in bursts:
+            assert not connection.muted_for_s
+            wire.writer.write(b"".join(wire.frame(request, 9) for _ in range(count)))
+            assert [only_partition(await wire.receive(request, 9)).error_code for _ in range(count)] == [0] * count
+        assert bool(connection.muted_for_s) == gathers
+        connection.unmute()
+        assert only_partition(await wire.ask(request, 9)).base_offset == sum(bursts)
 
 
 async def test_a_waiting_fetch_holds_up_no_other_connection(tmp_path: Path) -> None:
