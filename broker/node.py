@@ -120,7 +120,7 @@ class Node:
         self.image = ClusterImage()
         self.lifecycle = Lifecycle()
         self.slicer = TimeSlicer(self.clock.monotonic)
-        self.proposer = Proposer(self.image, self.slicer)
+        self.proposer = Proposer(self.image, self.slicer, lambda: self.cluster.others_have_applied())
         #: The address of the main listener, and those of all listeners by name.
         self.listen_address: tuple[str, int] = ("", 0)
         self.addresses: dict[str, tuple[str, int]] = {}
@@ -158,14 +158,15 @@ class Node:
             self.encryption, self.disk, self.awake,
         )  # fmt: skip
         self._run = NodeRun(self.store)
-        self.cluster = Cluster(parts, self._run)
+        callbacks = ClusterCallbacks(
+            lambda: self.partitions.holdings(), lambda until_s: self.partitions.leases.lasts_until(until_s),
+            self._withdraw, self._expelled, self._turn_clients_away,
+        )  # fmt: skip
+        self.cluster: Cluster = Cluster(parts, self._run, callbacks)
         self.partitions = partitions = PartitionServices(
             parts, self.store, self.cluster, lambda partition: self.services.failovers.is_under_way(partition)
         )
         self.led, self.rollovers = partitions.led, partitions.rollovers
-        self.cluster.callbacks = ClusterCallbacks(
-            partitions.holdings, partitions.leases.lasts_until, self._withdraw, self._expelled, self._turn_clients_away
-        )
         self.object_store: ObjectStore | None = None
         if settings.remote_storage_url is not None:
             from walrusmq.broker.object_store import assembly

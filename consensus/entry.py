@@ -64,9 +64,10 @@ def encode_entries(entries: Iterable[Entry]) -> bytes:
 
 
 def scan_entries(data: bytes, position: int, next_index: int, term: int, limit_index: int | None = None) -> Scan:
-    """Read entries from ``position`` on, up to the one before ``limit_index``, or as far as they are whole.
+    """Read intact entries from byte ``position`` on. Stop at damage, or before the entry ``limit_index``.
 
-    ``next_index`` is the index of the first one, ``term`` that of the entry before it. Any input is safe.
+    ``next_index`` is the expected index of the first entry, and ``term`` is the term of the entry before it. Damaged
+    input never raises an exception.
     """
     entries: list[Entry] = []
     size = len(data)

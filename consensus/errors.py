@@ -7,9 +7,9 @@ from walrusmq.protocol.errors import ErrorCode, KafkaError
 
 
 class MetadataDamaged(PicklableError):
-    """The metadata folder was changed: something that was synced is lost or different.
+    """Synced data in the metadata folder is missing or has changed.
 
-    The node must not use it: it would have forgotten what it confirmed.
+    The node must not use the folder, because it would have forgotten votes or entries that it has acknowledged.
     """
 
     def __init__(self, path: str, finding: str) -> None:
@@ -71,7 +71,7 @@ class ProposalRefused(KafkaError):
 
 
 class ProposalUncertain(KafkaError):
-    """The metadata log failed after taking the command. It may take effect later, or never."""
+    """The metadata log failed after it had accepted the command. The command may take effect later, or never."""
 
     code = ErrorCode.REQUEST_TIMED_OUT
 

@@ -41,11 +41,11 @@ class LocalLog(Protocol):
         ...
 
     def refusal(self, command: bytes) -> KafkaError | None:
-        """Why the member would refuse the command from any sender, or None."""
+        """The error for a command that is too large, or for a log that isn't running. Otherwise None."""
         ...
 
     def propose_if_leader(self, command: bytes, answer: asyncio.Future[Any]) -> bool:
-        """Take the command if this member leads."""
+        """Queue the command if this member is the leader. Returns whether ``answer`` will get the outcome."""
         ...
 
 
@@ -74,7 +74,7 @@ class Forwarding:
 
         def ended(task: asyncio.Task[None]) -> None:
             self.tasks.discard(task)
-            if task.cancelled():  # this may happen before the task begins, and a stop must not leave anybody waiting
+            if task.cancelled():  # A task can be cancelled before it starts, and its caller must still get an answer.
                 fail(answer, LogNotRunning("the metadata log has stopped: nothing was written"))
 
         task.add_done_callback(ended)

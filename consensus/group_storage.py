@@ -1,4 +1,8 @@
-"""The folder of a member of the group: its hard state, log and snapshots."""
+"""The metadata folder of one Raft member: its log, its snapshots, and its *hard state* (the term and the vote).
+
+`LogWriter` writes through `GroupStorage`. The `SyncMark`, a file outside the folder, records how far the folder was
+synced, so that startup notices lost data.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +39,7 @@ class Recovered(NamedTuple):
 
 
 class GroupStorage:
-    """The folder ``metadata`` of a node. Calls block on the disk; ``log`` and ``snapshots`` may have a thread each."""
+    """A node's ``metadata`` folder. Calls block. One thread may use ``log`` while another uses ``snapshots``."""
 
     def __init__(
         self, folder: str, files: Files, *, first_term: int = FIRST_TERM, log_file_bytes: int = LOG_FILE_BYTES,
@@ -43,7 +47,7 @@ class GroupStorage:
     ) -> None:  # fmt: skip
         """``first_term`` is the term that a new folder starts with: 0 for a node that will join others.
 
-        A folder that ``is_copy`` may be behind the `SyncMark` at ``mark_path``.
+        With ``is_copy``, as for a restored backup, the folder is allowed to be older than the mark at ``mark_path``.
         """
         self.reserve = Reserve(folder, files)
         self.snapshots = SnapshotStore(folder, files, self.reserve.files)
@@ -62,7 +66,7 @@ class GroupStorage:
         """
         self._make_folder()
         remove_unfinished(self._files, self._folder)
-        # the last process may have died before it synced a new name; the name must not vanish later
+        # The last process may have crashed after it created a file, and before it synced the folder.
         self._files.sync_folder(self._folder)
         hard_state = load_hard_state(self._folder, self._files)
         snapshot = self.snapshots.load()
@@ -77,7 +81,10 @@ class GroupStorage:
         return self._with_mark(Recovered(hard_state, snapshot, entries), is_new=False)
 
     def _with_mark(self, found: Recovered, *, is_new: bool) -> Recovered:
-        """Raise MetadataDamaged if the folder is behind its mark. A new or copied one gets the mark's term and vote."""
+        """Raise MetadataDamaged if the folder is older than its sync mark.
+
+        A new or copied folder adopts the mark's term and vote instead.
+        """
         mark = self._mark
         if mark is None:
             return found
@@ -97,7 +104,7 @@ class GroupStorage:
         return found
 
     def has_entries(self) -> bool:
-        """Open the folder if it has been used, and close it again. Raises like `open`."""
+        """Whether the log has ever held an entry. This opens and closes the folder, and raises like `open`."""
         if not self._files.exists(self._folder) or not self._own_names():
             return False
         try:
@@ -107,9 +114,10 @@ class GroupStorage:
         return not self.log.is_empty
 
     def set_aside(self) -> str:
-        """Move all files into a folder below this one, and return its path. Raises OSError.
+        """Move all files into a new subfolder, and return its path. Raises OSError.
 
-        The mark keeps the term and the vote. The hard state goes first, so what a crash leaves still counts as damaged.
+        The sync mark preserves the term and the vote. The hard state is moved first, so that after a crash halfway the
+        remaining files count as damaged.
         """
         files = self._files
         if self._mark is not None:

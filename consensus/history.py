@@ -1,4 +1,4 @@
-"""Which leader wrote which committed entries. With that, a member notices when the group has forgotten some of them.
+"""Records which leader wrote which committed entries, so that a member notices if the Raft group loses any.
 
 Raft assumes that no disk forgets. But a whole disk may go back to a snapshot, and then form a majority with a member
 that was away. That majority commits other entries at indexes that were used before, perhaps even in the same term, and
@@ -26,7 +26,7 @@ MAX_TERMS = 1024
 """Older terms are forgotten, so a member that has missed more elections than this may notice nothing."""
 LEADER_ID_BYTES = 4
 UNKNOWN_LEADER = bytes(LEADER_ID_BYTES)
-"""For a term whose first entry is compacted away, or was written by a single node or by release 0.4 or older."""
+"""The leader id of a term whose first entry is compacted, or was written by a single node or release 0.4 or older."""
 
 _RANGE = Struct(f">QQQ{LEADER_ID_BYTES}s")
 _SLOT = Struct(f">{_RANGE.size}sI")
@@ -73,7 +73,7 @@ class History:
         self.latest = max(self._ranges.values(), default=None)
         """The range with the last committed entry. Two logs that share this entry share all before it."""
         self.unsaved: dict[int, TermRange] = {}
-        """The ranges that have changed, by term. Whoever stores them removes them."""
+        """The ranges that have changed, by term. `HistoryGuard` clears this when it writes them."""
 
     def add(self, new: TermRange) -> None:
         """Record committed entries, which may be known already."""
@@ -99,7 +99,7 @@ class History:
             )
 
     def add_snapshot(self, last_index: int, last_term: int, leaders_ranges: Iterable[TermRange] = ()) -> None:
-        """Record a snapshot, and what the leader that has sent it knows about the entries in it."""
+        """Record the entries that a snapshot covers. ``leaders_ranges`` come from the leader that sent the snapshot."""
         for each in (*leaders_ranges, TermRange(last_term, last_index, last_index)):
             if 0 < each.first_index <= last_index and each.term <= last_term:
                 self.add(each._replace(last_index=min(each.last_index, last_index)))
@@ -126,7 +126,7 @@ class History:
 
 
 class HistoryFile:
-    """A ring of slots in the metadata folder, one for each term. It may lag, and losing it is safe.
+    """Stores a `History` in a ring of slots, one for each term. It is safe if the file is outdated or lost.
 
     Calls block on the disk, and raise OSError.
     """
@@ -137,7 +137,7 @@ class HistoryFile:
         self._is_name_synced = False
 
     def load(self, log: LogView, is_copy: bool) -> History:
-        """Read the file, or remove it if the log doesn't bear it out. A restored backup is meant to go back in time."""
+        """Read the file. Remove it if it contradicts the log, or if the folder is a restored backup (``is_copy``)."""
         data = read_whole(self._files, self.path) or b""
         slots = _SLOT.iter_unpack(data[: min(len(data) // _SLOT.size, MAX_TERMS) * _SLOT.size])
         history = History(TermRange(*_RANGE.unpack(body)) for body, crc in slots if crc32c(body) == crc)

@@ -1,4 +1,8 @@
-"""Compares a member's `History` with that of leaders and candidates, and decides when it is stored."""
+"""Keeps a member from following, or voting for, a node whose log has lost committed entries.
+
+`MetadataLog` passes every Raft message through `HistoryGuard`. The guard compares *ranges*, which say which leader
+wrote which entries (see ``history``). It also decides when this member's ranges are written to disk.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,7 @@ from walrusmq.consensus.raft.types import AppendRequest, Message, Ready, Snapsho
 logger = logging.getLogger("walrusmq.metadata")
 
 SYNC_EVERY_S = 1.0
-"""How far the synced history may lag while all members are connected. All of them then get each entry anyway."""
+"""The pause between syncs of the history while all members are connected, and so all receive each entry."""
 
 
 class HistoryGuard:
@@ -34,10 +38,10 @@ class HistoryGuard:
         self._file = file
         self._is_member_away = is_member_away
         self._leaders_ranges: list[TermRange] = []
-        """What the leader of ``_accepted_term`` has sent."""
+        """The ranges that the leader of ``_accepted_term`` has sent."""
         self._accepted_term = -1
         self._own_ranges = -1, b""
-        """The last term that this member has led, and what it has sent in that term."""
+        """The last term in which this member was the leader, and the encoded ranges that it sent then."""
         self._unsynced: dict[int, TermRange] = {}
         self._sync_at_s = -inf
         self._has_failed = False
@@ -58,8 +62,8 @@ class HistoryGuard:
     def admits(self, message: Message) -> bool:
         """Whether the core may see an incoming message. Raises Outvoted.
 
-        A candidate that contradicts committed entries gets no vote. So once a majority has gone on without a member,
-        that member can't take their entries back in turn, even if its term is higher.
+        A candidate that contradicts committed entries gets no vote. So a member that the majority has left behind can't
+        later overwrite the majority's entries, even if its term is higher.
         """
         if not isinstance(message, VoteRequest | AppendRequest | SnapshotPiece) or not message.history:
             return True
@@ -82,10 +86,11 @@ class HistoryGuard:
         self._history.add_entries(ready.committed)
 
     def next_write(self, now_s: float) -> Callable[[], None] | None:
-        """The work for a thread, if any is due. Ask again only after it has ended."""
+        """A blocking call that stores the history, or None if nothing is due. Run only one such call at a time."""
         history, core = self._history, self._core
-        # Once a stored entry has the current term, so has the stored hard state. Before that, a restart could make this
-        # member believe a deposed leader, whose log may lack committed entries without any disk being at fault.
+        # Wait until an entry of the current term is synced, because the term itself is then synced too. Otherwise this
+        # member could restart in an older term, hear from a deposed leader, and mistake that leader's short log for
+        # lost data.
         if history.latest is None or history.latest.term != core.term:
             return None
         if history.latest.last_index > core.log.persisted_index or not (history.unsaved or self._unsynced):

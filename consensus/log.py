@@ -2,6 +2,9 @@
 
 Once ``append`` returns, the entries are on stable storage. Opening the log either finds them again or fails. Calls
 block on the disk, and are made by one thread at a time.
+
+Synced entries are never overwritten. To replace them, the log starts a new file, which makes the old entries *void*:
+recovery ignores them. ``log_file`` has the rules, and explains the *mark* that records how far a file is synced.
 """
 
 from __future__ import annotations
@@ -87,11 +90,12 @@ class DurableLog:
     def open(self, after_index: int, after_term: int, *, is_installed: bool = False) -> list[Entry]:
         """Load the entries after the snapshot, make them durable, and prepare for appends.
 
-        If the snapshot ``is_installed`` and no log continues from it, one is started now. The caller must have synced
-        the folder. Raises MetadataDamaged, NewerFormat, OSError.
+        ``is_installed`` means that the snapshot came from the leader. If the log doesn't continue such a snapshot, a
+        new log is started after it. The caller must have synced the folder. Raises MetadataDamaged, NewerFormat,
+        OSError.
         """
         indexes = first_indexes(self._files.listdir(self._folder))
-        # a log that was started after the snapshot, and has since lost its beginning, has no older entries left
+        # Only a log from before the snapshot may be replaced. A later log that lacks its beginning is damaged.
         may_begin = is_installed and indexes and indexes[0] <= after_index
         if may_begin and not self._continues_from(indexes, after_index, after_term):
             logger.warning("%s: the log restarts after entry %d, which came in a snapshot", self._folder, after_index)
@@ -101,7 +105,7 @@ class DurableLog:
         if not indexes or indexes[0] > after_index + 1:
             first = self._path(indexes[0]) if indexes else self._folder
             raise MetadataDamaged(first, f"the entries from {after_index + 1} on are missing before it")
-        # files that the snapshot fully covers aren't read: they are kept in case it is damaged
+        # Files that the snapshot fully covers aren't read. They are kept in case the snapshot gets damaged.
         needed = [index for index, following in pairwise(indexes) if following > after_index + 1] + indexes[-1:]
         self._first_indexes = indexes
         files = self._without_void(self._read(index) for index in needed)
@@ -242,8 +246,7 @@ class DurableLog:
     def _recover_file(self, file: _LogFile, following: int | None, previous_term: int | None) -> Scan:
         """Read one file and check that it joins the one before; the last one is also repaired and opened.
 
-        ``following`` is the first index of the next file. What this file holds from there on is void: it is what a
-        failed sync left.
+        ``following`` is the first index of the next file. Entries from that index on are void in this file.
         """
         path, data, header = file
         first_index = header.first_index
@@ -287,7 +290,7 @@ class DurableLog:
                 "%s: removed %d unfinished bytes after a crash (entry %d: %s); nothing confirmed is lost",
                 path, len(data) - scan.end, self.last_index + 1, scan.fault,
             )  # fmt: skip
-        # rewrite them: after a failed sync, the kernel considers these pages clean and wouldn't sync them
+        # Rewrite the unsynced entries. After a failed sync, the kernel considers their pages clean, and skips them.
         write_exactly(files, self._fd, data[synced_end : scan.end], synced_end)
         files.fdatasync(self._fd)
         self._write_mark()
@@ -297,8 +300,8 @@ class DurableLog:
     def _start_file(self, entries: bytes = b"") -> None:
         """Continue after the last entry in a new file that starts with these entries. Raises OSError.
 
-        The next append then retries. It mustn't use the old file: once the new name may be on the disk, entries in the
-        old one are void.
+        After an error, the next append tries again to start the file. It mustn't use the old file: the new file may
+        already be on disk, and would void those entries.
         """
         first_index = self.last_index + 1
         # list the folder, because a failed attempt may have left an unknown file

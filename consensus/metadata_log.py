@@ -1,8 +1,14 @@
-"""The metadata log: runs a member of the Raft group on an event loop, with its disk, its clock and its peers.
+"""Runs this node's member of the Raft group on the event loop. The broker proposes every metadata change here.
 
-The state machine is given as three calls (see ``state_machine``). ``apply(index, term, payload)`` returns a result or
-raises the KafkaError by which it refuses a command; any other error means that this node can't follow the log, and must
-stop.
+The Raft *core* (``raft``) decides, but has no I/O and no clock. `MetadataLog` is its driver. One task runs a *turn*
+whenever something has happened: it gives the core the new messages and proposals, and carries out the core's decisions.
+
+A command goes through these steps:
+
+1. It waits in `Proposals`. On a follower, `Forwarding` sends it to the leader instead.
+2. The leader appends it to the log, and sends it to the followers while `LogWriter` syncs it.
+3. It is committed once a majority has synced it.
+4. Each node's `StateMachine` applies it once that node has synced it too. The proposer then gets the result.
 """
 
 from __future__ import annotations
@@ -13,15 +19,13 @@ import logging
 import random
 import time
 from collections.abc import Callable, Collection
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from walrusmq.consensus.entry import KIND_NOOP, MAX_COMMAND_BYTES
 from walrusmq.consensus.errors import (
     CommandTooLarge,
-    EntriesRefused,
     EntriesUncertain,
     LogNotRunning,
     Outvoted,
@@ -34,7 +38,8 @@ from walrusmq.consensus.group_storage import FIRST_TERM, GroupStorage
 from walrusmq.consensus.history import LEADER_ID_BYTES, HistoryFile
 from walrusmq.consensus.history_guard import HistoryGuard
 from walrusmq.consensus.log import LOG_FILE_BYTES
-from walrusmq.consensus.persistence import NOTHING, PersistBatch, PersistQueue
+from walrusmq.consensus.log_writer import LogWriter, Written
+from walrusmq.consensus.persistence import NOTHING, PersistBatch
 from walrusmq.consensus.proposals import Place, Proposal, Proposals, fail
 from walrusmq.consensus.raft.config import RaftConfig
 from walrusmq.consensus.raft.configuration import Change, Configuration, QuorumMember
@@ -50,32 +55,45 @@ from walrusmq.runtime.time_slicer import TimeSlicer
 
 logger = logging.getLogger("walrusmq.metadata")
 
-T = TypeVar("T")
-
 SNAPSHOT_EVERY_ENTRIES = 5_000
 """Startup replays roughly this many entries at most (100 ms), or as many bytes as the snapshot has."""
-THREADS = 3
-"""One thread each for the log, snapshots and the upkeep of history and reserve, so that none holds up proposals."""
-GROW_RESERVE_AFTER_S = 10.0
-"""The reserve of a cluster's member grows only after this time, which spares most clusters in tests the write."""
 PROPOSAL_TIMEOUT_S = 30.0
 """How long a proposal is tracked. Its caller may give up earlier."""
-RETRY_DISK_S = 0.25
-"""How long until a failed disk is retried while other nodes wait for it."""
 EXPIRY_EVERY_S = 0.05
 MIN_WAIT_S = 0.002
-"""A timer may fire a little early. The next one then mustn't spin."""
+"""The shortest wait for a tick. Without it, a timer that fires slightly early would cause a busy loop."""
 MAX_INBOX_MESSAGES = 10_000
 """The limit on queued messages from other members. Raft resends what is dropped."""
 
 
 def alone(node_id: int = 1) -> RaftConfig:
-    """A group with a single node, which leads it."""
+    """The configuration of a group with a single node."""
     return RaftConfig(node_id=node_id, founders=Configuration((QuorumMember(node_id, "", 0, is_voter=True),)))
 
 
 class MetadataLog:
-    """The metadata log of one node. Use it on one event loop. Only its files are used by threads."""
+    """The metadata log of one node. Use it on one event loop.
+
+    Args:
+        folder: The folder for the log, the snapshots, and the term and vote.
+        files: The file system.
+        apply: Gets the index, term and payload of each committed command. It returns the result, or raises a
+            KafkaError to refuse the command. Any other error is fatal.
+        take_snapshot: Returns the applied state as bytes.
+        restore: Replaces the applied state with such bytes. Each of these three calls may return a generator instead,
+            to work in short steps.
+        config: The node's id, the founding members and Raft's timing. The default is a single node.
+        peers: Sends messages to the other members.
+        on_failure: Called with a fatal error. The node must then stop.
+        on_change: Called with the time after each turn, when the leader, the members or the state may have changed.
+        monotonic: The clock, in seconds.
+        slicer: Limits how long applying entries holds the event loop.
+        snapshot_every_entries: The minimum number of entries between two snapshots.
+        log_file_bytes: The size at which the log begins a new file.
+        mark_path: The path of the `SyncMark`, which reveals a folder that has lost synced entries.
+        is_copy: Whether the folder is a copy, such as a restored backup, and so is allowed to be outdated.
+        is_member_away: Says whether any other member is disconnected. See `HistoryGuard`.
+    """
 
     def __init__(
         self,
@@ -97,17 +115,12 @@ class MetadataLog:
         is_copy: bool = False,
         is_member_away: Callable[[], bool] = lambda: False,
     ) -> None:
-        """``on_failure`` is called once if the state machine can't follow the log any more: the node must stop.
-
-        ``on_change`` is called with the time whenever the group's state changes: members, leader, rounds.
-        ``mark_path`` and ``is_copy`` are for `GroupStorage`, and ``is_member_away`` is for `HistoryGuard`.
-        """
         self.failure: BaseException | None = None
-        """The error that keeps the state machine from following the log."""
+        """The fatal error, if any. Once it is set, nothing more is proposed or applied."""
         self.is_disk_failing = False
-        """Whether the disk failed in the last round. The next proposal retries."""
+        """Whether the last write has failed. The next successful write clears this."""
         self.core: RaftNode
-        """The Raft node. It exists after the start. Others may only read its properties."""
+        """The Raft core, which exists after `start`. Only this class may give it messages, ticks and proposals."""
         self._config = config or alone()
         self._peers = peers
         first_term = FIRST_TERM if self._config.founders.members else 0
@@ -118,33 +131,28 @@ class MetadataLog:
         self._is_member_away = is_member_away
         self._history_file = HistoryFile(folder, self._storage.reserve.files)
         self._guard: HistoryGuard
-        self._upkeep: asyncio.Future[None] | None = None
-        self._grow_reserve_at_s = monotonic() + GROW_RESERVE_AFTER_S
-        self._reserved_snapshot_bytes = -1
         self._on_failure = on_failure
         self._on_change = on_change
         self._monotonic = monotonic
-        self._snapshot_every_entries = snapshot_every_entries
         self._proposals = Proposals()
         self._slicer = slicer or TimeSlicer(monotonic)
         self._machine = StateMachine(apply, take_snapshot, restore, self._proposals.decided, self._slicer)
+        """Its applied index never passes the core's commit index."""
         self._inbox: list[Message] = []
+        """The messages for the next turn, in order of arrival. At most `MAX_INBOX_MESSAGES`."""
         self._crashed_leader = NOBODY
-        self._queue = PersistQueue()
-        self._persisting: asyncio.Future[None] | None = None
-        self._persisted: PersistBatch
-        self._next_try_s = 0.0
+        """The node whose crash the next turn reports to the core."""
         self._next_expiry_s = 0.0
         self._wake = asyncio.Event()
+        """Set when a turn is needed. It is cleared before the turn, so a wake-up during a turn is never lost."""
+        self._writer = LogWriter(self._storage, snapshot_every_entries, monotonic(), self._wake.set)
         self._conditions: dict[asyncio.Future[None], Callable[[], bool]] = {}
+        """One item for each running call of `wait_until`."""
         self._is_running = False
-        self._executor: ThreadPoolExecutor | None = None
+        """Whether proposals are accepted: from the end of `start` until `stop` or a fatal error."""
         self._driver: asyncio.Task[None] | None = None
+        """The only task that runs turns after `start`."""
         self._timer: asyncio.TimerHandle | None = None
-        self._snapshot_writer: asyncio.Task[None] | None = None
-        self._snapshot_due_index = 0
-        self._snapshot_due_bytes = 0
-        self._purge_index = 0
         self._forwarding = Forwarding(self._config.node_id, self, peers, self._proposals, monotonic)
 
     @property
@@ -154,7 +162,7 @@ class MetadataLog:
 
     @property
     def sync_count(self) -> int:
-        """How many rounds of proposals have been synced since the start."""
+        """How often the log has been synced since the start."""
         return self._storage.log.sync_count
 
     @property
@@ -184,8 +192,7 @@ class MetadataLog:
 
         Raises MetadataDamaged, NewerFormat, OSError, and what ``apply`` or ``restore`` raise for what they can't read.
         """
-        assert self._executor is None, "a metadata log is started once"
-        self._executor = ThreadPoolExecutor(THREADS, thread_name_prefix="metadata-log")
+        assert self._driver is None, "a metadata log is started once"
         try:
             await self._recover()
             while self.failure is None and self.is_alone and self.applied_index < self.core.log.last_index:
@@ -206,24 +213,21 @@ class MetadataLog:
         try:
             if self._driver is not None:
                 await self._driver
-            if self._snapshot_writer is not None:
-                await self._snapshot_writer
-            if self._upkeep is not None:
-                await asyncio.wait([self._upkeep])
+            await self._writer.wait()
         finally:
             self._release()
 
     async def _recover(self) -> None:
-        recovered = await self._in_thread(self._storage.open)
+        recovered = await self._writer.in_thread(self._storage.open)
         snapshot = recovered.snapshot
         if snapshot.last_index:
             self._machine.restore(snapshot)
             while self._machine.has_work:
                 self._machine.work()
                 await self._slicer.next()
-        self._plan_snapshot(snapshot, 0)
+        self._writer.plan_snapshot(snapshot, 0)
         log = LogView(snapshot.last_index, snapshot.last_term, recovered.entries)
-        history, chance = await self._in_thread(self._history_file.load, log, self._is_copy), random.Random()
+        history, chance = await self._writer.in_thread(self._history_file.load, log, self._is_copy), random.Random()
         config = replace(self._config, first_payload=chance.randbytes(LEADER_ID_BYTES))
         self.core = RaftNode(config, recovered.hard_state, snapshot, log, self._monotonic(), chance)
         self._guard = HistoryGuard(self.core, history, self._history_file, self._is_member_away)
@@ -234,9 +238,7 @@ class MetadataLog:
         self._forwarding.stop()
         self._proposals.refuse_waiting(LogNotRunning("the metadata log has stopped"))
         self._proposals.fail_from(0, lambda: ProposalUncertain("the metadata log has stopped: the outcome is unknown"))
-        if self._executor is not None:
-            self._executor.shutdown()
-        self._storage.close()
+        self._writer.close()
 
     def propose(self, command: bytes) -> asyncio.Future[Any]:
         """Propose a command to the group, whichever node leads it.
@@ -258,9 +260,10 @@ class MetadataLog:
         return response
 
     def propose_forwarded(self, command: bytes) -> asyncio.Future[Place]:
-        """Take a forwarded command if this node leads. Returns its place in the log.
+        """Queue a command that a follower has forwarded. The future gets the entry's index and term.
 
-        Raises NotLeader, and as `propose`.
+        The future doesn't wait for the commit, because the follower learns the outcome from its own log. It fails with
+        NotLeader, or with the errors of `propose`.
         """
         response: asyncio.Future[Place] = asyncio.get_running_loop().create_future()
         refusal = self.refusal(command)
@@ -285,7 +288,7 @@ class MetadataLog:
             self._wake.set()
 
     def leader_has_crashed(self, node_id: int) -> None:
-        """Begin an election now if this node was the leader, because its process is gone."""
+        """Report that the process of ``node_id`` is gone. If that node was the leader, an election begins at once."""
         self._crashed_leader = node_id
         self._wake.set()
 
@@ -310,11 +313,10 @@ class MetadataLog:
             await self.wait_until(lambda: self.leader not in (NOBODY, self.core.node_id), timeout_s)
 
     def give_way(self, among: Collection[int]) -> None:
-        """Like `hand_over`, for a leader whose disk is sick. It doesn't wait."""
+        """Like `hand_over`, but without waiting. A leader calls this when its disk hangs or fails."""
         core, now_s = self.core, self._monotonic()
-        is_change_unsynced = (
-            core.configuration_index > core.log.persisted_index
-        )  # it sends no entries until that one is synced
+        # A leader sends no entries while a membership change is unsynced. No successor could catch up, so it resigns.
+        is_change_unsynced = core.configuration_index > core.log.persisted_index
         if core.leadership is not None and is_change_unsynced and len(core.configuration.voters) > 1:
             core.follow(core.term, NOBODY, now_s)
         else:
@@ -328,7 +330,7 @@ class MetadataLog:
             self._wake.set()
 
     def add_empty_entry(self) -> int | None:
-        """If this node leads, send the members an entry to sync, even while its own disk hangs. Returns the index."""
+        """If this node leads, append a no-op entry and return its index. Followers prove their disks by syncing it."""
         if (leadership := self.core.leadership) is None or leadership.is_handed_over:
             return None
         self._wake.set()
@@ -353,7 +355,7 @@ class MetadataLog:
         return met.done() or condition()
 
     def propose_if_leader(self, command: bytes, answer: asyncio.Future[Any]) -> bool:
-        """Take a command from this node, if it leads."""
+        """Queue a command if this node is the leader. Returns whether ``answer`` will get the outcome."""
         if self.core.accepts_proposals:
             self._add(Proposal(command, answer))
             return True
@@ -367,7 +369,7 @@ class MetadataLog:
         self._wake.set()
 
     def refusal(self, command: bytes) -> KafkaError | None:
-        """Why this node would refuse the command from any sender, or None."""
+        """The error for a command that is too large, or for a log that isn't running. Otherwise None."""
         if self.failure is not None:
             return LogNotRunning(f"the metadata log can't be applied any more: {self.failure}")
         if not self._is_running:
@@ -384,7 +386,6 @@ class MetadataLog:
             self._wake.clear()
             self._turn()
             if self.failure is not None or self._is_finished():
-                await self._last_persist()
                 return
             if self._machine.has_work:
                 await self._slicer.next(is_urgent=True)  # Raft's heartbeats wait meanwhile
@@ -398,13 +399,9 @@ class MetadataLog:
         """Whether a requested stop can finish, because nothing is left that this node could do by itself."""
         if self._is_running:
             return False
-        if self._persisting is not None or self._machine.has_work:
+        if self._writer.is_writing or self._machine.has_work:
             return False
-        return self.is_disk_failing or not (self._queue or (self._proposals and self.is_alone))
-
-    async def _last_persist(self) -> None:
-        if self._persisting is not None:
-            await asyncio.wait([self._persisting])
+        return self.is_disk_failing or not (self._writer.has_queued or (self._proposals and self.is_alone))
 
     def _set_timer(self) -> None:
         """Schedule the next tick. A single node needs none: it only waits for proposals."""
@@ -417,23 +414,32 @@ class MetadataLog:
             self._timer = asyncio.get_running_loop().call_later(wait_s, self._wake.set)
 
     def _turn(self) -> None:
+        """Give the core everything that has happened, and carry out its decisions. This never waits."""
         now_s = self._monotonic()
         try:
-            self._take_back_persisted(now_s)
+            # A finished write comes first: it may commit entries, and it frees the disk for this turn's proposals.
+            if (written := self._writer.pop_written()) is not None:
+                self._finish_write(written, now_s)
             for message in filter(self._guard.admits, self._drain_inbox()):
                 self.core.step(message, now_s)
-            if self._crashed_leader != NOBODY:  # after its last messages
+            # The messages come before the crash, or the leader's last heartbeat would make it look alive again. They
+            # also come before the tick, so that a heartbeat in the inbox prevents an election.
+            if self._crashed_leader != NOBODY:
                 self.core.leader_has_crashed(self._crashed_leader, now_s)
                 self._crashed_leader = NOBODY
             self.core.tick(now_s)
             self._append_proposals()
-            self._pump(now_s)
+            self._process_ready(now_s)
+            # Applying comes before expiry, so that a proposal gets its result rather than a timeout.
             if now_s >= self._next_expiry_s:
                 self._next_expiry_s = now_s + EXPIRY_EVERY_S
                 self._proposals.expire(now_s)
             self._snapshot_if_due()
-            self._persist(now_s)
-            self._start_upkeep(now_s)
+            # The write begins only now, so that one sync covers the whole turn.
+            for message in self._writer.start_write(self.core.log, now_s):
+                self._send(message)
+            if not self.is_alone:
+                self._writer.start_upkeep(self._guard, len(self.core.snapshot.data), now_s)
             if self._on_change is not None:
                 self._on_change(now_s)
             for met, condition in self._conditions.items():
@@ -447,8 +453,11 @@ class MetadataLog:
         return inbox
 
     def _append_proposals(self) -> None:
-        """Proposals that arrive during a sync share the next one. A former leader's don't wait for its disk."""
-        if not self._proposals.has_waiting or (self._persisting is not None and self.core.accepts_proposals):
+        """Move waiting proposals into the log, or forward them if this node is no longer the leader.
+
+        A leader holds them back during a sync, so that they share the next sync. Forwarding doesn't wait for the disk.
+        """
+        if not self._proposals.has_waiting or (self._writer.is_writing and self.core.accepts_proposals):
             return
         until_s = self._monotonic() + PROPOSAL_TIMEOUT_S
         for proposal in self._proposals.pop_batch():
@@ -468,14 +477,15 @@ class MetadataLog:
                 else:
                     self._proposals.await_outcome(place, proposal.answer, until_s)
 
-    def _pump(self, now_s: float) -> None:
-        """Do what the Raft core asks for now."""
+    def _process_ready(self, now_s: float) -> None:
+        """Carry out the core's decisions: send messages, queue writes, and apply committed entries."""
         while (ready := self.core.ready(now_s)) is not None:
             for message in ready.messages:
                 self._send(message)
-            self._queue.add(ready)
+            self._writer.add(ready)
             self._guard.record(ready)
             self._machine.add(ready.committed)
+            # The next turn applies more, so that a long backlog doesn't hold the event loop.
             if ready.committed:
                 break
         if self._machine.has_work:
@@ -486,79 +496,34 @@ class MetadataLog:
         if self._peers is not None:
             self._peers.send(message.to, self._guard.stamped(message))
 
-    def _persist(self, now_s: float) -> None:
-        """Start the next sync with everything that is waiting, unless one is running."""
-        if self._persisting is not None or now_s < self._next_try_s or not (self._queue or self._purge_index):
-            return
-        if self._queue.has_snapshot and self._snapshot_writer is not None:
-            return  # installing a snapshot would conflict with the one being written, whose end wakes the driver
-        self._persisted = gathered = self._queue.drain()
-        purge_index, self._purge_index = self._purge_index, 0
-        if not (gathered.must_persist or purge_index):
-            for message in gathered.messages:
-                self._send(message)
-            return
-        previous_term = self.core.log.term_at(gathered.entries[0].index - 1) if gathered.entries else 0
-        assert self._executor is not None
-        self._persisting = asyncio.get_running_loop().run_in_executor(
-            self._executor, self._write, gathered, previous_term or 0, purge_index
-        )
-        self._persisting.add_done_callback(lambda _: self._wake.set())
-
-    def _write(self, gathered: PersistBatch, previous_term: int, purge_index: int) -> None:
-        """In a thread. Raises as `GroupStorage.persist`."""
-        if purge_index:
-            try:
-                self._storage.log.purge(purge_index)
-            except OSError as error:
-                logger.warning("old files of the metadata log couldn't be removed: %s", error)
-        if gathered.must_persist:
-            self._storage.persist(gathered.hard_state, gathered.snapshot, gathered.entries, previous_term)
-
-    def _start_upkeep(self, now_s: float) -> None:
-        """In a cluster, store the history and grow the reserve. No proposal waits for either."""
-        if self._upkeep is not None or self.is_alone:
-            return
-        work, snapshot_bytes = self._guard.next_write(now_s), len(self.core.snapshot.data)
-        if work is None and now_s >= self._grow_reserve_at_s and snapshot_bytes > self._reserved_snapshot_bytes:
-            work, self._reserved_snapshot_bytes = partial(self._storage.reserve.grow, snapshot_bytes), snapshot_bytes
-        if work is not None:
-            self._upkeep = asyncio.get_running_loop().run_in_executor(self._executor, work)
-            self._upkeep.add_done_callback(self._upkeep_ended)
-
-    def _upkeep_ended(self, upkeep: asyncio.Future[None]) -> None:
-        self._upkeep = None
-        self._wake.set()
-        if isinstance(error := upkeep.exception(), Exception) and self.failure is None:  # it handles the disk's errors
-            self._fail(error)
-
-    def _take_back_persisted(self, now_s: float) -> None:
-        if self._persisting is None or not self._persisting.done():
-            return
-        done, self._persisting = self._persisting, None
-        gathered = self._persisted
-        try:
-            done.result()
-        except (EntriesRefused, EntriesUncertain, OSError) as error:
-            self._disk_refused(gathered, error, now_s)
+    def _finish_write(self, written: Written, now_s: float) -> None:
+        """Tell the core what is synced. Only now may the votes and acknowledgements that promise it be sent."""
+        batch, error = written
+        if error is not None:
+            self._disk_refused(batch, error, now_s)
             return
         if self.is_disk_failing:
             self.is_disk_failing = False
             logger.warning("the metadata log accepts commands again")
-        for mark in gathered.marks:
+        for mark in batch.marks:
             self.core.persisted(mark, now_s)
-        if gathered.snapshot is not None:
-            self._machine.restore(gathered.snapshot)
+        if batch.snapshot is not None:
+            self._machine.restore(batch.snapshot)
+            # The snapshot doesn't tell which commands it contains, so their proposers get no result.
             self._proposals.passed(
-                gathered.snapshot.last_index,
+                batch.snapshot.last_index,
                 lambda: ProposalUncertain("a snapshot replaced the command's entry: the outcome is unknown"),
             )
-            self._plan_snapshot(gathered.snapshot, self._storage.log.written_bytes)
-        for message in gathered.messages:
+            self._writer.plan_snapshot(batch.snapshot, self._storage.log.written_bytes)
+        for message in batch.messages:
             self._send(message)
 
-    def _disk_refused(self, gathered: PersistBatch, error: Exception, now_s: float) -> None:
-        """Report the known outcomes to waiting proposals. The next round retries."""
+    def _disk_refused(self, batch: PersistBatch, error: Exception, now_s: float) -> None:
+        """Handle a failed write.
+
+        A single node drops its unsynced entries, and fails their proposals. In a cluster, other members may already
+        have the entries, so the write is retried.
+        """
         cause = error.__cause__ or error
         is_certain = not isinstance(error, EntriesUncertain)
         message = f"{error} ({cause}); " + ("nothing was written" if is_certain else "its outcome is unknown")
@@ -566,17 +531,15 @@ class MetadataLog:
             self.is_disk_failing = True
             logger.error("%s. Metadata commands fail until the disk works again", message)
         kind = ProposalRefused if is_certain and self.is_alone else ProposalUncertain
-        if self.is_alone and gathered.snapshot is None:
+        if self.is_alone and batch.snapshot is None:
             first = self.core.log.persisted_index + 1
             self.core.forget_unsynced()
             self._proposals.fail_from(first, lambda: kind(message))
-            gathered = NOTHING._replace(hard_state=gathered.hard_state)
-            if not gathered.must_persist:
+            batch = NOTHING._replace(hard_state=batch.hard_state)
+            if not batch.must_persist:
                 return
-        self._queue.put_back(gathered)
-        self._transfer(self.core.configuration.voters, now_s)  # entries that this node can't write would wait forever
-        self._next_try_s = now_s + RETRY_DISK_S
-        asyncio.get_running_loop().call_later(RETRY_DISK_S, self._wake.set)
+        self._writer.retry_later(batch, now_s)
+        self._transfer(self.core.configuration.voters, now_s)  # a leader that can't write would hold up all proposals
 
     def _transfer(self, among: Collection[int], now_s: float) -> bool:
         """If this node leads, hand over to the voter with the longest log. Returns whether that has begun."""
@@ -604,11 +567,10 @@ class MetadataLog:
             self._on_failure(error)
 
     def _snapshot_if_due(self) -> None:
-        """Start a snapshot if one is due."""
-        log = self._storage.log
-        is_due = self.applied_index >= self._snapshot_due_index and log.written_bytes >= self._snapshot_due_bytes
+        """Start a snapshot if one is due, unless the state is about to be replaced by a snapshot from the leader."""
+        is_due = self._writer.is_snapshot_due(self.applied_index)
         is_replaced = self.core.snapshot.last_index > self.applied_index
-        if not is_due or is_replaced or self._machine.is_busy or self._snapshot_writer or self.failure:
+        if not is_due or is_replaced or self._machine.is_busy or self.failure:
             return
         index = self.applied_index
         term = self.core.log.term_at(index)
@@ -619,30 +581,8 @@ class MetadataLog:
 
     def _snapshot_taken(self, index: int, term: int, data: bytes) -> None:
         snapshot = Snapshot(index, term, data, self.core.encoded_members_at(index))
-        self._plan_snapshot(snapshot, self._storage.log.written_bytes)
-        self._snapshot_writer = asyncio.get_running_loop().create_task(self._write_snapshot(snapshot))
+        self._writer.save_snapshot(snapshot, partial(self._compact, snapshot))
 
-    def _plan_snapshot(self, last: Snapshot, written_bytes: int) -> None:
-        """The next snapshot is due once the log since the last one has enough entries, and is at least as large.
-
-        So the work per command stays the same however large the image grows.
-        """
-        self._snapshot_due_index = last.last_index + self._snapshot_every_entries
-        self._snapshot_due_bytes = written_bytes + len(last.data)
-
-    async def _write_snapshot(self, snapshot: Snapshot) -> None:
-        snapshots = self._storage.snapshots
-        try:
-            await self._in_thread(snapshots.save, snapshot)
-            up_to_index = await self._in_thread(snapshots.remove_old)
-            self.core.compact(snapshot, (snapshot.last_index if self.is_alone else up_to_index) + 1)
-            self._purge_index = up_to_index
-        except OSError as error:
-            logger.warning("a snapshot of the metadata at entry %d couldn't be written: %s", snapshot.last_index, error)
-        finally:
-            self._snapshot_writer = None
-            self._wake.set()
-
-    async def _in_thread(self, call: Callable[..., T], *arguments: Any) -> T:
-        assert self._executor is not None
-        return await asyncio.get_running_loop().run_in_executor(self._executor, call, *arguments)
+    def _compact(self, snapshot: Snapshot, older_index: int) -> None:
+        """Drop old entries from memory. A cluster keeps the entries after the older snapshot, for lagging followers."""
+        self.core.compact(snapshot, (snapshot.last_index if self.is_alone else older_index) + 1)

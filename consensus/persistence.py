@@ -1,4 +1,7 @@
-"""Collects what a member must write to its disk, so that one sync covers it."""
+"""Combines a Raft member's pending writes, so that one sync covers them all. `LogWriter` uses this.
+
+The Raft core hands out its work as `Ready` objects. Each has state to persist, and messages to send after the sync.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from walrusmq.consensus.entry import Entry
 from walrusmq.consensus.raft.types import HardState, Mark, Message, Ready, Snapshot, without_promises_from
 
 MAX_WAITING_MESSAGES = 1_000
-"""While a disk hangs or fails, the answers that wait for it pile up. Raft asks again for those that are dropped."""
+"""The limit on responses that wait for a hanging or failing disk. If one is dropped, Raft repeats its request."""
 
 
 class PersistBatch(NamedTuple):
@@ -67,7 +70,7 @@ class PersistQueue:
 
     @property
     def has_snapshot(self) -> bool:
-        """Whether one of them has a snapshot from another node."""
+        """Whether a snapshot from another node is queued."""
         is_refused = self._refused is not None and self._refused.snapshot is not None
         return is_refused or any(ready.snapshot is not None for ready in self._readies)
 
@@ -77,7 +80,7 @@ class PersistQueue:
             self._readies.append(ready)
 
     def drain(self) -> PersistBatch:
-        """Take all of them, combined."""
+        """Empty the queue, and return its content as one batch."""
         gathered = gather(self._readies, self._refused or NOTHING)
         self._refused = None
         self._readies.clear()

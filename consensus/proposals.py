@@ -1,4 +1,7 @@
-"""The proposals of this node: those that wait, and those in the log that aren't committed yet."""
+"""Tracks the commands that this node has proposed, until `MetadataLog` knows their outcome.
+
+A proposal is *waiting* until it is appended to the log. It is then *undecided* until the entry at its index is applied.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,7 @@ Place = tuple[int, int]
 
 
 class Proposal(NamedTuple):
-    """A proposed command, and who waits for it."""
+    """A proposed command, and the future that its caller awaits."""
 
     payload: bytes
     answer: asyncio.Future[Any]
@@ -40,7 +43,7 @@ class _Undecided(NamedTuple):
     answer: asyncio.Future[Any]
     until_s: float
     other: _Undecided | None
-    """Another proposal for the same index. One of the two has been replaced, but that isn't known yet."""
+    """Another proposal for the same index, from a different term. At most one of them will be committed."""
 
 
 class _Outcome(NamedTuple):
@@ -71,7 +74,7 @@ class Proposals:
         return bool(self._waiting)
 
     def add(self, proposal: Proposal) -> None:
-        """Raises TooManyProposals."""
+        """Queue a proposal. Raises TooManyProposals."""
         waiting_bytes = self._waiting_bytes + len(proposal.payload)
         if len(self._waiting) >= MAX_WAITING_PROPOSALS or waiting_bytes > MAX_WAITING_BYTES:
             raise TooManyProposals(f"{len(self._waiting)} metadata commands are already waiting: try again later")
@@ -79,7 +82,7 @@ class Proposals:
         self._waiting_bytes = waiting_bytes
 
     def pop_batch(self) -> Iterator[Proposal]:
-        """Take the waiting proposals for the next round."""
+        """Remove and yield the oldest waiting proposals, as many as one sync may cover."""
         size_bytes = 0
         is_first = True
         while self._waiting and (is_first or size_bytes + len(self._waiting[0].payload) <= MAX_ROUND_BYTES):
@@ -114,7 +117,7 @@ class Proposals:
 
     @contextlib.contextmanager
     def remembering(self) -> Iterator[None]:
-        """Keep the outcomes of applied entries while a proposal doesn't know its position yet."""
+        """Keep the outcomes of applied entries, since a forwarded command may be applied before its index is known."""
         self._remembering += 1
         try:
             yield
@@ -130,7 +133,8 @@ class Proposals:
         while undecided is not None:
             _resolve(undecided, term, result, refusal)
             undecided = undecided.other
-        if term > self._decided_term:  # terms never fall along the log
+        # Terms never decrease along the log, so undecided entries of older terms can't be committed any more.
+        if term > self._decided_term:
             self._decided_term = term
             self._fail(lambda at, later: later.term < term, _superseded)
         if self._remembering:

@@ -1,4 +1,4 @@
-"""Disk space that is set aside for everything that it takes to free a full disk.
+"""A reserve of disk space, which lets a node with a full disk still make the writes that free space.
 
 Deleting a topic and applying retention both free space. But first the node may have to start, vote in an election,
 catch up with the metadata log, and store the command. Each of these writes a little, so without a reserve a full disk
@@ -25,7 +25,7 @@ T = TypeVar("T")
 RESERVE_BYTES = 128 << 10
 """Room for over a thousand deletions."""
 CATCH_UP_BYTES = 2 << 20
-"""What a member of a cluster keeps on top of that, for the entries that it may miss while it is down."""
+"""The extra reserve of a cluster's member, for the entries that it may miss while it is down."""
 BLOCK_BYTES = 4096
 """Most file systems allocate space in blocks of this size."""
 NO_SPACE = (errno.ENOSPC, errno.EDQUOT)
@@ -42,7 +42,7 @@ class Reserve:
         self._files = files
         self._size_bytes = RESERVE_BYTES
         self.files = cast("Files", _DrawingFiles(files, self))
-        """The same files, but a write that finds the disk full takes its space from the reserve."""
+        """A wrapper of the file system. If a write finds the disk full, it frees space from the reserve and retries."""
 
     def grow(self, snapshot_bytes: int) -> None:
         """Keep room to catch up with a cluster too, even if its snapshot doubles in size meanwhile."""
@@ -90,7 +90,10 @@ class Reserve:
 
 
 class _DrawingFiles:
-    """Repeats each call that fails for lack of space, as long as the reserve lasts: another writer may be quicker."""
+    """Frees reserved space and retries when the disk is full.
+
+    It loops, since another writer may use the space first.
+    """
 
     def __init__(self, files: Files, reserve: Reserve) -> None:
         self._files = files
@@ -110,7 +113,7 @@ class _DrawingFiles:
         self._with_space(BLOCK_BYTES, partial(self._files.mkdir, path))
 
     def replace(self, source: str, target: str, /) -> None:
-        """The space of the replaced file goes back to the reserve, so any number of elections can't use that up."""
+        """Replace a file, and refill the reserve with the freed space, so that repeated elections can't drain it."""
         self._with_space(BLOCK_BYTES, partial(self._files.replace, source, target))
         if self._has_drawn:
             self._has_drawn = False

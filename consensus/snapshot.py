@@ -69,7 +69,10 @@ class SnapshotStore:
     """The snapshots in one folder. Use it from one thread at a time."""
 
     def __init__(self, folder: str, files: Files, urgent_files: Files | None = None) -> None:
-        """``urgent_files`` write another node's snapshot, which can't wait for space as this node's own can."""
+        """``urgent_files`` may use the disk's reserve.
+
+        Only a leader's snapshot needs that: local snapshots can wait.
+        """
         self._urgent_files = urgent_files or files
         self._folder = folder
         self._files = files

@@ -24,9 +24,9 @@ Decided = Callable[[int, int, Any, KafkaError | None], None]
 
 
 class StateMachine:
-    """Drives the three calls that a state machine consists of.
+    """Calls ``apply``, ``take_snapshot`` and ``restore`` for `MetadataLog`, which describes them.
 
-    Each of them returns its result, or a generator that does so after many short steps.
+    Each call returns either its result, or a generator that works in short steps and then returns the result.
     """
 
     def __init__(
@@ -55,11 +55,11 @@ class StateMachine:
 
     @property
     def is_busy(self) -> bool:
-        """Whether something is under way that takes several turns."""
+        """Whether a generator is partway through its steps."""
         return self._steps is not None
 
     def add(self, entries: Iterable[Entry]) -> None:
-        """These entries are committed."""
+        """Queue committed entries for `work` to apply."""
         self._to_apply.extend(entries)
 
     def work(self) -> None:

@@ -1,8 +1,8 @@
-"""A second record of what a member has promised: its term, its vote, and the last entry that it has synced.
+"""The *sync mark*: a second record of a Raft member's term, its vote, and the last entry that it has synced.
 
-No file can show by itself that it was removed, or put back to an older state. The mark lies outside the metadata
-folder, and proves that to the next start. It is written after each sync and isn't synced itself, so after a power loss
-it may lag, but it never overstates. Losing it is safe.
+If the metadata folder is replaced by an older copy, nothing inside the folder reveals that. So `GroupStorage` keeps the
+mark outside the folder, and compares the two at startup. The mark is written after each sync of the log, but isn't
+synced itself. After a power loss it may be behind the log, but it is never ahead. Losing the mark is safe.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _CRC = Struct(">I")
 
 
 class SyncMark:
-    """Used by the thread that writes the log. It fits into one sector, which is written whole or not at all."""
+    """The mark's file, used by the thread that writes the log. It fits into one sector, so writes are atomic."""
 
     def __init__(self, path: str, files: Files) -> None:
         self.path = path
@@ -35,7 +35,7 @@ class SyncMark:
         self.last_index = 0
 
     def load(self) -> None:
-        """A mark that is missing or damaged proves nothing. Raises OSError."""
+        """Read the mark. A missing or damaged file is ignored. Raises OSError."""
         data = read_whole(self._files, self.path) or b""
         body = data[: _LAYOUT.size]
         if len(body) == _LAYOUT.size and data.startswith(_CRC.pack(crc32c(body)), _LAYOUT.size):
@@ -43,7 +43,7 @@ class SyncMark:
             self.hard_state = HardState(term, vote)
 
     def is_ahead_of(self, stored: HardState) -> bool:
-        """Whether that hard state lacks a term or a vote that the member has had."""
+        """Whether the mark has a later term than ``stored``, or a vote that ``stored`` lacks."""
         term, vote = self.hard_state
         return stored.term < term or (stored.term == term and vote not in (NOBODY, stored.vote))
 
@@ -60,7 +60,7 @@ class SyncMark:
             self._has_failed = True
 
     def lower(self, last_index: int) -> None:
-        """Vouch for no later entry, durably, because those are about to be removed. Raises OSError."""
+        """Lower the mark and sync it, before the entries after ``last_index`` are removed. Raises OSError."""
         if last_index < self.last_index:
             if self._files.size_of(self.path):
                 self._write(last_index, syncs=True)

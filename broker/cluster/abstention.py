@@ -1,7 +1,8 @@
-"""A node whose metadata is a copy, or is lost, may have forgotten its votes, and entries that it had confirmed.
+"""Keeps a node out of elections while it may have forgotten its votes, or entries that it had acknowledged.
 
-So it takes no part in elections until it has caught up with a controller that the others have elected. But if so many
-voters are copies that the others have no majority, the whole cluster has been restored or moved, and the copies vote.
+This applies if the node's metadata folder was lost, or is a *copy*, such as a restored backup. The node abstains until
+it has caught up with a controller that the other nodes have elected. But if the voters with original folders are no
+majority, the whole cluster was restored or moved. The nodes with copies then vote too.
 """
 
 from __future__ import annotations
@@ -22,11 +23,11 @@ logger = logging.getLogger("walrusmq.cluster")
 ASK_EVERY_S = 0.1
 ASK_TIMEOUT_MS = 500
 WARN_AFTER_S = 5.0
-"""Longer than an election, and than nodes need that start together."""
+"""Longer than an election, and longer than nodes that start together need to find each other."""
 
 
 class Abstention:
-    """Decides which Raft messages a node drops. They may be lost anyway, so that is always safe."""
+    """Decides which Raft messages a node drops. Dropping is always safe, because Raft tolerates lost messages."""
 
     def __init__(self, parts: NodeParts, run: NodeRun, send_request: SendRequest) -> None:
         self._parts = parts
@@ -40,7 +41,11 @@ class Abstention:
         return self._run.has_copied_metadata and self._parts.me.incarnation < 0
 
     def drops(self, message: Message) -> bool:
-        """Whether a message is dropped, in either direction. Fails the node if it proves that it can't catch up."""
+        """Whether to drop an incoming or outgoing message.
+
+        If the copy names this node as the only voter, and another node leads, it can never catch up. The node then
+        stops.
+        """
         if not self.is_behind:
             return False
         me, voters = self._parts.me.node_id, self._parts.proposer.log.core.configuration.voters

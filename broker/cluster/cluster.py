@@ -1,4 +1,7 @@
-"""The cluster, as the rest of the node sees it."""
+"""`Cluster`, through which the rest of the node joins the cluster, calls other nodes, and leaves.
+
+The *image* is the node's copy of the cluster's metadata. An *incarnation* is one registration of a node.
+"""
 
 from __future__ import annotations
 
@@ -33,6 +36,8 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.cluster")
 
 BACKLOG = 16
+CATCH_UP_MS = 5_000
+"""How long an admin request waits for a lagging node. A disk that needs longer counts as sick by default."""
 COPY_WAIT_S = 0.5
 """How long the only voter of a copied folder listens for a controller, which would mean that the copy is outdated."""
 
@@ -44,18 +49,16 @@ class Cluster:
     take a third of its startup time.
     """
 
-    callbacks: ClusterCallbacks
-    """Set before the start."""
     streamed: StreamHandler
-    """Set by one of the functions that load handlers."""
+    """Handles the batches that leaders replicate to this node. Replication sets it when it is loaded."""
 
-    def __init__(self, parts: NodeParts, run: NodeRun) -> None:
+    def __init__(self, parts: NodeParts, run: NodeRun, callbacks: ClusterCallbacks) -> None:
         self.internal_address: HostPort | None = None
         """The address for other nodes."""
-        self.registration = Registration(parts, run, self._reached_at)
+        self.registration = Registration(parts, run, self._reached_at, self._update_lease)
         self.counters = TransportCounters()
         self.secrecy = Secrecy(parts)
-        parts.proposer.others_have_applied = self.others_have_applied
+        self._callbacks = callbacks
         self._parts = parts
         self._run = run
         self._handler_loaders: list[Callable[[], Mapping[type, PeerHandler]]] = []
@@ -153,9 +156,10 @@ class Cluster:
             await self._multi_node.wait_for_promotion()
 
     async def report_loss(self) -> None:
-        """Register again, as a node that may have lost records. This ends its part in all open, replicated segments.
+        """Register again, as a node that may have lost records. The node stops being a replica of all open segments.
 
-        Returns once the image says so. If the node stops first, the caller is cancelled, and the next start reports it.
+        Returns once the registration is applied. If the node stops first, the caller is cancelled, and the next start
+        reports the loss.
         """
         await self.registration.report_loss()
 
@@ -215,18 +219,24 @@ class Cluster:
     async def _load_multi_node(self) -> MultiNode:
         from walrusmq.broker.cluster.multi_node import MultiNode
 
-        multi_node = MultiNode(self._parts, self.callbacks, self.registration, self._run, self.counters, self.secrecy)
+        multi_node = MultiNode(
+            self._parts, self._callbacks, self.registration, self._run, self.counters, self.secrecy,
+            lambda *arguments: self.streamed(*arguments),
+        )  # fmt: skip
         for load in self._handler_loaders:
             multi_node.handlers.add(load())
-        multi_node.handlers.streamed = lambda *arguments: self.streamed(*arguments)
         listening_socket, self._socket = self._socket, None
         if listening_socket is not None:
             asyncio.get_running_loop().remove_reader(listening_socket.fileno())
         self._multi_node = multi_node
-        self.internal_address = await multi_node.listen(listening_socket)
+        self.internal_address = await multi_node.peers.listen(listening_socket)
         if self._has_log:
             multi_node.start()
         return multi_node
+
+    def _update_lease(self) -> None:
+        if self._multi_node is not None:  # the lease of a single node never ends
+            self._multi_node.update_lease()
 
     def _reached_at(self, listen: HostPort) -> HostPort:
         """Translate a listen address into one that other machines can reach."""
@@ -256,7 +266,7 @@ class Cluster:
         return await self._multi_node.request(node_id, request, timeout_ms)
 
     def may_have_moved(self, node_id: int) -> bool:
-        """Whether the addresses that another node has registered may be a stranger's by now."""
+        """Whether another node's registered addresses may belong to a different host by now."""
         return self._multi_node is not None and self._multi_node.peers.may_have_moved(node_id)
 
     def is_copy(self) -> bool:
@@ -283,6 +293,16 @@ class Cluster:
         if self._multi_node is not None:
             await self._multi_node.have_applied()
 
+    async def catch_up(self, request_timeout_ms: int = 2 * CATCH_UP_MS) -> None:
+        """Wait until this node has applied everything that the controller has committed.
+
+        Admin requests call this before they consult the image. Otherwise a node with a slow disk could deny a topic
+        that another node has just created. After half the request's timeout or `CATCH_UP_MS`, or if no controller
+        answers, the request goes ahead with the image as it is.
+        """
+        if self._multi_node is not None:
+            await self._multi_node.catch_up(min(request_timeout_ms / 2, CATCH_UP_MS) / 1000)
+
     async def has_applied(self, index: int) -> None:
         """Wait until this node has applied that entry of the metadata log, for half a second at most."""
         if self._multi_node is not None:
@@ -293,7 +313,7 @@ class Cluster:
         return await (await self._ensure_multi_node()).status.describe_nodes(address_of)
 
     def sick_disks(self) -> dict[int, str]:
-        """What the nodes with sick disks say of them. Only the controller knows."""
+        """The disk problems that nodes have reported, by node id. Only the controller knows them."""
         return {} if self._multi_node is None else self._multi_node.controller.sick_nodes.problems()
 
     async def describe_members(self) -> DescribeMembersResponse:
@@ -301,7 +321,10 @@ class Cluster:
         return await (await self._ensure_multi_node()).status.describe_members()
 
     async def remove_node(self, node_id: int, *, loses_records: bool = False) -> Outcome:
-        """Remove a node permanently, and wait until it is gone. ``loses_records`` gives up what only a dead one has."""
+        """Remove a node permanently, and wait until it is gone.
+
+        With ``loses_records``, a dead node is removed even if it has the only copy of some records.
+        """
         from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest
 
         request = RemoveNodeRequest(node_id=node_id, loses_records=loses_records)

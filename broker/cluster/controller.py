@@ -29,7 +29,7 @@ HEARTBEAT_REFUSALS = {
 class Controller:
     """Ends the sessions of silent nodes.
 
-    Every node has one. It acts only on Raft's leader, once that has applied all entries from earlier terms.
+    Every node has a `Controller`. It acts only while the node is Raft's leader, and has applied all earlier terms.
     """
 
     def __init__(self, parts: NodeParts) -> None:

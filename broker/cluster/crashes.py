@@ -1,10 +1,11 @@
 """Notices a crashed node at once: its connections close, and its port refuses new ones.
 
-If it was the controller, the others begin an election. The controller ends its session, once one more node has found
-the same. Silence proves nothing, and is left to the timeouts.
+If the crashed node was the controller, the other nodes begin an election. The controller ends a crashed node's session
+once a second node has confirmed the crash. A node that is merely silent is left to the usual timeouts.
 
-A firewall that rejects packets makes a live node look crashed. That is safe, because only replicated segments are taken
-over, and they don't rely on leases. It is done once for each outage, so that such a node can stay, through relays.
+A firewall that rejects packets makes a live node look crashed. That is safe, because only replicated segments fail
+over, and their safety doesn't depend on leases. A node is declared crashed only once for each outage. So a node behind
+such a firewall can register again, and communicate through ``relays``.
 """
 
 from __future__ import annotations
@@ -42,8 +43,9 @@ class Crashes:
         self._tasks = Tasks(logger)
         self._probed: set[int] = set()
         self._deposed: set[int] = set()
+        """The controllers whose crash has triggered an election since they were last connected."""
         self._declared: set[int] = set()
-        """The nodes whose crash has been acted on in either way since they were last connected."""
+        """The nodes that were declared dead for a crash since they were last connected."""
         self._is_stopped = False
 
     async def stop(self) -> None:
@@ -102,7 +104,7 @@ class Crashes:
             self._controller.has_crashed(node_id, incarnation)
 
     async def _is_confirmed(self, node_id: int) -> bool:
-        """Whether one more node finds it gone, or there is no other to ask. A frozen one doesn't delay the answer."""
+        """Whether a second node confirms the crash, or no other node is live. The first confirmation is enough."""
         others = [each.id for each in self._image.live_nodes if each.id not in (node_id, self._me.node_id)]
         probes = [asyncio.create_task(self._ask(other, node_id)) for other in others]
         try:

@@ -1,7 +1,8 @@
 """Keeps a node that has lost its data folder from founding a second cluster.
 
-The founder has no ``join`` setting. But the other nodes keep dialing its address. So before a node with an empty folder
-founds a cluster at an address that was chosen for it, it listens for a moment.
+The node that founded a cluster has no ``join`` setting, so with an empty folder it looks like a new node. But its peers
+keep dialing its address. So a node with an empty folder and an explicit ``internal.listen`` first listens for a moment,
+and joins the cluster of any peer that connects.
 """
 
 from __future__ import annotations
@@ -23,13 +24,13 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.cluster")
 
 TLS_WAIT_S = 0.35
-"""What handshakes may add to the times below."""
+"""Extra listening time for TLS handshakes."""
 SLOW_REFUSAL_WAIT_S = 1.2
-"""What is added where refusals may be slow: another node dials again only after its attempt has timed out."""
+"""Extra listening time on systems that refuse connections slowly, where a peer redials only after a timeout."""
 LOCAL_WAIT_S = 0.15
-"""Other nodes try a closed port several times within this."""
+"""The listening time for a cluster on one machine. Peers retry a closed port several times within it."""
 NETWORK_WAIT_S = 1.5
-"""A container may have a new IP address. Other nodes then find it by the name in their ``join``, once a second."""
+"""The listening time across a network. Peers find a container's new address through ``join``, once a second."""
 
 
 def listening_time_s(settings: Settings) -> float:
@@ -46,7 +47,7 @@ async def wait_for_cluster(
 ) -> Address | None:
     """The address of a node that expects a member of its cluster here, if one connects in time.
 
-    Nothing is believed yet: the secret is checked when this node joins. Other callers are cut off, and retry.
+    The caller isn't authenticated yet: the secret is checked when this node joins. Other connections are closed.
     """
     caller = await wait_for_member(listening, settings.cluster_id, credentials, listening_time_s(settings))
     if caller is not None:
@@ -61,7 +62,7 @@ async def wait_for_cluster(
 async def wait_for_member(
     listening: socket.socket, cluster_id: str | None, credentials: Credentials | None, wait_s: float
 ) -> Address | None:
-    """The address of a node of this cluster, or of any, if one connects in time."""
+    """The address of a member of ``cluster_id`` (of any cluster, for None), if a member connects in time."""
     loop = asyncio.get_running_loop()
     listening.setblocking(False)
     with contextlib.suppress(TimeoutError):
@@ -107,7 +108,7 @@ async def _receive_encrypted(connection: socket.socket, credentials: Credentials
 
     reader = asyncio.StreamReader()
     acceptor = TlsAcceptor(credentials, lambda: asyncio.StreamReaderProtocol(reader), refused, PLAINTEXT)
-    # the transport closes its socket a turn after the caller has closed this one
+    # The socket is duplicated, because the caller and the transport each close their own.
     transport, _ = await asyncio.get_running_loop().connect_accepted_socket(acceptor.connection, connection.dup())
     try:
         return await reader.read(max_bytes)

@@ -28,15 +28,15 @@ logger = logging.getLogger("walrusmq.cluster")
 HEARTBEAT_S = 0.1
 MAX_OUTSTANDING_HEARTBEATS = 10
 NO_CONTROLLER_BEATS = 100
-"""After ten seconds without a controller, this is no election any more."""
+"""An error is logged after this many heartbeat intervals without a controller. An election takes far less time."""
 SESSION_ENDED = (ErrorCode.STALE_BROKER_EPOCH, ErrorCode.BROKER_ID_NOT_REGISTERED)
 
 
 class Heartbeats:
     """Sends heartbeats on schedule, without waiting for earlier responses.
 
-    They come every `HEARTBEAT_S`, unless the last one has renewed the lease and there is nothing new to say. Longer
-    pauses don't delay the verdict on a silent node, since the controller counts from the last heartbeat.
+    The interval is `HEARTBEAT_S`. It is longer while the lease keeps being renewed and the disk is healthy. This
+    doesn't delay the detection of a dead node, since the controller counts from the last heartbeat.
     """
 
     def __init__(
@@ -65,7 +65,6 @@ class Heartbeats:
         self._renewed: tuple[int, int] | None = None
         """The controller and the incarnation of the last heartbeat, if it has renewed the lease."""
         self._outstanding = Tasks(logger)
-        registration.when_session_changes = self._update_lease  # until then, it is endless
         parts.disk.on_fault = self.wake_if_needed
 
     def start(self) -> None:
@@ -78,7 +77,7 @@ class Heartbeats:
             self._beat_in(HEARTBEAT_S)
 
     def wake_if_needed(self) -> None:
-        """End a long pause at once, unless all is still well."""
+        """Cut a long pause short if a heartbeat has failed, or the controller, session or disk health has changed."""
         if self._is_resting and not self._is_calm():
             self._beat_in(0.0)
 
@@ -89,7 +88,8 @@ class Heartbeats:
             self._timer.cancel()
         await self._outstanding.end()
 
-    def _update_lease(self) -> None:
+    def update_lease(self) -> None:
+        """Report to ``live_until`` when the session ends."""
         if self._me.incarnation >= 0:
             self._live_until(inf if self._proposer.log.is_alone else self._registration.session.valid_until_s)
 
@@ -106,13 +106,14 @@ class Heartbeats:
 
     def _beat(self) -> None:
         rest_s = self._proposer.log.core.config.idle_heartbeat_s
-        may_rest = rest_s > HEARTBEAT_S and self._is_calm() and len(self._outstanding) <= 1  # it awaits a round
+        # One unanswered heartbeat is normal, because the controller answers only after Raft's next heartbeat.
+        may_rest = rest_s > HEARTBEAT_S and self._is_calm() and len(self._outstanding) <= 1
         self._beat_in(in_step(rest_s) if may_rest else HEARTBEAT_S)
         self._send()
 
     def _send(self) -> None:
         self._aside.check_disk()
-        self._update_lease()
+        self.update_lease()
         session, controller = self._registration.session, self._proposer.log.leader
         self._beats_without_controller = self._beats_without_controller + 1 if controller == NOBODY else 0
         if self._beats_without_controller == NO_CONTROLLER_BEATS:
@@ -140,7 +141,7 @@ class Heartbeats:
         session = self._registration.session
         if response.error_code == ErrorCode.NONE:
             session.answered(heartbeat)
-            self._update_lease()
+            self.update_lease()
         elif response.error_code in SESSION_ENDED and heartbeat.incarnation == session.incarnation >= 0:
             self._registration.renew()
 

@@ -56,8 +56,9 @@ class Joins:
         """Admit a node as a learner, or update the address of a returning member."""
         log = self._proposer.log
         if log.core.may_serve and any(node.id in self._running() for node in namesakes(request, self._image)):
-            # Only what is heard after this request shows that the asker isn't that node. A new controller has heard
-            # nothing yet, and counts everybody as running.
+            # A node with the same advertised address seems to be running. It may have just died, and be rejoining with
+            # an empty folder. So ask for frequent heartbeats, and wait to see whether that node still answers.
+            log.hurry()
             await asyncio.sleep(log.core.config.election_min_s)
         if log.leader == NOBODY:
             return self._answer_join(ErrorCode.NOT_CONTROLLER, f"it knows no controller. {NEEDS_MAJORITY}")
@@ -67,7 +68,8 @@ class Joins:
         replaced = predecessor(request, self._image, log.core.configuration, running)
         was_lost = request.cluster_id is None and request.node_id in self._me.lost_nodes
         if (replaced is not None or was_lost) and self._is_used(request.node_id):
-            request.node_id = -1  # its node.id stands for the place, and the id's votes are forgotten
+            # The node gets a new id, because it has forgotten the votes that it cast under its old id.
+            request.node_id = -1
         problem = self._problem_with(request)
         if problem is not None:
             return self._answer_join(*problem)
@@ -92,7 +94,8 @@ class Joins:
                     self._me.node_id,
                 )
         response = self._answer_join(ErrorCode.NONE, None, node_id)
-        if replaced is not None:  # a registration that it sent before it died may have been applied meanwhile
+        # The replaced node's last registration may have been applied meanwhile, so read its incarnation again.
+        if replaced is not None:
             replaced = predecessor(request, self._image, log.core.configuration, running)
         if replaced is not None:
             logger.warning("node %d has an empty data folder, and replaces node %d", node_id, replaced.id)
@@ -103,11 +106,8 @@ class Joins:
         """This node, and the live nodes that it has heard from within an election time."""
         core = self._proposer.log.core
         assert core.leadership is not None, "only the leader tracks the other nodes"
-        since_s = self._awake.monotonic() - core.config.election_min_s
-        if core.leadership.idle_until_s is not None:  # all have answered the last heartbeat, and weren't asked since
-            since_s -= core.config.idle_heartbeat_s
-        heard = {node.id for node in self._image.live_nodes if core.leadership.heard_s(node.id) > since_s}
-        return heard | {self._me.node_id}
+        heard = core.leadership.heard_within(core.config.election_min_s, self._awake.monotonic())
+        return set(filter(self._image.is_live, heard)) | {self._me.node_id}
 
     def _problem_with(self, request: JoinClusterRequest) -> tuple[ErrorCode, str] | None:
         """Why a node can't be admitted."""
@@ -192,7 +192,7 @@ class Joins:
         raise refusal
 
     def _answer_join(self, code: ErrorCode, message: str | None, node_id: int = -1) -> JoinClusterResponse:
-        """A refusal never refers the asker to this node again: its address in the log may be a stranger's by now."""
+        """Build a response. A refusal never redirects to this node, whose address in the log may be outdated."""
         leader = self._proposer.log.leader
         return JoinClusterResponse(
             error_code=code,

@@ -1,4 +1,7 @@
-"""What a node still holds, and the mark that makes the other nodes take it over."""
+"""Supports ``removal``: counts the data that a node still has, and marks the node as *leaving*.
+
+While a node is marked, the other nodes take over its partitions and segments.
+"""
 
 from __future__ import annotations
 
@@ -16,14 +19,14 @@ from walrusmq.runtime.time_slicer import Steps
 logger = logging.getLogger("walrusmq.cluster")
 
 ASKED_FOR_S = 30.0
-"""A node stops leaving after this long without a request. Data that has already moved doesn't move back."""
+"""The mark is cleared this long after the last removal request. Data that has already moved doesn't move back."""
 MAX_LISTED_PARTITIONS = 10
 MAX_LISTED_RANGES = 3
 """How many partitions a refusal lists, and how many ranges of offsets for each. The rest are only counted."""
 
 
 class Held(NamedTuple):
-    """The segments that name a node."""
+    """How many open segments a node leads and follows, and the number and size of its sealed segments."""
 
     led: int
     followed: int
@@ -92,7 +95,7 @@ class LeavingMarks:
             logger.info("node %d is leaving the cluster: the others take over its partitions and segments", node_id)
 
     def on_change(self) -> None:
-        """Clear the marks that nobody has asked for. Another controller may have been asked until this one's term."""
+        """Clear the marks whose removal requests have stopped. A new controller restarts the timeouts."""
         now_s = self._awake.monotonic()
         if self._term != self._proposer.log.term:
             self._term = self._proposer.log.term

@@ -1,8 +1,11 @@
 """Sessions: how long a node may believe that it is live, and when the controller declares it dead.
 
-A node never believes that it is live after the controller has declared it dead for its silence. Both sides are plain
-objects without a clock, so that the simulator can run them through any schedule. The node's side is given real time,
-and the controller's side only the time in which its process has run.
+Each registration of a node is a new *incarnation*, with its own session. A node never believes that it is live after
+the controller has declared it dead for missing heartbeats.
+
+Neither side has a clock, so the simulator can run them through any schedule. `NodeSession` is given real time.
+`SessionWatch` is given a time that skips the controller's own stalls, so that a stall doesn't end other nodes'
+sessions.
 """
 
 from __future__ import annotations
@@ -94,7 +97,7 @@ class Dead(NamedTuple):
 
 
 class Waiting(NamedTuple):
-    """A heartbeat that is answered once a round that began at ``heard_s`` or later has confirmed the term."""
+    """A heartbeat that waits until a majority confirms that this node still led Raft at ``heard_s`` or later."""
 
     node_id: int
     incarnation: int
@@ -112,7 +115,7 @@ class _NodeSession:
 
 
 class SessionWatch:
-    """Follows the image on every node, and decides while this node is the controller.
+    """The controller's side. It tracks sessions on every node, but ends them only while this node is the controller.
 
     A node is declared dead ``lease_s + margin_s`` after its last heartbeat. If this controller was elected later, the
     time counts from the election, because the previous controller may have heard from the node until then. Once its
@@ -235,5 +238,5 @@ class SessionWatch:
 
     @property
     def has_waiting(self) -> bool:
-        """Whether a round is needed."""
+        """Whether any heartbeat waits for Raft to confirm this node's leadership."""
         return bool(self._waiting)

@@ -162,7 +162,7 @@ class StoppedMember:
         has_copies = self._image.feature_level >= COPIES_LEVEL
         if not has_copies:
             yield from self._emptying_commands(lost)
-        for node_id in lost:  # first all, so that none of them takes over a partition
+        for node_id in lost:  # End all their sessions first, so that no lost node inherits a partition from another.
             if has_copies and self._image.is_live(node_id):
                 yield EndSession(node_id=node_id, incarnation=self._image.nodes[node_id].incarnation)
         for node_id in sorted(set(lost) - self._image.removed_nodes):
@@ -174,7 +174,7 @@ class StoppedMember:
                 yield UnregisterNode(node_id=node_id, incarnation=incarnation)
 
     def _emptying_commands(self, lost: Collection[int]) -> Iterator[Command]:
-        """Below `COPIES_LEVEL`, a node can only be removed once nothing names it. Each segment has one node."""
+        """Yield commands that move all segments off the lost nodes. Below `COPIES_LEVEL`, removal requires that."""
         for topic, index, partition in list(self._image.partitions()):
             if partition.open.leader in lost:
                 yield self._begin_anew(topic.id, index, partition)

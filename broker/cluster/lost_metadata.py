@@ -1,10 +1,11 @@
-"""A member of a cluster whose metadata log is damaged, put back, gone or outvoted gets a new one from the other nodes.
+"""Lets a member with an unusable metadata log get a new log from the other nodes, at startup.
 
-It keeps its id and its records. Not even the intact part of its log is used, since that may name too few members. The
-folder counts as a copy from then on, so the node reports a loss, and `abstention` keeps it out of elections until it
-has caught up. It also keeps its term and its vote, so that no deposed controller can win it over.
+The log may be damaged, rolled back or missing, or may conflict with the cluster's log (see ``outvoted``). The node
+keeps its id and its records. It discards even the intact part of its log, which may list too few members. The folder is
+then treated like a restored backup: the node reports a possible loss of records, and doesn't vote until it has caught
+up (see ``abstention``). It keeps its term and its vote, so that it never follows a deposed controller.
 
-A node that finds no cluster changes nothing, and refuses to start.
+A node that finds no cluster leaves its log unchanged.
 """
 
 from __future__ import annotations
@@ -55,11 +56,11 @@ async def rejoin_if_lost(
     if not settings.join:
         logger.warning("%s. Waiting %g s for another node of this cluster to call", what, CALL_WAIT_S)
         if (caller := await wait_for_call(CALL_WAIT_S)) is None:
-            if is_outvoted:  # the next controller that it meets decides again
+            if is_outvoted:  # The log is compared again when the node next meets a controller.
                 marker.remove()
             return
         settings.join = (caller,)
-    me.has_joined = True  # so that it never takes itself for the only member of a new log
+    me.has_joined = True  # Otherwise the node would found a new cluster with its empty log.
     folder.keep(me)
     files.mkdir(metadata)
     folder.stamps.mark_as_restored()

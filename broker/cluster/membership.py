@@ -2,9 +2,9 @@
 
 To join, it contacts any member, and retries until the controller admits it.
 
-Later it may see in the log that it was removed. But a node that was down, or cut off, doesn't get the log any more. So
-a node that can't find a controller for a while asks the others whether it is still a member. Only a controller can say
-no; until then the node's vote may be needed.
+A running node sees its own removal in the metadata log. But a node that was removed while it was down no longer
+receives the log. So a node that finds no controller for a while asks its peers whether it is still a member. It keeps
+voting until a controller confirms the removal.
 
 That request also carries the node's address. So a node also sends it when the log has an outdated address for it. If
 all nodes have moved, they find each other through the ``join`` setting. If another process still runs under the node's
@@ -40,9 +40,9 @@ LEADERLESS_CHECKS = 3
 MAX_CHECKS_BETWEEN = 10
 """While nobody knows a controller, the node backs off, until it asks only once in this many checks."""
 CHECKS_PER_GREETING = 2
-"""A founder that has lost its folder listens for a little longer than that (see ``founding``)."""
+"""The nodes in ``join`` are greeted once in this many checks. An empty founder listens longer (see ``founding``)."""
 MAX_ASKED = 64
-"""The limit on addresses per attempt: the members, those in ``join``, and those that they refer to."""
+"""The limit on addresses that one attempt asks: the members, the nodes in ``join``, and any redirects."""
 RETRY_S = 0.2
 MAX_RETRY_S = 2.0
 WARN_AFTER_S = 1.0

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import logging
-import socket
 from typing import Any
 
 from walrusmq.broker.cluster.abstention import Abstention
@@ -16,7 +17,7 @@ from walrusmq.broker.cluster.joins import Joins
 from walrusmq.broker.cluster.membership import Membership
 from walrusmq.broker.cluster.node_status import NodeStatus
 from walrusmq.broker.cluster.peer_calls import Peers
-from walrusmq.broker.cluster.peer_handlers import PeerHandlers
+from walrusmq.broker.cluster.peer_handlers import PeerHandlers, StreamHandler
 from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.cluster.removal import Removal
 from walrusmq.broker.cluster.replacement import remove_predecessor
@@ -43,7 +44,7 @@ from walrusmq.protocol.messages.internal.join_cluster import JoinClusterRequest,
 from walrusmq.protocol.messages.internal.node_heartbeat import NodeHeartbeatRequest
 from walrusmq.protocol.messages.internal.probe_node import ProbeNodeRequest
 from walrusmq.protocol.messages.internal.remove_node import RemoveNodeRequest
-from walrusmq.runtime.address import Address, HostPort
+from walrusmq.runtime.address import Address
 from walrusmq.runtime.tasks import Tasks
 
 logger = logging.getLogger("walrusmq.cluster")
@@ -51,7 +52,7 @@ logger = logging.getLogger("walrusmq.cluster")
 PROMOTION_WAIT_S = 1.0
 """How long startup waits for a voter change, which needs a sync on each voter."""
 STILL_ANSWERS_MS = 1_500
-"""How long a member's old process has to prove that it runs. The new one waits a little longer for the outcome."""
+"""When a member rejoins from a new address, its old process gets this long to show that it is still running."""
 
 
 class MultiNode:
@@ -59,7 +60,7 @@ class MultiNode:
 
     def __init__(
         self, parts: NodeParts, callbacks: ClusterCallbacks, registration: Registration, run: NodeRun,
-        counters: TransportCounters, secrecy: Secrecy,
+        counters: TransportCounters, secrecy: Secrecy, streamed: StreamHandler,
     ) -> None:  # fmt: skip
         self._parts = parts
         self._me = parts.me
@@ -69,7 +70,7 @@ class MultiNode:
         self._registration = registration
         self._is_started = False
         self._tasks = Tasks(logger)
-        self.handlers = PeerHandlers()
+        self.handlers = PeerHandlers(streamed)
         self.applied_here = AppliedHere()
         self._applied_elsewhere = AppliedElsewhere(self.request, self._tasks)
         self._abstention = abstention = Abstention(parts, run, self.request)
@@ -88,6 +89,7 @@ class MultiNode:
         self.status = NodeStatus(
             parts, send_request=self.request, holdings=callbacks.holdings, heard_ms_ago=self.controller.heard_ms_ago,
             is_copy=lambda: abstention.is_behind, disk_problem=lambda: self._aside.problem,
+            internal_address=lambda: self.peers.bound_address,
         )  # fmt: skip
         self._aside = SteppingAside(parts, registration, self.controller.sick_nodes, callbacks.turn_clients_away)
         self._heartbeats = Heartbeats(parts, registration, self._aside, self.request, callbacks.live_until)
@@ -103,14 +105,6 @@ class MultiNode:
                 RemoveNodeRequest: self.removal.answer,
             }
         )
-
-    async def listen(self, listening: socket.socket | None) -> HostPort:
-        """Accept peers on the given socket, or on the configured address. Returns the bound address.
-
-        Raises OSError, SecretNeeded.
-        """
-        self.status.internal_address = await self.peers.listen(listening)
-        return self.status.internal_address
 
     def start(self) -> None:
         """Start following the open metadata log, and connect to its members."""
@@ -156,6 +150,10 @@ class MultiNode:
         self._crashes.probe_disconnected()
         self.applied_here.on_change(log.applied_index)
 
+    def update_lease(self) -> None:
+        """Make the lease on the segments end when the session does."""
+        self._heartbeats.update_lease()
+
     def _connected(self, node_id: int) -> None:
         self._crashes.connected(node_id)
 
@@ -197,6 +195,14 @@ class MultiNode:
         others = [each.id for each in self._image.live_nodes if each.id != self._me.node_id]
         await self._applied_elsewhere.reached(self._proposer.log.applied_index, others)
 
+    async def catch_up(self, timeout_s: float) -> None:
+        """See `Cluster.catch_up`."""
+        log = self._proposer.log
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                commit_index = (await self.status.describe_members()).log_end - 1
+                await log.wait_until(lambda: log.applied_index >= commit_index, None)
+
     async def _admit(self, request: JoinClusterRequest, peer: Peer) -> JoinClusterResponse:
         """Handle a join request, from a new node or from a member that reports its address."""
         if request.cluster_id is not None and request.node_id != peer.node_id:
@@ -216,7 +222,9 @@ class MultiNode:
         return self.peers.with_names(await self.admission.admit(request))
 
     async def _check_not_live_elsewhere(self, request: JoinClusterRequest, peer: Peer) -> None:
-        """A member may move, unless its old process still answers. Any node checks that, as it may be the controller's.
+        """Refuse a member's new address while its old process still answers.
+
+        Every node checks this, because the old process may be the controller itself.
 
         Raises DuplicateBrokerRegistration.
         """
@@ -237,7 +245,7 @@ class MultiNode:
         )
 
     def _check(self, command: bytes) -> None:
-        """Only a controller that has caught up may refuse a command: an old image has an old feature level."""
+        """Validate a forwarded command. A node that lags raises NotLeader, since its feature level may be outdated."""
         log = self._proposer.log
         try:
             check_forwarded(command, self._image.feature_level)

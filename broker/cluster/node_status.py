@@ -64,6 +64,7 @@ class NodeStatus:
         heard_ms_ago: Callable[[], dict[int, int]],
         is_copy: Callable[[], bool],
         disk_problem: Callable[[], str],
+        internal_address: Callable[[], HostPort],
     ) -> None:  # fmt: skip
         """``holdings`` counts the entries and bytes held here.
 
@@ -79,8 +80,7 @@ class NodeStatus:
         self._heard_ms_ago = heard_ms_ago
         self._is_copy = is_copy
         self._disk_problem = disk_problem
-        self.internal_address: HostPort = ("", 0)
-        """The address for other nodes."""
+        self._internal_address = internal_address
         self._shared_work = SharedWork()
 
     async def answer_node(self, request: DescribeNodeRequest, peer: Peer) -> DescribeNodeResponse:
@@ -194,7 +194,7 @@ class NodeStatus:
             details.is_voter = member.is_voter
             details.internal_host, details.internal_port = member.host, member.port
         if log.is_alone:  # its log may hold an outdated address
-            details.internal_host, details.internal_port = self.internal_address
+            details.internal_host, details.internal_port = self._internal_address()
         if registered is not None:
             details.version = registered.software_version
             details.segments_led = self._image.led_counts[node_id]

@@ -1,9 +1,10 @@
-"""What a node does when its cluster has gone on from an older state, and has forgotten what this node still has.
+"""Saves a node's records when it is *outvoted*: the majority has gone back to an older state, such as a disk snapshot.
 
-1. The metadata log notices it (``consensus/history.py``). The node leaves a marker in its data folder, and stops.
-2. The next start sets the metadata aside, and gets the cluster's (``lost_metadata``). The marker names the old one.
-3. Before the node registers, it sets aside each log that the cluster doesn't know, since the cluster may have given
-   the same segment id to other records. Then it removes the marker.
+1. The metadata log detects the conflict (``consensus/history.py``). The node writes a marker file, and stops.
+2. The next start moves the old metadata into a subfolder, and writes that folder's name into the marker. The node then
+   gets the cluster's metadata (``lost_metadata``).
+3. Before the node registers, it moves aside each segment that the cluster doesn't know, since the cluster may have
+   reused the segment's id. Then it removes the marker.
 
 After a crash, the next start repeats the step that was interrupted.
 """
@@ -32,7 +33,7 @@ _content_of = attrgetter("leader", "leader_epoch", "first_offset", "end_offset",
 
 
 def outvoted_problem(path: str) -> str:
-    """What the log, /readyz, the overview page and ``doctor`` say for as long as that folder exists."""
+    """The warning about saved records in ``path``, for the log, /readyz, the overview page and ``doctor``."""
     return (
         f"the cluster has gone back to an older state, and lacks records that this node has kept in {path}. "
         f"`walrusmq dump {path}` lists them, and `walrusmq dump FILE --export | walrusmq produce TOPIC --json` sends "
@@ -41,13 +42,13 @@ def outvoted_problem(path: str) -> str:
 
 
 def outvoted_problems(store: SegmentStore) -> list[str]:
-    """A line for each such folder. Raises OSError."""
+    """A warning for each folder of saved records. Raises OSError."""
     names = (name for name in store.names_set_aside() if name.startswith(f"{TOPICS_FOLDER}/{SET_ASIDE}/{OUTVOTED}"))
     return [outvoted_problem(f"{store.folder}/{name}") for name in names]
 
 
 class OutvotedMarker:
-    """The file in the data folder that carries the steps over a restart. All calls raise OSError."""
+    """The marker file, which records across restarts which step is next. All calls may raise OSError."""
 
     def __init__(self, folder: str, files: Files) -> None:
         self._folder = folder
@@ -98,7 +99,7 @@ async def set_aside_if_outvoted(parts: NodeParts, store: SegmentStore, marker: O
 
 
 def _old_image(store: SegmentStore, name: str, *, has_zero_epochs: bool) -> ClusterImage:
-    """On a thread: what this node knew before. Without that, more logs than necessary are set aside."""
+    """Load the node's old metadata, on a thread. If it is unreadable, more segments than necessary are moved aside."""
     from walrusmq.broker.metadata.stored_image import stored_image
 
     storage = GroupStorage(os.path.join(store.folder, METADATA_FOLDER, name), store.files)
@@ -114,12 +115,14 @@ def _old_image(store: SegmentStore, name: str, *, has_zero_epochs: bool) -> Clus
 def _is_known(segment_id: int, me: int, ours: PartitionImage | None, theirs: PartitionImage | None) -> bool:
     """Whether this node's log of a segment belongs to the cluster's history too.
 
-    The node was away ever since the histories parted. So a segment for which the cluster names it is older than that.
+    ``ours`` is from the old metadata, and ``theirs`` is from the cluster's. The node has been away since the two
+    diverged. So if the cluster lists it as a replica of a segment, that segment is from before the divergence.
     """
     if theirs is None:
         return False
     if segment_id >= theirs.open.id:
-        is_only_member = theirs.open.members == (me,)  # nobody else could write, so the start records the later logs
+        # If this node is the only replica, no other node can have written later segments. Startup recovers them.
+        is_only_member = theirs.open.members == (me,)
         return is_only_member or (segment_id == theirs.open.id and me in theirs.open.members)
     if (sealed := _sealed(theirs, segment_id)) is None:
         return False

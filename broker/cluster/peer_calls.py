@@ -69,8 +69,9 @@ class Peers:
         if parts.settings.join and not is_name(parts.settings.join[0].host):  # a lookup would block the event loop
             self._towards = parts.settings.join[0].host, parts.settings.join[0].port
         self._start_id = os.urandom(START_ID_BYTES)
+        self._names = PeerNames(parts, lambda: self.transport, self._dialing)
         # before it has joined, a node has neither id nor cluster
-        self.transport = Transport(
+        self.transport: Transport = Transport(
             TransportIdentity(parts.me.cluster_id or None, parts.me.node_id, self._start_id),
             Address(parts.settings.internal_listen.host, parts.settings.internal_listen.port),
             self,
@@ -78,8 +79,8 @@ class Peers:
             credentials=parts.encryption.between_nodes,
             counters=counters,
             awake=parts.awake,
+            directory=self._names,
         )
-        self.transport.directory = self._names = PeerNames(parts, self.transport, self._dialing)
         self._relays = Relays(self.transport, self.serve, self.received)
         handlers.add({RelayRequest: self._relays.answer})
         self._members: Configuration | None = None
@@ -100,6 +101,11 @@ class Peers:
         self._advertise()
         return self._bound
 
+    @property
+    def bound_address(self) -> HostPort:
+        """The address on which this node listens for other nodes."""
+        return self._bound
+
     async def join(self, node_id: int | None, seeds: Sequence[HostPort]) -> Joined:
         """Join with an empty data folder. Waits until the cluster is available. Raises JoinRefused, NoClusterYet."""
         joined = await self._ask_to_join(-1 if node_id is None else node_id, None, seeds)
@@ -109,7 +115,7 @@ class Peers:
         return joined
 
     def set_ids(self, node_id: int, cluster_id: str) -> None:
-        """Give these ids in further hellos."""
+        """Use these ids in future handshakes."""
         self.transport.identity = replace(self.transport.identity, cluster_id=cluster_id, node_id=node_id)
 
     async def rediscover(self, seeds: Sequence[HostPort]) -> None:
@@ -147,7 +153,7 @@ class Peers:
     def introduce(self, members: dict[int, Address]) -> None:
         """Accept the controller's member list, which may be ahead of the local log."""
         self._introduced = members
-        self._members = None  # so that the next turn connects to them
+        self._members = None  # Make the next `follow_members` connect to them.
 
     def follow_members(self) -> None:
         """Update the connections to match the members in the metadata log."""
@@ -163,11 +169,12 @@ class Peers:
             before, self._members = self._members, members
             known = {member.node_id: Address(member.host, member.port) for member in members.members}
             self.transport.set_peers(self._introduced | known, are_current=self._lifecycle.is_serving)
-            for node_id in self.transport.peers_up:  # one whose new address is in the log now may have lost its name
+            # Check the DNS name of each peer whose address in the log has changed.
+            for node_id in self.transport.peers_up:
                 if before is None or before.member(node_id) != members.member(node_id):
                     self._names.connected(node_id)
             others = (node_id for node_id in known if node_id != self._me.node_id)
-            # a named peer's old address may be in a network that is gone
+            # Skip peers that are dialed by DNS name, because their stored addresses may be in a network that is gone.
             self.find_own_address([known[node_id] for node_id in others if not self._names.is_named(node_id)])
 
     def _is_member(self, node_id: int) -> bool:
@@ -186,19 +193,25 @@ class Peers:
             self._when_moved()
 
     def _dialing(self, address: Address) -> None:
-        """Take the route to this peer if the one so far is of no use."""
+        """If this node has no address to advertise yet, use the local address that routes to this peer."""
         if self._towards is None or is_wildcard(self.reached_at(self._bound)):
             self.find_own_address([address])
 
     def may_have_moved(self, node_id: int) -> bool:
-        """Whether a named peer isn't connected at its address in the log. Its others may be outdated too."""
+        """Whether a peer with a DNS name isn't connected at its stored address.
+
+        Its client addresses may be stale too.
+        """
         if not self._names.is_named(node_id):
             return False
         member = self._proposer.log.core.configuration.member(node_id)
         return member is None or not (self.transport.is_up(node_id) and self.transport.is_at(node_id, member.host))
 
     def with_names(self, response: JoinClusterResponse) -> JoinClusterResponse:
-        """Add the members' names. Refer the asker to a named controller only at the address where it is now."""
+        """Add the members' DNS names.
+
+        If the controller has a name, redirect only to an address that is connected now.
+        """
         for member in response.members:
             member.name = self._names.names.get(member.node_id, "")
             if member.node_id == response.controller_id != self._me.node_id and self._names.is_named(member.node_id):

@@ -31,9 +31,8 @@ class CallPeer(Protocol):
 class PeerHandlers:
     """Handlers by request type."""
 
-    streamed: StreamHandler
-
-    def __init__(self) -> None:
+    def __init__(self, streamed: StreamHandler) -> None:
+        self.streamed = streamed
         self._handlers: dict[type, PeerHandler] = {}
 
     def add(self, handlers: Mapping[type, PeerHandler]) -> None:

@@ -1,8 +1,8 @@
-"""Finds peers by name. The metadata log has IP addresses, which may belong to strangers once containers are recreated.
+"""Finds peers by DNS name. The metadata log stores IP addresses, which are reassigned when containers are recreated.
 
-Each node learns the names itself, since only it knows what resolves there. A name counts once it has resolved to the
-address at which that peer is connected. The candidates are the names in ``join``, and in our image also what the
-reverse lookup of the address gives. The log doesn't change, so nodes of earlier versions notice nothing.
+Each node learns the names itself, because names may resolve differently on each host. A name is accepted once it
+resolves to the address at which the peer is connected. The candidates are the names in ``join`` and, in WalrusMQ's
+container image, the result of a reverse lookup. The names are kept in a local file, and never in the metadata log.
 """
 
 from __future__ import annotations
@@ -37,10 +37,12 @@ RELEARN_EVERY_S = 10.0
 """How often a connected peer without a name is looked up again. Kubernetes publishes a pod's name with a delay."""
 LOOKUP_TIMEOUT_S = 2.0
 SESSIONS_TO_FORGET = 2
-"""A peer that stays live for this many session timeouts, while its name leads nowhere, has lost that name."""
+"""A name is dropped if its peer is live but unreachable under that name for this many session timeouts."""
 FIRST_START_S = 30.0
-"""A folder of an earlier version has no names. Until the node has needed a peer for this long, it dials only those
-stored addresses that ``join`` leads to."""
+"""A data folder from an earlier release has no names.
+
+For this long, the node dials a stored address only if a name in ``join`` resolves to it.
+"""
 
 T = TypeVar("T")
 
@@ -48,7 +50,9 @@ T = TypeVar("T")
 class PeerNames:
     """The transport's `Directory`. A peer that has a name is never dialed at the address in the log."""
 
-    def __init__(self, parts: NodeParts, transport: Transport, dialing: Callable[[Address], None]) -> None:
+    def __init__(
+        self, parts: NodeParts, transport: Callable[[], Transport], dialing: Callable[[Address], None]
+    ) -> None:
         """``dialing`` is told of each address before it is dialed."""
         self.names: dict[int, str] = {}
         self.dialing = dialing
@@ -59,7 +63,7 @@ class PeerNames:
         self._path = os.path.join(parts.settings.data_dir, FILE_NAME)
         self._saved: dict[int, str] | None = None
         self._doubted: set[int] = set()
-        """The peers whose stored addresses wait for `FIRST_START_S`."""
+        """The peers whose stored addresses are distrusted during `FIRST_START_S`."""
         self._started_s = 0.0
         self._relearn_at_s: dict[int, float] = {}
         self._missed_since_s: dict[int, float] = {}
@@ -87,7 +91,7 @@ class PeerNames:
         await self._lookups.end()
 
     def is_named(self, node_id: int) -> bool:
-        """Whether the peer's stored address mustn't be dialed as it is."""
+        """Whether the peer's address must be resolved with `locate` before it is dialed."""
         is_early = self._parts.clock.monotonic() - self._started_s < FIRST_START_S
         return node_id in self.names or (is_early and node_id in self._doubted)
 
@@ -104,11 +108,11 @@ class PeerNames:
             is_unknown = isinstance(error, socket.gaierror) and error.errno != socket.EAI_AGAIN
             if is_unknown or self._is_in_image:
                 raise PeerUnreachable(f"its name {name} doesn't resolve") from None
-            return stored  # machines keep their addresses, and an outage of DNS mustn't stop their cluster
+            return stored  # Outside containers, addresses rarely change, and a DNS outage mustn't stop the cluster.
         return Address(min(_like(stored.host, hosts) or hosts), stored.port)
 
     def adopt(self, names: Mapping[int, str]) -> None:
-        """Take another member's names, as a node that joins, until the peers have been reached."""
+        """While joining, use the names that another member knows, until this node has checked them itself."""
         self.names = {node_id: name for node_id, name in names.items() if is_name(name)} | self.names
 
     def connected(self, node_id: int) -> None:
@@ -118,20 +122,21 @@ class PeerNames:
 
     async def _learn(self, node_id: int) -> None:
         self._relearn_at_s[node_id] = self._parts.clock.monotonic() + RELEARN_EVERY_S
-        address = self._transport.connected_at(node_id)
+        address = self._transport().connected_at(node_id)
         if address is None:
             return
         known = [self.names[node_id]] if node_id in self.names else []
         name = await self._name_of(address.host, known) or await self._name_of(address.host, self._seeds)
         if name is None and self._is_in_image and not is_loopback(address.host):
-            with contextlib.suppress(OSError):  # it has none
+            with contextlib.suppress(OSError):  # the address has no reverse name
                 name = await self._name_of(address.host, [await self._look_up(_reverse, address.host)])
-        if self._transport.connected_at(node_id) != address:  # the name may have gone with the peer
+        if self._transport().connected_at(node_id) != address:  # the peer is gone, so a failed lookup proves nothing
             return
         member = self._parts.proposer.log.core.configuration.member(node_id)
         if name is None and member is not None and member.host != address.host:
             return  # a lookup may only have been slow, and the address in the log is still the old one
-        self._doubted.discard(node_id)  # not earlier: a connection that breaks meanwhile is dialed again
+        # Only after the lookups, or a connection that broke during them would be redialed at the stored address.
+        self._doubted.discard(node_id)
         if name is None:
             self.names.pop(node_id, None)
         elif self.names.get(node_id) != name:
@@ -140,7 +145,7 @@ class PeerNames:
         await self._save()
 
     async def _name_of(self, host: str, candidates: list[str]) -> str | None:
-        """The first name that stands for this host alone. One that several nodes share is of no use."""
+        """The first candidate that resolves to this host and to no other host."""
         for name, hosts in zip(candidates, await asyncio.gather(*map(self._hosts_or_none, candidates)), strict=True):
             if is_name(name) and _like(host, hosts) == {host}:
                 return name
@@ -150,11 +155,13 @@ class PeerNames:
         now_s, settings, log = self._parts.clock.monotonic(), self._parts.settings, self._parts.proposer.log
         self._doubted.discard(self._parts.me.node_id)
         if log.leader != NOBODY and not any(map(self._parts.image.is_live, self._doubted)):
-            self._started_s = now_s  # nothing waits for them, and they call when they are back
-        for node_id in self._transport.peers_up:
+            # The distrusted peers are down and aren't needed, so keep distrusting their addresses. They dial in on
+            # return.
+            self._started_s = now_s
+        for node_id in self._transport().peers_up:
             if node_id not in self.names and now_s >= self._relearn_at_s.get(node_id, now_s):
                 self.connected(node_id)
-        missed = [each for each in self.names if not self._transport.is_up(each) and self._parts.image.is_live(each)]
+        missed = [each for each in self.names if not self._transport().is_up(each) and self._parts.image.is_live(each)]
         since_s = self._missed_since_s
         self._missed_since_s = {each: since_s.get(each, now_s) for each in missed if log.leader != NOBODY}
         for node_id, began_s in self._missed_since_s.items():
@@ -188,13 +195,13 @@ class PeerNames:
             return set()
 
     async def _look_up(self, ask: Callable[[str], T], what: str) -> T:
-        """Raises OSError. Each question has at most one thread, however slow the resolver is."""
+        """Run a DNS lookup with a timeout. Identical concurrent lookups share one thread. Raises OSError."""
         async with asyncio.timeout(LOOKUP_TIMEOUT_S):
             return await self._lookups.outcome((ask, what), lambda: _on_own_thread(ask, what))
 
 
 def is_name(host: str) -> bool:
-    """Whether the host may stand for another address tomorrow."""
+    """Whether the host is a DNS name, and not an IP address or a name for the loopback address."""
     with contextlib.suppress(ValueError):
         ipaddress.ip_address(host)
         return False
@@ -212,7 +219,7 @@ def _parse(text: str) -> dict[int, str]:
 
 
 def _like(host: str, hosts: Iterable[str]) -> set[str]:
-    """Those of the same family."""
+    """The ``hosts`` that have the same IP version as ``host``."""
     return {each for each in hosts if (":" in each) == (":" in host)}
 
 
@@ -228,7 +235,7 @@ def _reverse(host: str) -> str:
 
 
 async def _on_own_thread(ask: Callable[[str], T], what: str) -> T:
-    """A resolver that hangs must neither occupy the loop's executor, nor hold up the exit."""
+    """Run a lookup on a daemon thread, so that a hanging resolver blocks neither the executor nor the exit."""
     from concurrent.futures import Future
 
     answer = Future[T]()

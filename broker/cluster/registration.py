@@ -1,4 +1,8 @@
-"""This node's registration. It identifies one incarnation, which counts as live until the registration ends."""
+"""Registers this node in the metadata log. Each registration begins a new *incarnation* of the node.
+
+The incarnation counts as live until its session ends (see ``liveness``). A registration also carries the node's client
+addresses, and reports whether the node may have lost records (see ``runs``).
+"""
 
 from __future__ import annotations
 
@@ -45,18 +49,24 @@ REGISTER_RETRY_S = 0.2
 class Registration:
     """Created at startup, renewed whenever the cluster has declared the node dead, and ended by a graceful shutdown."""
 
-    def __init__(self, parts: NodeParts, run: NodeRun, reached_at: Callable[[HostPort], HostPort]) -> None:
+    def __init__(
+        self,
+        parts: NodeParts,
+        run: NodeRun,
+        reached_at: Callable[[HostPort], HostPort],
+        when_session_changes: Callable[[], None],
+    ) -> None:
         """``reached_at`` translates a listen address into one that other machines can reach."""
         self.session = NodeSession(parts.settings.lease_ms / 1000)
-        self.when_session_changes: Callable[[], None] = lambda: None
+        self._when_session_changes = when_session_changes
         """Called when a session has begun, before the node serves in it, and when the node has given one up."""
         self.listen_addresses: dict[str, HostPort] = {}
         """Where this node serves clients, by the key of each listener. The main one is first."""
         self._run = run
         self._reports: list[asyncio.Future[None]] = []
-        """Who waits until a loss is in the image, oldest first."""
+        """The callers of `report_loss` that wait for a registration, oldest first."""
         self._is_registering = True
-        """The first registration is the start's, and covers whatever happens before it."""
+        """Initially true, so that `renew` does nothing before the registration at startup."""
         self._is_stopped = False
         self._may_register = asyncio.Event()
         self._may_register.set()
@@ -74,7 +84,9 @@ class Registration:
         """The client addresses in the last registration."""
 
     async def register(self) -> None:
-        """Register, and again if that is outdated by then. Retries while there is no controller.
+        """Register, and repeat if the session, the losses or the addresses have changed meanwhile.
+
+        Retries while there is no controller.
 
         Raises RemovedFromCluster, FeatureLevelTooLow.
         """
@@ -93,7 +105,8 @@ class Registration:
         reported = ""
         while True:
             await self._may_register.wait()
-            if self._reports:  # this ends the incarnation, and with a failing disk the image may never show it
+            # Registering ends the old incarnation. Stop serving now, since a failing disk may never apply the command.
+            if self._reports:
                 self._give_up_session()
             pause_count = self._pause_count
             addresses, asked_s, report_count = self._addresses(), self._clock.monotonic(), len(self._reports)
@@ -117,7 +130,7 @@ class Registration:
                 await asyncio.sleep(REGISTER_RETRY_S)
         self._known_at = addresses
         self.session.registered(self._me.incarnation, asked_s)
-        self.when_session_changes()
+        self._when_session_changes()
         covered, self._reports = self._reports[:report_count], self._reports[report_count:]
         if not self._reports:
             self._run.loss = Loss.NONE
@@ -160,7 +173,7 @@ class Registration:
 
     def _give_up_session(self) -> None:
         self.session.ended(self.session.incarnation)
-        self.when_session_changes()
+        self._when_session_changes()
 
     def resume(self) -> None:
         """Register again."""

@@ -1,6 +1,7 @@
 """Permanent removal of a node. Any node can ask the controller, which checks that the removal is safe.
 
-A live node is marked as leaving until it holds nothing. A dead one can go if others have its records too.
+A live node is first marked as leaving, until other nodes have taken over all its data. A dead node can be removed if
+its records have other replicas.
 
 Then a command records the removal in the log. The controller takes the node out of the membership, with Raft's safe
 single-server change. In between, the node serves no clients but keeps voting, because the others may need it for a
@@ -100,7 +101,7 @@ class Removal:
         self._is_deciding = asyncio.Lock()
         self._is_changing = False
         self._proposed: dict[int, str] = {}
-        """The nodes whose removal this one has proposed, with what is lost."""
+        """The nodes whose removal this node has proposed, each with a description of the records that will be lost."""
         self._image.subscribe(self._log_removal)
 
     async def stop(self) -> None:
@@ -205,7 +206,7 @@ class Removal:
         return RemoveNodeResponse()
 
     def _log_removal(self, index: int, command: Any, result: Any) -> None:
-        """Follows the image, because a proposal may take effect though it has failed, or nobody waits for it."""
+        """Log a removal when it is applied, because a proposal can take effect even after it has timed out."""
         if not isinstance(command, UnregisterNode | RemoveNode) or command.node_id not in self._proposed:
             return
         node_id, lost = command.node_id, self._proposed.pop(command.node_id)
@@ -215,7 +216,10 @@ class Removal:
             logger.warning("node %d was removed from the cluster", node_id)
 
     async def _check_dead(self, request: RemoveNodeRequest) -> str:
-        """What will be lost. Raises NodeInUse if that wasn't asked for, DecommissionInProgress if it is too early."""
+        """Describe the records that removing a dead node loses.
+
+        Raises NodeInUse unless the request accepts the loss, and DecommissionInProgress if the caller must retry.
+        """
         node_id, image = request.node_id, self._image
         lost = await self._slicer.run(lost_with(image, node_id))
         if not lost:
@@ -271,7 +275,7 @@ class Removal:
         except NodeInUse as error:
             if not image.is_live(node_id):
                 raise
-            raise DecommissionInProgress(f"{error}: retrying") from error  # it has just got them
+            raise DecommissionInProgress(f"{error}: retrying") from error  # The node has just been given new segments.
 
     def on_change(self) -> None:
         """Drop removed nodes from the membership, one at a time. This node goes last, once another one leads."""
@@ -323,6 +327,4 @@ class Removal:
         """This node, and the members heard from within an election timeout."""
         core = self._proposer.log.core
         assert core.leadership is not None, "only the leader tracks the other nodes"
-        since_s = self._awake.monotonic() - core.config.election_max_s
-        heard = {each.node_id for each in core.configuration.members if core.leadership.heard_s(each.node_id) > since_s}
-        return heard | {self._me.node_id}
+        return core.leadership.heard_within(core.config.election_max_s, self._awake.monotonic())

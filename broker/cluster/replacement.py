@@ -1,7 +1,7 @@
-"""A node that joins with an empty folder in the place of a dead one gets a new id, and has the old one removed.
+"""Handles a node that rejoins with an empty data folder. It gets a new id, and has its *predecessor* removed.
 
-Its place is its internal address. A pod or a container may get another one, so an ``advertised.listener`` that no
-running node has counts first.
+The predecessor is the stopped node with the same ``advertised.listener``. Failing that, it is the node with the same
+internal address. The advertised address comes first, because a container's internal address may change.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ REFUSED_RETRY_S = 5.0
 def predecessor(
     request: JoinClusterRequest, image: ClusterImage, members: Configuration, running: Set[int]
 ) -> NodeImage | None:
-    """The registered node in whose place an empty one asks to join."""
+    """The registered node that a joining node with an empty folder replaces, if any."""
     if request.cluster_id is not None:
         return None
     found, advertised = namesakes(request, image), _advertised(request)
@@ -40,7 +40,7 @@ def predecessor(
 
 
 def namesakes(request: JoinClusterRequest, image: ClusterImage) -> list[NodeImage]:
-    """The registered nodes with the ``advertised.listener`` of an empty one that asks to join."""
+    """The registered nodes that have the same ``advertised.listener`` as a joining node with an empty folder."""
     advertised = _advertised(request) if request.cluster_id is None else None
     return [node for node in image.nodes.values() if advertised in _main_address(node)]
 
@@ -50,7 +50,7 @@ def _advertised(request: JoinClusterRequest) -> tuple[str, int] | None:
 
 
 def _has_other_name(node: NodeImage, advertised: tuple[str, int] | None) -> bool:
-    """Whether both have an ``advertised.listener``, and they differ: the IP address has only been given out again."""
+    """Whether the node advertises a different address than the joining node, which only reuses its IP address."""
     has_name = any(network_key(key) in node.listeners for key in listener_keys(node)[:1])
     return advertised is not None and has_name and advertised not in _main_address(node)
 

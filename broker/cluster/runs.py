@@ -1,10 +1,11 @@
-"""The evidence of what a node may have lost since its last run. Each registration reports it.
+"""Detects whether a node may have lost records since its last *run*. Each registration reports the result.
 
-The id of a run is stored with the records, once the cluster knows it. If it is missing later, or isn't the last one
-that the cluster knows, neither are the records. Losing this file is always safe, so a single node doesn't write it.
+A run lasts from a start to a stop, and has a random id. Once the id is registered, it is stored in a file beside the
+records. If the next start finds no id, or an older id than the cluster knows, the records are missing or outdated too.
+Losing the file is always safe, so a single node doesn't write it.
 
-A node may crash after the cluster has learnt a new id, and before it has stored it. So a start first notes its id as
-the next one, and a start that finds such a note uses that id again.
+A node may crash between registering an id and storing it. So a start first writes its id as *pending*. A start that
+finds a pending id uses that id again.
 """
 
 from __future__ import annotations
@@ -34,9 +35,9 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.cluster")
 
 UNSYNCED_MARK = b" unsynced"
-"""Follows the id until a power loss is reported. Otherwise a clean stop before that would hide it."""
+"""Stands after the id until a power loss has been reported, so that a clean stop in between can't hide the loss."""
 NEXT_MARK = b" next "
-"""Comes last, before the id that a start may have registered with."""
+"""Stands before the pending id, at the end of the file."""
 
 
 class NodeRun:
@@ -72,16 +73,17 @@ class NodeRun:
         marks = (UNSYNCED_MARK if lacks_mark else b"") + NEXT_MARK
         try:
             write_durably(files, self._path, previous + marks + self.id.hex().encode())
-        except OSError:  # the disk may be full. Without the note, a crash at worst reports a loss that wasn't one
+        # The disk may be full. Without the pending id, a crash at worst causes a false report of a loss.
+        except OSError:
             if lacks_mark:
                 self._remove()
 
     def record_empty_metadata(self) -> None:
-        """The metadata log is empty. If the node has registered before, it has lost that log."""
+        """Record that the metadata log is empty. If the node has registered before, it has lost its log."""
         self.has_copied_metadata |= self._files.exists(os.path.join(self._folder, USE_FILE))
 
     def lose_records(self) -> None:
-        """Note a loss in this run. If the node dies before it has reported that, the next start does."""
+        """Record a loss in this run, and remove the id's file, so that the loss is reported even after a crash."""
         self.loss = Loss.ANY
         self._background.start(f"removing {self._path}", self._remove)
 

@@ -1,4 +1,7 @@
-"""Gives the internal port of a protected node a secret, and decides from when on all members must prove it."""
+"""Chooses the secret that authenticates other nodes, and decides when it becomes mandatory.
+
+A node is *protected* if it uses logins, certificates or ACLs. Its internal port must then be closed to outsiders too.
+"""
 
 from __future__ import annotations
 
@@ -13,9 +16,10 @@ from walrusmq.consensus.transport.secret import Secret
 
 logger = logging.getLogger("walrusmq.cluster")
 
-#: Releases up to this feature level make no secret. Whoever holds a cluster there may want to go back to one.
+# Releases up to this feature level generate no secret. While ``feature.level.max`` allows a downgrade to them, the
+# secret stays optional.
 LAST_LEVEL_WITHOUT = 4
-#: Members of this version have proven the secret long before.
+# Warn if the secret is still optional after this time. Up-to-date members prove it much sooner.
 WARN_AFTER_S = 10.0
 
 
@@ -28,7 +32,7 @@ class Secrecy:
 
     @cached_property
     def secret(self) -> Secret | None:
-        """The first use must come after the data folder is opened."""
+        """The secret, if the node has any. Don't read this before the data folder is open."""
         settings = self._parts.settings
         if settings.cluster_secret is not None:
             return Secret(settings.cluster_secret.text)
@@ -42,7 +46,7 @@ class Secrecy:
         return self.secret is not None and self.secret.is_required
 
     def distrust_caller(self) -> None:
-        """The node is about to join whoever has called it. Any user of the machine can call."""
+        """Require the cluster that has dialed this empty node to run as the same user, since any user can dial."""
         if isinstance(self.secret, MadeSecret):
             self.secret.is_wary = self.secret.is_protected
 

@@ -1,8 +1,8 @@
-"""The controller's view of the nodes' disks. It lets a sick node step aside only while a majority is healthy.
+"""The controller's view of the nodes' disks. A node is *sick* if its disk hangs or fails.
 
-Slow disks often come together, as on shared storage. Nodes that stepped aside one after the other would then add
-failovers to the wait, and gain nothing. A disk that has made no call doesn't know that it hangs, so a voter's word
-isn't enough: it must also sync a new entry of the metadata log.
+A sick node may *step aside*, which moves its partitions to other nodes, but only while a majority is healthy. Disks
+often slow down together, as on shared storage, and failovers would then only add to the delay. An idle node can't know
+that its disk hangs. So each voter must prove its health by syncing a new entry of the metadata log.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ from typing import NamedTuple
 from walrusmq.broker.node_parts import NodeParts
 
 RECENT_S = 1.0
-"""A report counts for this long. So disks that recover together aren't told apart."""
+"""A node counts as sick for this long after its report, so disks that recover almost together cause no failover."""
 PROOF_S = 2.0
-"""How long the voters have to sync the new entry, and how long that proves anything."""
+"""The voters have this long to sync the new entry. After that, a new proof begins."""
 
 
 class _Report(NamedTuple):
@@ -31,7 +31,7 @@ class _Proof(NamedTuple):
 class SickNodes:
     """Tracks which nodes report a sick disk, and whether a majority has proven healthy.
 
-    It needs only Raft's leadership, because a leader whose disk hangs applies nothing.
+    It works as soon as this node is Raft's leader, because a leader whose disk hangs can't apply any entries.
     """
 
     def __init__(self, parts: NodeParts) -> None:
@@ -56,7 +56,7 @@ class SickNodes:
         return {node_id: report.problem for node_id, report in self._sick.items()}
 
     def healthy_majority(self) -> set[int]:
-        """The voters that have proven healthy, if they are a majority, and else none. Asking begins the proof."""
+        """The voters that have proven healthy, or an empty set if they are no majority. Starts a proof if necessary."""
         log, now_s = self._proposer.log, self._awake.monotonic()
         leadership, voters = log.core.leadership, log.core.configuration.voters
         if leadership is None:

@@ -1,9 +1,9 @@
-"""A node with a sick disk steps aside, so that the others can go on without it, and comes back by itself.
+"""A node whose disk is *sick* (it hangs or fails) *steps aside*: it stops serving until the disk works again.
 
-1. Its heartbeats name the fault. If it is the controller, it hands that role to a healthy voter.
-2. The controller allows the step while a majority is healthy (``sick_nodes``). So a single node never takes it.
+1. The node's heartbeats report the fault. If it is the controller, it hands that role to a healthy voter.
+2. The controller gives permission while a majority is healthy (``sick_nodes``). So a single node never steps aside.
 3. The node gives up its lease, closes its clients' connections, and only then asks for its session to end.
-4. Once its disk has been healthy for a while, it registers again. With that its image is current, and it serves.
+4. Once the disk has been healthy for a while, the node registers again, catches up with the metadata, and serves.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ class SteppingAside:
         return self._disk.problem
 
     def check_disk(self) -> None:
-        """Called before each heartbeat."""
+        """Hand over the controller's role, or return to service, as the disk requires. Called before each heartbeat."""
         now_s = self._parts.clock.monotonic()
         if self._disk.fault is not None:
             self._last_sick_s = now_s
@@ -89,7 +89,7 @@ class SteppingAside:
             self._tasks.run(self._propose_end(response.live_incarnation), "ending this node's session")
 
     def _step_aside(self) -> None:
-        """The controller has found a healthy majority without this node."""
+        """Stop serving, now that the controller has found a healthy majority without this node."""
         lifecycle = self._lifecycle
         if self._disk.fault is None or lifecycle.is_aside or lifecycle.is_stopping or not lifecycle.is_serving:
             return
@@ -113,7 +113,7 @@ class SteppingAside:
             log.give_way(self._sick_nodes.healthy_majority())
 
     async def _propose_end(self, incarnation: int) -> None:
-        """The node may never learn the outcome. If the command is lost, the session expires."""
+        """Propose the end of this node's session. If the command is lost, the session expires anyway."""
         try:
             await self._parts.proposer.propose(EndSession(node_id=self._parts.me.node_id, incarnation=incarnation))
         except KafkaError as error:

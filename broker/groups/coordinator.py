@@ -43,7 +43,7 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.protocol.messages.join_group import JoinGroupRequest
 from walrusmq.protocol.records.markers import Marker
-from walrusmq.runtime.tasks import Tasks, in_step
+from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.waits import Deadlines, Deferred
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.sync.commit import Acknowledged
@@ -93,7 +93,7 @@ class GroupCoordinator:
         self._tasks.every(
             lambda: self._settings.offsets_retention_check_interval_ms / 1000, self.expire_offsets, "expiring offsets"
         )
-        self._tasks.every(lambda: in_step(SILENCE_CHECK_S), self.store_silent_members, "storing the silent members")
+        self._tasks.every(lambda: SILENCE_CHECK_S, self.store_silent_members, "storing the silent members")
 
     async def stop(self) -> None:
         """Answer all waiting requests, and stop."""

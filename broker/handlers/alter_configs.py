@@ -69,6 +69,7 @@ async def _alter(alterations: Sequence[Alteration], validate_only: bool, context
         check_change_total(alterations)
     except PolicyViolation as refusal:
         return [refusal] * len(alterations)
+    await node.cluster.catch_up()
     planner = ConfigPlanner(node.image, node.settings, node.me.node_id)
     counts = Counter((alteration.resource_type, alteration.resource_name) for alteration in alterations)
     outcomes: list[KafkaError | None] = [None] * len(alterations)

@@ -43,6 +43,7 @@ async def alter_partition_reassignments(
     request: AlterPartitionReassignmentsRequest, context: Context
 ) -> AlterPartitionReassignmentsResponse:
     """Handle each partition independently."""
+    await context.node.cluster.catch_up(request.timeout_ms)
     responses: dict[str, ReassignableTopicResponse] = {}
     async for topic in context.slicer.each(request.topics):
         responses[topic.name] = ReassignableTopicResponse(name=topic.name, partitions=[])

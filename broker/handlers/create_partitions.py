@@ -39,6 +39,7 @@ async def create_partitions(request: CreatePartitionsRequest, context: Context) 
     An answer without error means that the new partitions can be produced to and fetched from at once.
     """
     node = context.node
+    await node.cluster.catch_up(request.timeout_ms)
     counts = Counter(topic.name for topic in request.topics)
     single = [topic for topic in request.topics if counts[topic.name] == 1]
     outcomes: dict[str, CreatePartitions | KafkaError] = {

@@ -33,6 +33,7 @@ async def create_topics(request: CreateTopicsRequest, context: Context) -> Creat
     An answer without error means that the topic can be produced to and fetched from at once.
     """
     node = context.node
+    await node.cluster.catch_up(request.timeout_ms)
     counts = Counter(topic.name for topic in request.topics)
     try:
         _check_whole(request, counts, node)

@@ -38,6 +38,7 @@ async def delete_topics(request: DeleteTopicsRequest, context: Context) -> Delet
         requested = request.topics
     else:
         requested = [DeleteTopicState(name=name) for name in request.topic_names]
+    await context.node.cluster.catch_up(request.timeout_ms)
     planned = context.slicer.each(_plan(requested, context.node.image))
     by_name = {state.name for state in requested}
     results = [_checked(result, result.name in by_name, context) async for result in planned]

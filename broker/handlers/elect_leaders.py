@@ -44,6 +44,7 @@ class EligibleLeadersNotAvailable(KafkaError):
 @handles(ElectLeadersRequest, needs=on_cluster(ALTER, lists_items=True))
 async def elect_leaders(request: ElectLeadersRequest, context: Context) -> ElectLeadersResponse:
     """Answer once the partitions have their leaders. A request for all partitions omits those that need no election."""
+    await context.node.cluster.catch_up(request.timeout_ms)
     results: dict[str, list[PartitionResult]] = {}
     changes: list[tuple[Change, Outcome]] = []
     async for name, index in context.slicer.each(_requested(request, context.node.image)):

@@ -1,19 +1,17 @@
 """The cluster's metadata: nodes, topics, segments and configs. Only commands change it, in the same way on every node.
 
-- ``image`` has `ClusterImage`, which applies the ``commands`` through their ``appliers`` and ``segment_appliers``,
-  and ``node_removal``. Those share ``command_checks``, and raise ``refusals``. The image's
-  ``image_state`` is made of ``image_parts`` and ``first_epochs``, and saved as a ``snapshot``.
-  ``transaction_facts`` has what they know of transactions that span segments. ``offset_gaps`` finds the offsets
-  that lie in none.
-- ``stored_image`` reads the image from a folder that no node is using.
-- ``command_encoding`` turns a command into bytes, and back.
-- ``users`` has the users' credentials, with their commands.
-- ``store_claim`` has the cluster's place in the object store, with its command.
-- ``proposer`` sends a command to the metadata log. The controller checks ``forwarded_commands`` from other nodes.
-  ``feature_levels`` raises the level once all nodes support it.
-- ``acls`` and ``quotas`` are parts of the image too, each with its command.
-- These decide which command to propose: ``topics`` and ``topic_ids``, ``config_changes``, ``producer_ids``,
-  ``placement`` (which node leads a new partition or the next segment), ``members`` (which nodes write it),
-  ``holders`` (which nodes keep a sealed one), ``balance`` (which partitions move), and ``floors`` (where a restored
-  node continues).
+Each node keeps the metadata in memory, as the cluster *image*. A partition is a *chain* of segments. The last segment
+is *open*, and is written by its *members*: the leader and its followers. The earlier segments are *sealed*, and the
+nodes that keep a sealed segment are its *holders*. Each registration of a node begins a new *incarnation* of that node.
+
+- The image: ``image`` applies commands to the ``image_state``. That consists of ``image_parts``, ``first_epochs``,
+  ``users``, ``acls``, ``quotas`` and ``store_claim``. ``snapshot`` saves it, and ``stored_image`` reads it offline.
+- Commands: ``commands`` declares them, and ``command_encoding`` turns them into bytes. ``proposer`` sends them to the
+  metadata log, and the controller validates ``forwarded_commands``.
+- Their effects: ``appliers``, ``segment_appliers`` and ``node_removal``, which use ``command_checks`` and raise
+  ``refusals``. ``transaction_facts`` handles transactions that span segments.
+- Planning commands: ``topics``, ``topic_ids``, ``config_changes``, ``producer_ids``, ``feature_levels``, and ``floors``
+  (after a restore).
+- Choosing nodes: ``placement`` (leaders), ``members``, ``holders``, and ``balance`` (which partitions move).
+- ``offset_gaps`` finds the offsets that lie in no segment.
 """

@@ -46,7 +46,7 @@ class Acls:
         """Oldest first."""
         self.by_principal: ByPrincipal = {}
         self.version = object()
-        """Another object after each change, so that cached decisions can be told to be stale."""
+        """A token that is replaced at each change, so that caches can detect stale decisions."""
         self._by_pattern: dict[tuple[ResourceType, PatternType, str], ByPrincipal] = {}
         self._prefix_lengths: Counter[int] = Counter()
 

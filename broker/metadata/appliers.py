@@ -69,14 +69,14 @@ OFFSETS_TOPIC = "__consumer_offsets"
 FIRST_SEGMENT_ID = 1
 MAX_GROUPS_WITH_CONFIGS = 10_000
 MAX_METRICS_SUBSCRIPTIONS = 100
-"""Every node holds them, and they stay when their group is deleted."""
+"""These configs need limits, because every node keeps them in memory, and a group's configs outlive the group."""
 MAX_PRODUCER_ID = 2**63 - 1
 MAX_DELETED_TOPICS = 10_000
-"""Deleted topics that are remembered: a node that was down meanwhile removes their files when it is back."""
+"""How many deleted topics are remembered, so that a node that was down can remove their files later."""
 
 
 class _Place(NamedTuple):
-    """What new partitions on the same nodes share."""
+    """The initial state that all new partitions on the same nodes have in common."""
 
     assigned: tuple[int, ...]
     open: OpenSegment
@@ -294,7 +294,7 @@ def _set_feature_level(image: ImageState, index: int, command: SetFeatureLevel) 
             f"{command.level}"
         )
     if image.feature_level < EXPLICIT_EPOCHS_LEVEL <= command.level:
-        # nodes may disagree about the epochs of level 1, and agree again from each partition's next epoch on
+        # At level 1, nodes may disagree about leader epochs. A common floor makes them agree from the next epoch on.
         for topic in image.topics.values():
             topic.epoch_floor = min(index, HIGHEST_FIRST_EPOCH)
     if image.feature_level < COPIES_LEVEL <= command.level and OFFSETS_TOPIC in image.topics_by_name:
@@ -307,7 +307,8 @@ def _raise_floors(image: ImageState, index: int, command: RaiseFloors) -> None:
     epoch = checked_epoch(command.leader_epoch)
     image.next_producer_id = max(image.next_producer_id, command.producer_id)
     image.first_epochs.floor = max(image.first_epochs.floor, epoch)
-    if not command.keeps_folder:  # the original may still run, and has objects that this copy lacks
+    # The original cluster may still be using the object store's folder, so this copy needs a new folder.
+    if not command.keeps_folder:
         _change_claim(image, image.store._replace(folder=""))
     for topic in image.topics.values():
         topic.epoch_floor = max(topic.epoch_floor, epoch)

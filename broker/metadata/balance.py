@@ -1,9 +1,9 @@
 """Decides which partitions should change leaders after nodes join or leave. No I/O.
 
-Busy partitions spread by themselves, since each full segment is followed by one on the next node. Idle ones would stay
-where they are forever: a node that has joined would lead none of them. Partitions that don't rotate
-return to their first assigned node, after a failover or a drain has taken them away. The coordinators' partitions
-are spread too, or the founder of a cluster would keep all groups.
+Busy partitions spread by themselves through *rotation*: when a segment is full, the next segment opens on the next
+node. Idle partitions must be moved, or a new node would lead none of them. Partitions that don't rotate return to their
+first assigned node after a failover or a drain. The partitions of internal topics are spread too, or the cluster's
+first node would coordinate all groups.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from walrusmq.runtime.time_slicer import Steps
 
 MOVES_AT_ONCE = 100
 """How many partitions move per check. Each move takes about 10 ms, during which its producers wait."""
-SPARE_LOOKS = 3
+SPARE_CHECKS = 3
 """Extra checks beyond the minimum, because partitions also roll over by themselves, and a node may refuse some."""
 NO_NODE = -1
 
 Leaders = list[int]
-"""Who leads each partition of a topic."""
+"""The leader of each partition of a topic."""
 
 
 class Move(NamedTuple):
@@ -53,7 +53,7 @@ class Balance:
         """None until the number of checks has been calculated."""
 
     def plan_moves(self, image: ClusterImage, settings: Settings) -> Steps[list[Move]]:
-        """The next moves, at most `MOVES_AT_ONCE` of each kind."""
+        """The next moves: up to `MOVES_AT_ONCE` returns to the first assigned node, and as many moves for balance."""
         willing = [node for node in image.live_nodes if not (node.is_leaving or is_draining(image, node.id))]
         nodes = {node.id: node.incarnation for node in willing}
         if nodes != self._nodes:
@@ -73,12 +73,12 @@ class Balance:
                 homes = [NO_NODE if each.former_assigned else each.assigned[0] for each in topic.partitions]
                 moves += yield from evened([(topic.id, homes)], nodes.keys() - self._refused)
         if self._checks_left is None:
-            self._checks_left = len(moves) // MOVES_AT_ONCE + SPARE_LOOKS
+            self._checks_left = len(moves) // MOVES_AT_ONCE + SPARE_CHECKS
         self._checks_left = self._checks_left - 1 if moves else 0
         return returns + moves[:MOVES_AT_ONCE]
 
     def _returns(self, image: ClusterImage, settings: Settings) -> Steps[list[Move]]:
-        """A node becomes a member again some time after it has started, so this is checked each time."""
+        """The moves back to each partition's first assigned node. That node may come back in sync at any time."""
         moves: list[Move] = []
         for topic in list(image.topics.values()):
             yield
@@ -99,7 +99,7 @@ class Balance:
 def evened(topics: Sequence[tuple[bytes, Leaders]], nodes: set[int]) -> Steps[list[Move]]:
     """The fewest moves after which the nodes' leader counts differ by at most one.
 
-    Partitions that other nodes lead don't count. Changes the leaders in ``topics`` accordingly.
+    Partitions whose leader isn't in ``nodes`` are ignored. The moves are also applied to the lists in ``topics``.
     """
     led = Counter(dict.fromkeys(nodes, 0))
     for _, leaders in topics:
@@ -147,7 +147,7 @@ def _decrement(counts: dict[int, int], node: int) -> None:
 
 
 def _target_counts(led: Mapping[int, int]) -> dict[int, int]:
-    """How many each node should lead. The remainder stays with those that lead the most."""
+    """How many partitions each node should lead. Any remainder stays with the nodes that now lead the most."""
     if not led:
         return {}
     each, left = divmod(sum(led.values()), len(led))
@@ -156,7 +156,7 @@ def _target_counts(led: Mapping[int, int]) -> dict[int, int]:
 
 
 def _counted_leader(partition: PartitionImage) -> int:
-    """A partition that is being reassigned goes where it was asked to."""
+    """The leader, or NO_NODE for a partition that is being reassigned, which balancing must leave alone."""
     return NO_NODE if partition.former_assigned else partition.open.leader
 
 

@@ -3,8 +3,11 @@
 The proposer decides anything that could differ between nodes (times, ids, placements), and puts it in the command.
 ``command_encoding`` gives each command its number, and each version its feature level.
 
-Every start replays old commands, so a command means for ever what it meant when it was written. A new meaning needs a
-new version or a new command, and a new feature level. In a new version, a field's default stands for the old meaning.
+Every start replays old commands, so a command's meaning must never change. A new meaning needs a new version or a new
+command, and a new feature level. In a new version, a field's default stands for the old meaning.
+
+An *incarnation* is one registration of a node. A partition is a *chain* of segments. The *members* of the open segment
+write it, and the *holders* of a sealed segment keep it. Compaction gives a segment a new *generation*.
 """
 
 from __future__ import annotations
@@ -33,9 +36,9 @@ TRANSACTIONS_LEVEL = SECURITY_LEVEL = 4
 STORE_LEVEL = 4
 """From this level on, the object store can hold segments."""
 TURNS_LEVEL = 5
-"""From this level on, a cluster takes turns in its folder of the object store, which tells it apart from a clone."""
+"""From this level on, a cluster writes ownership markers into the object store, which fence clones of the cluster."""
 SHARED_HAND_OVERS_LEVEL = 5
-"""A request that forwards batches may have several partitions."""
+"""From this level on, a request that forwards batches to a new leader may cover several partitions."""
 SNAPSHOTS_LEVEL = 5
 """From this level on, the coordinators' topics have snapshots, and the deadlines of silent members."""
 IDLE_LEVEL = 5
@@ -43,11 +46,11 @@ IDLE_LEVEL = 5
 REGISTRY_LEVEL = 5
 """From this level on, nodes pass requests for the schema registry on to each other."""
 AUTO_COPIES = 0
-"""In place of a number of copies: three, or one on each node of a smaller cluster."""
+"""As a replication factor, this means three replicas, or one on each node of a smaller cluster."""
 MAX_BATCHED = 100
 """The limit on the commands of one `CommandBatch`. They are applied in one turn of the event loop."""
 DERIVED_EPOCH = -1
-"""In place of a leader epoch: the image derives it, as in version 0 of the command."""
+"""As a leader epoch, this tells the image to derive the epoch, as in version 0 of the command."""
 
 NEVER_REGISTERED = -1
 """The incarnation of a node that joined and has never registered."""
@@ -86,11 +89,11 @@ class RolloverReason(IntEnum):
 
 
 class Loss(IntEnum):
-    """What a node may have lost of the records that it had acknowledged. Each kind includes those before it."""
+    """Which acknowledged records a node may have lost. Each kind includes the kinds before it."""
 
     NONE = 0
     UNSYNCED = 1
-    """What wasn't synced: the machine may have lost power."""
+    """Records that weren't synced, because the machine may have lost power."""
     ANY = 2
     """A disk was replaced, the folder is a copy, a log is damaged, or a sync has failed."""
 
@@ -126,7 +129,7 @@ class NewPartition:
 
 @declared_struct
 class Confirmation:
-    """A node that has confirmed something for a command. The command is refused once this incarnation has ended."""
+    """A node's confirmation that it has a segment, or can write it. It is valid only while this incarnation lasts."""
 
     node_id: int = field(Int32, "0+")
     incarnation: int = field(Int64, "0+")
@@ -162,8 +165,8 @@ class NamedValue:
 class RegisterNode:
     """A node has started. Its incarnation is the index of this command, and replaces the previous one.
 
-    The tagged fields count from `COPIES_LEVEL` on. They aren't a new version, because a node that starts doesn't know
-    the cluster's level yet.
+    The tagged fields take effect from `COPIES_LEVEL` on. They are tags instead of a new version, because a starting
+    node doesn't know the cluster's feature level yet.
     """
 
     node_id: int = field(Int32, "0+")
@@ -174,7 +177,7 @@ class RegisterNode:
     run_id: bytes = field(Uuid, "0+", tag=0, default=ZERO_UUID)
     """Random, and new at each start."""
     previous_run_id: bytes = field(Uuid, "0+", tag=1, default=ZERO_UUID)
-    """The one that is stored with the node's records. If it isn't the image's, they aren't the latest."""
+    """The run id that is stored with the node's records. If the image has a different id, the records are outdated."""
     loss: int = field(Int8, "0+", tag=2)
 
 
@@ -188,7 +191,7 @@ class EndSession:
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class UnregisterNode:
-    """A node has left for good: its id isn't reused. The incarnation of one that never registered is -1."""
+    """A node has left permanently, and its id is never reused. If it never registered, the incarnation is -1."""
 
     node_id: int = field(Int32, "0+")
     incarnation: int = field(Int64, "0+")
@@ -232,8 +235,9 @@ class CreatePartitions:
 class RolloverSegment:
     """Seal the open segment with this metadata, and open the next one.
 
-    It is refused unless segment, leader and incarnation are current, so a repeat has no effect. A fenced segment has no
-    current leader: any member may seal it, for the reason LEADER_LOST. ``members`` are the sealed segment's holders.
+    The command is refused unless segment, leader and incarnation are current, so a repeat has no effect. A replicated
+    segment is *fenced* once its leader's session has ended. Any member may then seal it, for the reason LEADER_LOST.
+    ``members`` become the sealed segment's holders.
     """
 
     topic_id: bytes = field(Uuid, "0+")
@@ -251,17 +255,17 @@ class RolloverSegment:
     next_leader: int = field(Int32, "0+")
     next_members: list[int] = field(Array(Int32), "0+")
     next_leader_epoch: int = field(Int32, "1+", default=DERIVED_EPOCH, ignorable=True)
-    """Only counts if the leader stays. The epoch never falls."""
+    """Used only if the leader stays the same. The epoch never decreases."""
     confirmed_by: list[Confirmation] = field(Array(Confirmation), "2+", ignorable=True)
     next_assigned: list[int] | None = field(Array(Int32), "2+", nullable="2+", default=None, ignorable=True)
-    """Empty: the assigned nodes stay. Null: the next members replace them, unless they are among them."""
+    """The new assigned nodes. Empty keeps the assignment. Null assigns ``next_members``, if any of them is new."""
     next_is_synced: bool = field(Bool, "2+", ignorable=True)
     next_first_offset: int = field(Int64, "2+", ignorable=True)
-    """Only counts if it is past the end: the offsets in between may have been used for records that are lost."""
+    """If this is past ``end_offset``, the offsets in between are skipped, because lost records may have used them."""
     abort_count: int = field(Int64, "3+")
     crossing_aborts: list[CommandAbort] = field(Array(CommandAbort), "3+")
     open_transactions: list[CommandTransaction] = field(Array(CommandTransaction), "3+")
-    """Those that the next segment begins with."""
+    """The transactions that are still open when the next segment begins."""
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
@@ -338,16 +342,17 @@ class SetFeatureLevel:
 
 @message(api_key=None, kind="data", versions="0-1", flexible="0+")
 class RaiseFloors:
-    """The metadata is an older copy, and clients may know more than it does. Whatever is new begins at these values.
+    """Set minimums (*floors*) after a restore, so that no number is reused that clients have seen since the backup.
 
-    They apply to producer ids, to new leader epochs, and to the offsets of partitions that are added to today's topics.
+    They apply to producer ids, to new leader epochs, and to the offsets of partitions that are added to existing
+    topics.
     """
 
     producer_id: int = field(Int64, "0+")
     leader_epoch: int = field(Int32, "0+")
     offset: int = field(Int64, "0+")
     keeps_folder: bool = field(Bool, "1+", ignorable=True)
-    """Whether only a node is a copy, and not its cluster. Otherwise it leaves its folder in the object store."""
+    """True if only one node was restored. If the whole cluster was, it needs a new folder in the object store."""
 
 
 @message(api_key=None, kind="data", versions="0-1", flexible="0+")
@@ -372,7 +377,7 @@ class SetHolders:
     abort_count: int = field(Int64, "1+")
     crossing_aborts: list[CommandAbort] = field(Array(CommandAbort), "1+")
     stored_key: str | None = field(String, "1+", nullable="1+", default=None)
-    """A verified object, or "" for none. Null: it stays as it is, but a new generation isn't stored."""
+    """The key of the segment's verified object, or "" for none. Null keeps the key, unless the generation changes."""
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
@@ -384,7 +389,7 @@ class AssignPartition:
     copies: int = field(Int16, "0+")
     assigned: list[int] = field(Array(Int32), "0+")
     is_reassignment: bool = field(Bool, "0+", tag=0)
-    """Whether all segments must move there: see `PartitionImage.former_assigned`. If not, a reassignment ends."""
+    """Whether the sealed segments must move to these nodes too. False ends any reassignment in progress."""
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
@@ -412,7 +417,7 @@ class RemoveNode:
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class CommandBatch:
-    """Encoded commands about single partitions, which share an entry of the log. Each is refused or not by itself."""
+    """Encoded commands about single partitions, which share an entry of the log. Each succeeds or fails on its own."""
 
     commands: list[bytes] = field(Array(Bytes), "0+")
 

@@ -85,7 +85,7 @@ class ConfigPlanner:
     def _named_values(
         self, alteration: Alteration, what: str, check: Callable[[str, str], None]
     ) -> dict[str, str | None]:
-        """The new values of a resource that exists only through its configs."""
+        """Validate the changes to a group or a metrics subscription, and return the new values."""
         if not 0 < len(alteration.resource_name) <= MAX_GROUP_ID_LENGTH:
             raise InvalidRequest(f"The name of a {what} must have 1 to {MAX_GROUP_ID_LENGTH} characters.")
         if self._image.feature_level < TRANSACTIONS_LEVEL:
@@ -175,7 +175,8 @@ class ConfigPlanner:
         if name in _CONNECTIONS and parsed == 0:
             raise InvalidRequest(f"{name} can't become 0 while the node runs: nobody could connect to undo it")
         self._refuse_flush_beside_batch(name, parsed)
-        return HIDDEN if setting.is_secret else value  # no secret that can be changed has an effect, so none is kept
+        # The secrets that can be changed at run time have no effect here, so their values aren't stored.
+        return HIDDEN if setting.is_secret else value
 
     def _refuse_flush_beside_batch(self, name: str, value: object) -> None:
         settings = self._settings

@@ -1,4 +1,7 @@
-"""Raises the cluster's feature level as soon as every registered node supports a higher one. It never falls."""
+"""Raises the cluster's *feature level* as soon as every registered node supports a higher level.
+
+The level decides which commands and formats the nodes may use during a rolling upgrade. It never decreases.
+"""
 
 from __future__ import annotations
 
@@ -31,9 +34,9 @@ def highest_level(held_at: int | None) -> int:
 
 
 async def raise_level_past_dead_nodes(image: ClusterImage, proposer: Proposer) -> None:
-    """Raise the level to that of the live nodes. A dead one must be upgraded before it returns. Raises KafkaError.
+    """Raise the level as far as the live nodes support. Dead nodes must then upgrade to return. Raises KafkaError.
 
-    A low level has no command for this. So each dead node is registered with the higher level, and declared dead again.
+    Old levels have no command for this. So each dead node is registered with the higher level, and declared dead again.
     """
     level = min([FEATURE_LEVEL, *(node.highest_feature_level for node in image.live_nodes)])
     for node_id in list(image.nodes):
@@ -85,7 +88,7 @@ class FeatureLevels:
 
     async def _keep_raising(self) -> None:
         while self._wanted is not None:
-            await asyncio.sleep(RETRY_S)  # a node that has just registered does it first
+            await asyncio.sleep(RETRY_S)  # Give a node that has just registered the time to raise the level itself.
             await self._raise()
 
     async def _raise(self) -> None:

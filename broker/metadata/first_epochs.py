@@ -1,4 +1,4 @@
-"""The leader epoch in which a new topic begins: 0 as in Kafka, unless its name has been in use.
+"""The first leader epoch of a new topic. It is 0 as in Kafka, unless a deleted topic had the same name.
 
 librdkafka identifies a topic by name, and ignores a leader whose epoch is lower than one that it has seen.
 """
@@ -15,19 +15,19 @@ MAX_DELETED_NAMES = 10_000
 
 @dataclass(slots=True)
 class FirstEpochs:
-    """Part of the cluster image."""
+    """The part of the cluster image that remembers the leader epochs of deleted topics."""
 
     floor: int = 0
-    """Above the epochs of all topics whose names aren't known any more."""
+    """The lowest first epoch of any new topic. It exceeds the epochs of all deleted topics that are forgotten."""
     by_name: dict[str, int] = field(default_factory=dict)
-    """For the names of deleted topics, oldest first."""
+    """The first epoch for each deleted topic's name, oldest deletion first."""
 
     def of(self, name: str) -> int:
         """The first epoch of a new topic with this name."""
         return max(self.floor, self.by_name.get(name, 0))
 
     def created(self, topic: TopicImage) -> None:
-        """Forget the name, since the topic has its epochs now."""
+        """Forget the name, since the new topic carries the epoch from now on."""
         self.by_name.pop(topic.name, None)
 
     def deleted(self, topic: TopicImage) -> None:

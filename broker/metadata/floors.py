@@ -1,7 +1,8 @@
-"""The numbers with which a restored node continues: above all that were given out after its backup.
+"""Chooses the *floors* after a restore: the lowest offsets, producer ids and leader epochs that the node may use.
 
-Nothing in a backup tells how far they went, and the same backup may be restored twice. So they come from the clock,
-at a rate that ordinary use doesn't keep up with. A clock that is behind gives a fixed step instead.
+They must exceed every number that was given out after the backup. The backup can't know those numbers, and it may be
+restored twice. So the floors are derived from the clock, and grow faster than ordinary use consumes numbers. If the
+clock is behind, a fixed step is added to the backup's numbers instead.
 """
 
 from __future__ import annotations
@@ -13,9 +14,9 @@ from walrusmq.broker.metadata.image import ClusterImage
 ORIGIN_MS = 1_735_689_600_000
 """The start of 2025."""
 NUMBERS_PER_MS = 10_000
-"""For offsets and producer ids. They stay exact in JavaScript's numbers until 2053."""
+"""The growth of the floors for offsets and producer ids. At this rate, they fit JavaScript's numbers until 2053."""
 EPOCH_MS = 500
-"""One leader epoch for each such period. Their 31 bits last until 2058."""
+"""The floor for leader epochs grows by one in this time. At this rate, an epoch's 31 bits last until 2058."""
 OFFSET_STEP = 2**31
 """More offsets than a segment can have."""
 PRODUCER_ID_STEP = 2**20
@@ -23,13 +24,13 @@ EPOCH_STEP = 2**20
 
 
 def offset_beyond(end_offset: int, now_ms: int) -> int:
-    """Where a partition continues whose known records end at ``end_offset``."""
+    """The next offset of a restored partition whose known records end at ``end_offset``."""
     by_clock = _number_at(now_ms)
     return by_clock if by_clock > end_offset else end_offset + OFFSET_STEP
 
 
 def floors_beyond(image: ClusterImage, now_ms: int, *, keeps_folder: bool = False) -> RaiseFloors:
-    """The command for an image that may be an older copy."""
+    """The command that raises the floors of a restored image."""
     epoch = max((now_ms - ORIGIN_MS) // EPOCH_MS, image.applied_index + EPOCH_STEP)
     return RaiseFloors(
         producer_id=max(_number_at(now_ms), image.next_producer_id + PRODUCER_ID_STEP),

@@ -1,4 +1,7 @@
-"""Decides which nodes should hold a sealed segment, and tells which segments lack copies. No I/O."""
+"""Decides which nodes should keep a replica of a sealed segment (its *holders*), and detects missing replicas.
+
+A segment is *stored* if the object store has it. The *members* are the nodes that write an open segment. No I/O.
+"""
 
 from __future__ import annotations
 
@@ -15,9 +18,9 @@ class Shortage(Enum):
     """What a sealed segment lacks."""
 
     COPIES = "copies"
-    """It can be read, but fewer nodes that hold it are live than its partition should have copies."""
+    """The segment can be read, but has fewer live holders than the replication factor."""
     LIVE_HOLDER = "live holder"
-    """It can't be read."""
+    """No holder is live, so the segment can't be read."""
 
 
 def live_holders(image: ClusterImage, segment: SealedSegment) -> list[int]:
@@ -26,7 +29,7 @@ def live_holders(image: ClusterImage, segment: SealedSegment) -> list[int]:
 
 
 def shortage(image: ClusterImage, partition: PartitionImage, segment: SealedSegment) -> Shortage | None:
-    """What the segment lacks now. One that is stored or empty lacks nothing; else only its members matter."""
+    """What the segment lacks now. A stored or empty segment never lacks anything."""
     if not segment.size_bytes or segment.stored_key:
         return None
     live = len(live_holders(image, segment))
@@ -36,9 +39,10 @@ def shortage(image: ClusterImage, partition: PartitionImage, segment: SealedSegm
 
 
 def in_sync_nodes(image: ClusterImage, partition: PartitionImage) -> list[int]:
-    """What Kafka calls the ISR: the open segment's live members, less those that still lack sealed segments.
+    """Kafka's ISR: the open segment's live members, except for members that still lack sealed segments.
 
-    Operators take a full ISR to mean that any node may go. So it has no more nodes than any segment has live holders.
+    Operators read a full ISR as permission to stop any node. So the ISR is only as large as the number of live holders
+    of the least replicated segment.
     """
     members = image.current_members(partition)
     held = [[each for each in holders if image.is_live(each)] for holders in partition.holder_sets]
@@ -49,12 +53,12 @@ def in_sync_nodes(image: ClusterImage, partition: PartitionImage) -> list[int]:
 
 
 def is_gathered(config: LogConfig) -> bool:
-    """Whether a partition's leader needs all of its segments: to compare keys, or to load groups."""
+    """Whether a partition's leader needs all segments on its own disk, for compaction or for a coordinator."""
     return config.compaction is not None or config.is_reserved
 
 
 def is_left_to_store(segment: SealedSegment, config: LogConfig) -> bool:
-    """Whether the nodes have given up a stored segment. Compaction still needs it on the leader."""
+    """Whether local retention has dropped a stored segment's replicas. In a compacted topic, the leader's stays."""
     left = int(config.compaction is not None and config.has_local_retention)
     return bool(segment.stored_key) and config.relies_on_store and len(segment.holders) <= left
 
@@ -65,8 +69,8 @@ def wanted_holders(
 ) -> list[int]:  # fmt: skip
     """The nodes that should hold the segment. Each is live, or holds it already.
 
-    ``given_up`` are the nodes that have been dead for ``repair.delay.ms``, and ``passed_over`` can't take a copy now.
-    A holder is only left out if there are enough others. Only local retention leaves a segment to the store.
+    ``given_up`` are the nodes that have been dead for ``repair.delay.ms``, and ``passed_over`` can't accept a replica
+    now. A current holder is dropped only if enough holders remain. Dropping all of them is left to local retention.
     """
     present, leader = segment.holders, partition.open.leader
     staying = [each for each in present if each in image.nodes and not image.nodes[each].is_leaving]
@@ -83,7 +87,7 @@ def wanted_holders(
     likely = _likely_members(image, partition, segment, config, count)
     first: list[int] = []
     if is_gathered(config):
-        # a leader that is leaving keeps its segments for the next one, or they would move twice
+        # A leader that is leaving keeps its segments until the next leader is known, or they would move twice.
         first = [leader] if image.is_live(leader) and (leader in able or leader in present) else []
     if is_gathered(config) or partition.former_assigned:
         first += [each for each in partition.assigned if each in live or each in willing]
@@ -109,7 +113,7 @@ def _is_one_rack(image: ClusterImage, nodes: Sequence[int]) -> bool:
 
 
 def _in_two_racks(image: ClusterImage, chosen: list[int], others: Sequence[int]) -> list[int]:
-    """If one rack has all copies, as after the outage of another, one of them moves."""
+    """If all chosen nodes are in one rack, as after a rack's outage, swap the last for a node in another rack."""
     if not _is_one_rack(image, chosen):
         return chosen
     rack = image.nodes[chosen[0]].rack

@@ -1,4 +1,4 @@
-"""The cluster image: the state machine of the metadata log.
+"""The cluster *image*: each node's copy of the metadata, and the state machine of the metadata log.
 
 Applying is a pure function of image and command, so that every node has the same image at the same index. A command
 that doesn't fit the image is refused with a KafkaError, and then changes nothing.
@@ -70,8 +70,8 @@ class ClusterImage(ImageState):
     def subscribe(self, callback: Subscriber) -> None:
         """Call back with index, command and result after each command that was applied and not refused.
 
-        After a snapshot, the command is an `ImageReplaced`. Like RemoveNode, it may have changed any partition.
-        Subscribers are called in the order in which they subscribed.
+        After a snapshot is loaded, the command is an `ImageReplaced`, and any partition may have changed. The same is
+        true after RemoveNode. Subscribers are called in the order in which they subscribed.
         """
         self._subscribers.append(callback)
 
@@ -106,10 +106,16 @@ class ClusterImage(ImageState):
     def apply(self, index: int, command: Command) -> Any:
         """Apply a command and return its result. Raises a KafkaError if it is refused.
 
-        Results: RegisterNode its incarnation; CreateTopic, CreatePartitions and DeleteTopic the TopicImage;
-        RolloverSegment a RolledOver; MoveLogStart the dropped segments; CompactSegment the new segment, or None
-        if it has left the chain; MoveSegment the new segment; AllocateProducerIds the first id; SetHolders a
-        HoldersChanged; CommandBatch the result or the KafkaError of each command; else None.
+        The result is None, except for these commands:
+
+        - RegisterNode: the incarnation.
+        - CreateTopic, CreatePartitions, DeleteTopic: the TopicImage.
+        - RolloverSegment: a RolledOver.
+        - MoveLogStart: the dropped segments.
+        - CompactSegment, MoveSegment: the new segment, or None if compaction has emptied it.
+        - AllocateProducerIds: the first id.
+        - SetHolders: a HoldersChanged.
+        - CommandBatch: the result or the KafkaError of each command.
         """
         return run_to_end(self._applying(index, command))
 
@@ -203,5 +209,6 @@ class ClusterImage(ImageState):
         self.partition_count = led_counts.total()
         self.sealed_segment_count = sealed_segment_count
         self.led_counts = led_counts
-        for callback in tuple(self._subscribers):  # a node that can't follow a snapshot must not go on
+        # Errors aren't caught here: a node that can't handle a snapshot must stop.
+        for callback in tuple(self._subscribers):
             callback(self.applied_index, ImageReplaced(), None)

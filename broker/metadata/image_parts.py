@@ -1,4 +1,8 @@
-"""What the cluster image is made of: nodes, topics, partitions. Only applied commands change them."""
+"""The nodes, topics and partitions of the cluster *image*, which is each node's copy of the metadata.
+
+Only applied commands change them. The *members* of an open segment write it, and the *holders* of a sealed segment keep
+it.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,7 @@ from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.segments.segment import OpenSegment, SealedSegment
 
 EPOCH_RAISING_REASONS = frozenset({RolloverReason.RECOVERY, RolloverReason.LEADER_LOST})
-"""These raise the epoch even if the leader stays, so that clients notice that the data beyond the seal is gone."""
+"""These reasons raise the leader epoch even if the leader stays, so that clients notice a truncated log."""
 
 NO_LOSSES = (0, 0)
 Address = tuple[str, int]
@@ -36,9 +40,9 @@ class NodeImage:
     is_leaving: bool = False
     """Whether it is about to be removed."""
     run_id: bytes = ZERO_UUID
-    """That of its last start. Unknown if that was before `COPIES_LEVEL`."""
+    """The random id of the node's last start. It is zero if the node started before `COPIES_LEVEL`."""
     losses: tuple[int, ...] = NO_LOSSES
-    """For each kind of `Loss`, the last incarnation that began with it or a worse one."""
+    """For each kind of `Loss`, the last incarnation that reported that kind or a worse kind."""
 
     def has_lost(self, loss: Loss, incarnation: int) -> bool:
         """Whether the node has had this loss, or a worse one, since that incarnation began."""
@@ -72,17 +76,23 @@ class PartitionImage:
     open: OpenSegment
     member_incarnations: tuple[int, ...]
     copies: int = 1
-    """How many copies it should have, or `AUTO_COPIES`."""
+    """The replication factor, or `AUTO_COPIES`."""
     former_assigned: tuple[int, ...] = ()
     former_copies: int = 1
-    """What a cancellation restores, during a reassignment. Meanwhile rotation pauses, and sealed segments move too."""
+    """The nodes and the replication factor from before a reassignment, which a cancellation restores.
+
+    While ``former_assigned`` isn't empty, leaders don't rotate, and sealed segments move to the assigned nodes.
+    """
     unwitnessed_id: int = 0
-    """The last segment whose seal rests on restarted members only. A longer copy of it may hold promised records."""
+    """The last segment that a failover sealed with answers from restarted members only.
+
+    Those members may have lost records. So a longer replica of that segment may contain acknowledged records.
+    """
     _holder_sets: frozenset[tuple[int, ...]] | None = field(default=None, init=False, compare=False, repr=False)
 
     @property
     def holder_sets(self) -> frozenset[tuple[int, ...]]:
-        """The distinct holders of the sealed segments whose records only nodes have. A long chain has few."""
+        """The distinct sets of holders among the sealed segments that aren't in the object store."""
         if self._holder_sets is None:
             self._holder_sets = frozenset(
                 each.holders for each in self.sealed if each.size_bytes and not each.stored_key
@@ -102,7 +112,7 @@ class PartitionImage:
         )
 
     def assign(self, assigned: tuple[int, ...], copies: int, *, is_reassignment: bool) -> None:
-        """Set the nodes and the number of copies. A reassignment that replaces another keeps its former nodes."""
+        """Set the nodes and the replication factor. Cancelling restores the state before the first reassignment."""
         if not is_reassignment:
             self.former_assigned = ()
         elif not self.is_reassigning:
@@ -211,6 +221,6 @@ class TopicImage:
     configs: dict[str, str]
     partitions: list[PartitionImage]
     epoch_floor: int = 0
-    """No new leader epoch is lower: clients may have seen the lower ones under this topic's name."""
+    """The minimum for new leader epochs. Clients may have seen lower epochs under this topic's name."""
     offset_floor: int = 0
-    """Where added partitions begin. Before a restore, the topic may have had more partitions."""
+    """The first offset of added partitions. Before a restore, they may have existed and used lower offsets."""

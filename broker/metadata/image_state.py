@@ -1,4 +1,7 @@
-"""What the cluster image holds, and the ways to look it up."""
+"""The content of the cluster *image*, which is each node's copy of the metadata, and the queries on it.
+
+An *incarnation* is one registration of a node. The *members* of an open segment are its leader and its followers.
+"""
 
 from __future__ import annotations
 
@@ -48,12 +51,13 @@ class ImageState:
         self.has_zero_epochs = False
         """Whether every partition of feature level 1 began in epoch 0. It must be set before any command is applied.
 
-        Two releases read the same commands differently, and only the data folder tells which of them has run last.
+        The two releases of feature level 1 derive different epochs from the same commands. Only the data folder tells
+        which of them ran last.
         """
         self.node_configs: dict[str, dict[str, str]] = {}
         """Configs by node id as a string. The key "" holds those for all nodes."""
         self.group_configs: dict[str, dict[str, str]] = {}
-        """Configs by group id. They need no group, and outlive it."""
+        """Configs by group id. They can be set before the group exists, and stay after it is deleted."""
         self.metrics_configs: dict[str, dict[str, str]] = {}
         """The configs of subscriptions to client metrics, by name. They have no effect."""
         self.users = Users()
@@ -95,7 +99,7 @@ class ImageState:
         return [node_id for node_id, incarnation in members if self.is_current(node_id, incarnation)]
 
     def trusted_members(self, partition: PartitionImage) -> list[int]:
-        """The open segment's members that know of no loss of anything that they acknowledged, live or not."""
+        """The open segment's members, live or not, that have reported no loss of acknowledged records."""
         loss = Loss.ANY if partition.open.is_synced else Loss.UNSYNCED
         members = zip(partition.open.members, partition.member_incarnations, strict=True)
         return [each for each, since in members if each in self.nodes and not self.nodes[each].has_lost(loss, since)]

@@ -1,4 +1,4 @@
-"""Decides how many copies a partition has, and which nodes write its open segment. No I/O."""
+"""Decides how many replicas (*copies*) a partition has, and which nodes write its open segment (*members*). No I/O."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ DRAINING = "node.draining"
 USUAL_COPIES = 3
 """What `AUTO_COPIES` means in a cluster that is large enough."""
 USUAL_MIN_INSYNC = 2
-"""An unset ``min.insync.replicas``, from `USUAL_COPIES` on: one disk may fail, and one node may be down."""
+"""The default ``min.insync.replicas`` with three or more copies. One disk may then fail, or one node be down."""
 
 
 def is_draining(image: ClusterImage, node_id: int) -> bool:
@@ -24,12 +24,12 @@ def is_draining(image: ClusterImage, node_id: int) -> bool:
 
 
 def possible_copies(image: ClusterImage, copies: int) -> int:
-    """As many of these copies as the cluster has nodes for. Dead nodes count, and leaving ones don't."""
+    """The number of copies, limited to the cluster's size. Dead nodes count, but nodes that are leaving don't."""
     return max(1, min(copies or USUAL_COPIES, sum(not node.is_leaving for node in image.nodes.values())))
 
 
 def min_insync(image: ClusterImage, partition: PartitionImage, config: LogConfig) -> int:
-    """How many members the open segment needs, and how many holders its seal needs."""
+    """The minimum number of replicas for writing the open segment, and for sealing it."""
     copies = possible_copies(image, partition.copies)
     return min(config.min_insync_replicas or usual_min_insync(copies), copies)
 
@@ -40,12 +40,12 @@ def usual_min_insync(copies: int) -> int:
 
 
 def ring_after(node_ids: Iterable[int], node_id: int) -> list[int]:
-    """The nodes in the order of their ids, from the one after ``node_id`` round to itself."""
+    """The nodes in the order of their ids, starting after ``node_id`` and wrapping around."""
     return sorted(node_ids, key=lambda other: (other <= node_id, other))
 
 
 def with_racks_apart(image: ClusterImage, chosen: Sequence[int], others: Iterable[int], count: int) -> list[int]:
-    """Fill ``chosen`` up to ``count`` nodes. Each time, take the first of ``others`` whose rack has the fewest."""
+    """Extend ``chosen`` to ``count`` nodes. Each step adds the first of ``others`` from the least used rack."""
     nodes, left = list(chosen), [each for each in others if each not in chosen]
     while left and len(nodes) < count:
         racks = [rack for each in nodes if (rack := image.nodes[each].rack) is not None]
@@ -56,9 +56,9 @@ def with_racks_apart(image: ClusterImage, chosen: Sequence[int], others: Iterabl
 def wanted_members(
     image: ClusterImage, leader: int, count: int, preferred: Sequence[int] = (), passed_over: Container[int] = ()
 ) -> list[int]:
-    """Up to ``count`` members for a segment of this leader: preferred nodes, and then those after it in the ring.
+    """Choose up to ``count`` members: the leader, then the preferred nodes, then the nodes with the next ids.
 
-    Only live nodes that stay qualify. A draining one is taken if no other can replace it.
+    Nodes that are dead or leaving are skipped. A draining node is used only if there are too few other nodes.
     """
     able = [node.id for node in image.live_nodes if not node.is_leaving and node.id not in passed_over]
     willing = [node_id for node_id in able if not is_draining(image, node_id)]
@@ -68,5 +68,5 @@ def wanted_members(
 
 
 def confirmations(image: ClusterImage) -> dict[int, Confirmation]:
-    """The present incarnation of each live node. Take them before asking the nodes for what a command relies on."""
+    """Each live node's incarnation. Call this before querying nodes, so that a restart since voids their answers."""
     return {node.id: Confirmation(node_id=node.id, incarnation=node.incarnation) for node in image.live_nodes}

@@ -18,13 +18,13 @@ from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.segment import OpenSegment, SealedSegment
 
 MAX_REMOVED_NODES = 65_536
-"""How many removed ids are kept to prevent reuse. Each stands for a lost disk or a command, so no cluster gets near."""
+"""The limit on removed node ids, which are kept to prevent reuse. No real cluster comes near it."""
 GAP_OFFSETS = 2**31
-"""More offsets than a segment can have. Nobody knows how many of them a lost open segment has used."""
+"""The offsets skipped after a lost open segment, whose length is unknown. No segment can have this many."""
 
 
 class Offsets(NamedTuple):
-    """A range of offsets. That of an open segment has no known end."""
+    """A range of offsets. ``end`` is None for an open segment."""
 
     first: int
     end: int | None
@@ -34,7 +34,10 @@ class Offsets(NamedTuple):
 
 
 def offsets_only_on(image: ImageState, partition: PartitionImage, gone: Container[int]) -> list[Offsets]:
-    """The offsets whose records may be lost with these nodes. A shared open segment stays with a trusted member."""
+    """The offsets whose records may be lost with the nodes ``gone``.
+
+    A replicated open segment is safe if another of its replicas has reported no loss.
+    """
     ranges = [
         Offsets(max(segment.first_offset, partition.log_start_offset), segment.end_offset)
         for segment in partition.sealed
@@ -128,7 +131,7 @@ def _without(
 
 
 def _after_gap(image: ImageState, topic: TopicImage, partition: PartitionImage, leader: int) -> OpenSegment:
-    """The segment that follows a lost one. One id is skipped, because the lost leader may have offered it."""
+    """The successor of a lost open segment. One id is skipped, since the lost leader may have begun a rollover."""
     lost = partition.open
     return OpenSegment(
         id=lost.id + 2,

@@ -1,4 +1,4 @@
-"""The offsets of a partition that lie in no segment. They are no records, so no lag or backlog counts them."""
+"""Finds the offsets of a partition that lie in no segment. They have no records, so lag and backlog exclude them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Decides which nodes get partitions and segments, round-robin over the live nodes. No I/O."""
+"""Decides which nodes get partitions and segments, round-robin over the live nodes (the *ring*). No I/O."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from walrusmq.protocol.errors import InvalidReplicaAssignment, InvalidReplicatio
 
 
 def checked_copies(image: ClusterImage, settings: Settings, copies: int) -> int:
-    """The number of copies that a partition gets if it asks for these. Raises InvalidReplicationFactor."""
+    """Validate a requested replication factor, and return the factor to use. Raises InvalidReplicationFactor."""
     refusal = f"Unable to replicate the partition {copies} time(s): "
     if copies > len(image.nodes) and not settings.allow_fewer_replicas:
         raise InvalidReplicationFactor(
@@ -34,7 +34,7 @@ def checked_copies(image: ClusterImage, settings: Settings, copies: int) -> int:
 def places_of_new_topic(
     image: ClusterImage, led_counts: Counter[int], topic_id: bytes, copies: int, partitions: int
 ) -> list[NewPartition]:
-    """Assign nodes round-robin, starting with the node that leads the fewest partitions. The id breaks ties.
+    """Assign nodes round-robin, starting with the node that leads the fewest partitions. The topic id breaks ties.
 
     ``led_counts`` says how many partitions each node leads, and is updated. Raises InvalidReplicationFactor.
     """
@@ -73,13 +73,13 @@ def checked_nodes(nodes: Sequence[int], image: ClusterImage) -> list[int]:
 
 
 def new_partition(image: ClusterImage, assigned: list[int]) -> NewPartition:
-    """A partition on these nodes. Those that are down aren't members of its first segment, unless all are."""
+    """A partition on these nodes. Only the live nodes write its first segment, or the first node if none is live."""
     live = [node_id for node_id in assigned if image.is_live(node_id)]
     return NewPartition(assigned=assigned, members=[] if len(live) == len(assigned) else live or assigned[:1])
 
 
 def with_copies(image: ClusterImage, topic_id: bytes, index: int, copies: int) -> AssignPartition:
-    """The command that gives a partition this many copies. If those are fewer, its leader keeps one."""
+    """The command that sets a partition's replication factor. If the factor shrinks, the leader keeps its replica."""
     partition, count = image.partition(topic_id, index), possible_copies(image, copies)
     assigned: list[int] = []
     if len(partition.assigned) > count:
@@ -90,7 +90,7 @@ def with_copies(image: ClusterImage, topic_id: bytes, index: int, copies: int) -
 
 
 def assigned_with(image: ClusterImage, partition: PartitionImage, leader: int) -> list[int]:
-    """The leader, and then the assigned nodes. A leader from elsewhere pushes one of its own rack to the end."""
+    """The leader, then the assigned nodes. If the leader wasn't assigned, the nodes in its rack move to the end."""
     others = [each for each in partition.assigned if each != leader]
     if leader in partition.assigned or leader not in image.nodes:
         return [leader, *others]
@@ -137,7 +137,7 @@ def _live_ring(image: ClusterImage) -> list[int]:
 
 
 def _placed(image: ClusterImage, ring: Sequence[int], start: int, copies: int, partitions: range) -> list[NewPartition]:
-    """Lead partition 0 at ``start`` in the ring, and each further one a step later. Dead nodes are assigned last."""
+    """Give partition 0 the leader ``ring[start]``, and each later partition the next. Dead nodes are used last."""
     count, staying = possible_copies(image, copies), [node.id for node in image.nodes.values() if not node.is_leaving]
     places = [
         new_partition(image, with_racks_apart(image, wanted_members(image, leader, count), staying, count))

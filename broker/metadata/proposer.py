@@ -24,11 +24,13 @@ class Proposer:
     """Proposes commands to the metadata log. Used on the event loop."""
 
     log: MetadataLog
-    """Set once it is open, before anything is proposed."""
-    others_have_applied: Callable[[], Awaitable[None]]
-    """Set by the cluster. Waits until the other live nodes have applied what this one has, unless they lag too far."""
+    """Set when the node opens the log, before any proposal. The log needs the node's id, which only startup finds."""
 
-    def __init__(self, image: ClusterImage, slicer: TimeSlicer) -> None:
+    def __init__(
+        self, image: ClusterImage, slicer: TimeSlicer, others_have_applied: Callable[[], Awaitable[None]]
+    ) -> None:
+        self.others_have_applied = others_have_applied
+        """Waits briefly until the other live nodes have applied every entry that this node has applied."""
         self._image = image
         self._slicer = slicer
         self._batcher: Batcher[Any, Any] = Batcher(self._propose_batch, MAX_BATCHED)
@@ -42,13 +44,13 @@ class Proposer:
     async def propose(self, command: Any) -> Any:
         """Propose a command, and return the result of applying it.
 
-        Raises the KafkaError with which the image refused it, or one that says that its outcome is unknown.
+        Raises a KafkaError if the command was refused, or if its outcome is unknown.
         """
         payload = await self._slicer.run(encode_command_in_steps(command, self._image.feature_level))
         return await self.log.propose(payload)
 
     async def propose_batched(self, command: Any) -> Any:
-        """Like `propose`, for one of `BATCHED`. Many at a time share entries of the log, in no certain order."""
+        """Like `propose`, for the types in `BATCHED`. Concurrent commands share a log entry, and may be reordered."""
         if self._image.feature_level < COPIES_LEVEL or self.log.is_alone or is_too_long_to_batch(command):
             return await self.propose(command)
         outcome = await self._batcher.call(command)

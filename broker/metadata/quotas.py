@@ -12,14 +12,14 @@ from walrusmq.runtime.time_slicer import Steps
 
 #: The limit on entities with quotas in a cluster.
 MAX_ENTITIES = 100_000
-#: In place of a name: each user or client id that has no quota of its own.
+# As a name, this matches each user or client id that has no quota of its own.
 DEFAULT = ""
-#: In place of a limit: there is none any more.
+# As a limit, this removes the quota.
 REMOVED = 0.0
 
 
 class Entity(NamedTuple):
-    """Whom a quota is for. It doesn't depend on a part that is None."""
+    """The user and client id that a quota applies to. None means that the quota ignores that part."""
 
     user: str | None
     client_id: str | None
@@ -48,7 +48,7 @@ class SavedQuotas:
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class SetQuotas:
-    """Set or remove some limits of an entity. Its others stay."""
+    """Set or remove some limits of an entity. Its other limits stay unchanged."""
 
     quotas: SavedQuotas = field(SavedQuotas, "0+")
 

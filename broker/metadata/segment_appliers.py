@@ -1,4 +1,8 @@
-"""What the commands about a partition's segments do to the cluster image. See ``appliers`` for the others."""
+"""Applies the commands about a partition's segments to the cluster image. ``appliers`` has all other commands.
+
+The *members* of an open segment write it, and the *holders* of a sealed segment keep it. A replicated segment is
+*fenced* once its leader's session has ended.
+"""
 
 from __future__ import annotations
 
@@ -98,7 +102,7 @@ def _check_closer(image: ImageState, partition: PartitionImage, command: Rollove
 
 
 def _check_holders(image: ImageState, old: OpenSegment, command: RolloverSegment) -> None:
-    """With one member before and after, the leader speaks for itself. Otherwise each node must have confirmed."""
+    """Check the nodes of a rollover. If either segment is replicated, every listed node must have confirmed it."""
     if image.feature_level < COPIES_LEVEL or not (old.is_replicated or len(command.next_members) > 1):
         if not set(command.members) <= set(old.members):
             raise InvalidReplicaAssignment(f"{command.members} aren't all members of segment {old.id}: {old.members}")
@@ -144,7 +148,7 @@ def _compact_segment(image: ImageState, index: int, command: CompactSegment) -> 
 
 
 def _changed_segment(image: ImageState, partition: PartitionImage, place: int, segment: SealedSegment) -> SealedSegment:
-    """Put a changed segment into the chain. Older snapshots have no versions, so those begin at `COPIES_LEVEL`."""
+    """Store a changed segment. Its version rises only from `COPIES_LEVEL` on, as older snapshots can't record it."""
     if image.feature_level >= COPIES_LEVEL:
         segment = replace(segment, version=segment.version + 1)
     partition.sealed[place] = segment

@@ -171,7 +171,7 @@ class SavedImage:
 
 
 class DecodedImage(NamedTuple):
-    """A snapshot's contents, in the image's own types. ``shared`` holds the interned node sets."""
+    """A snapshot's contents, in the image's own types. ``interned`` has the distinct tuples of node ids."""
 
     applied_index: int
     feature_level: int
@@ -271,7 +271,8 @@ def decode_image(snapshot: bytes) -> Steps[DecodedImage]:
         group_configs[group.name] = _configs(group.configs)
         yield
     first_epochs = FirstEpochs(saved.first_epoch_floor, {each.name: each.leader_epoch for each in saved.first_epochs})
-    if version == LEVEL_1_VERSION and saved.deleted_topics:  # it lacks their names, but no epoch exceeded its index
+    # This version lacks the names of deleted topics. But at level 1, no epoch exceeded the applied index.
+    if version == LEVEL_1_VERSION and saved.deleted_topics:
         first_epochs.floor = saved.applied_index
     return DecodedImage(
         applied_index=saved.applied_index,
@@ -332,7 +333,8 @@ def _node(saved: SavedNode) -> NodeImage:
 
 
 def _saved_topic(topic: TopicImage) -> SavedTopic:
-    partitions: list[Any] = topic.partitions  # written as they are: their attributes are the fields
+    # No conversion is needed: a PartitionImage has all attributes of a SavedPartition.
+    partitions: list[Any] = topic.partitions
     return SavedTopic(
         id=topic.id,
         name=topic.name,
@@ -351,7 +353,8 @@ def _topic(saved: SavedTopic, interned: dict[tuple[int, ...], tuple[int, ...]]) 
     partitions = []
     saved.partitions.reverse()
     while saved.partitions:
-        each = saved.partitions.pop()  # freeing them all at the end would hold the loop
+        # Free each partition now. Freeing them all at the end would block the event loop.
+        each = saved.partitions.pop()
         sealed = [
             SealedSegment(
                 segment.id, segment.leader, segment.leader_epoch, segment.first_offset, segment.end_offset,

@@ -1,4 +1,7 @@
-"""What the metadata knows of the object store: where the cluster writes, and how the keys of segments are made."""
+"""The metadata about the object store: the folder in which the cluster writes, and the keys of its segments.
+
+A *turn* is a numbered ownership marker in that folder, which fences clones of the cluster (``object_store.turns``).
+"""
 
 from __future__ import annotations
 
@@ -14,14 +17,14 @@ MAX_INDEX_DIGITS = 18
 
 
 class StoreClaim(NamedTuple):
-    """The cluster's place in the object store. Empty texts are yet to be chosen."""
+    """The cluster's place in the object store. An empty string means that the value isn't chosen yet."""
 
     owner: str = ""
-    """The cluster may use a URL whose object ``owner`` has this text."""
+    """The cluster may use a store only if the object named ``owner`` in it contains this text."""
     folder: str = ""
-    """The only folder below the URL in which it writes and deletes."""
+    """The only folder of the store in which the cluster writes and deletes."""
     floor: int = 0
-    """No new key is accepted whose upload began before this index of the metadata log. It may have been swept."""
+    """Uploads that began before this index of the metadata log are refused: their objects may have been deleted."""
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
@@ -41,16 +44,16 @@ def claimed(claim: StoreClaim, command: ClaimStore) -> StoreClaim:
 
 
 class StoreLineage(NamedTuple):
-    """What tells this cluster apart from its copies, and where it comes from. It counts from `TURNS_LEVEL` on."""
+    """The cluster's origin, and the state that tells it apart from its clones. Used from `TURNS_LEVEL` on."""
 
     turn: int = 0
     """The number of the last turn that was begun in the folder: see ``object_store.turns``."""
     writer: str = ""
-    """The random name under which that turn was begun."""
+    """The random text that this cluster writes into that turn's marker."""
     missed_by: tuple[int, ...] = ()
-    """The nodes that have found nothing of the folder in the store, since that turn."""
+    """The nodes that have found the folder empty since that turn."""
     former_folder: str = ""
-    """The folder that the cluster has left, because it is a copy or has one."""
+    """The folder that the cluster has abandoned, because its clone or its original may be using it."""
     origins: str = ""
     """The restores that have led to this cluster, as ``object_store.lineage`` writes them."""
 
@@ -69,7 +72,7 @@ class BeginTurn:
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class MissFolder:
-    """A node finds nothing of the cluster's folder in the store."""
+    """A node reports that the cluster's folder in the store is empty or missing."""
 
     node_id: int = field(Int32, "0+")
 
@@ -82,7 +85,7 @@ def segment_key(
 
 
 def begun_at(key: str) -> int:
-    """The index in a segment's key; -1 for any other key."""
+    """The index of the metadata log at which a segment's upload began, read from its key. -1 for any other key."""
     parts = key.rpartition("/")[2].split("-")
     is_valid = len(parts) == 4 and parts[2].isascii() and parts[2].isdigit() and len(parts[2]) <= MAX_INDEX_DIGITS
     return int(parts[2]) if is_valid else -1

@@ -1,4 +1,4 @@
-"""The image in a metadata folder that no node is using."""
+"""Reads the cluster's metadata from the files of a metadata log that isn't running, for recovery."""
 
 from __future__ import annotations
 

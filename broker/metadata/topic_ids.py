@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import uuid
 
-#: The first six bits of an id whose text, in URL-safe base64, begins with a dash: command lines mistake it for a flag.
+# An id with these first six bits begins with a dash in URL-safe base64, so command lines mistake it for a flag.
 DASH_BITS = 0b111110
 
 

@@ -47,7 +47,7 @@ METADATA_LOG_NAME = "__cluster_metadata"
 #: The topics that coordinators keep their state in. Coordinators create them, with their own partition counts.
 OFFSETS_TOPIC = appliers.OFFSETS_TOPIC
 TRANSACTIONS_TOPIC = "__transaction_state"
-#: The schema registry's. It is an ordinary topic unless that is on, since an outside registry may own it.
+# The schema registry's topic. With the built-in registry off, it is an ordinary topic for an external registry.
 SCHEMAS_TOPIC = "_schemas"
 INTERNAL_TOPICS = frozenset((OFFSETS_TOPIC, TRANSACTIONS_TOPIC, "__share_group_state"))
 DEFAULT_FACTOR, OFFSETS_FACTOR = "default.replication.factor", "offsets.topic.replication.factor"
@@ -62,10 +62,11 @@ def is_internal(name: str) -> bool:
 
 
 def configs_in_effect(name: str, configs: Mapping[str, str], settings: Settings) -> Mapping[str, str]:
-    """A topic's configs, and those that it has without being given them.
+    """A topic's configs, plus the configs that internal topics get implicitly.
 
-    All copies sync the transactions' state, also with ``fsync=interval``. If a power loss took an epoch, it would be
-    given out again, and the new producer's batches would pass for duplicates. The same goes for a schema's id.
+    Every replica syncs the transaction state, even with ``fsync=interval``. If a producer epoch were lost in a power
+    failure, it would be given out again, and the new producer's batches would look like duplicates. Schema ids must not
+    be given out twice either.
     """
     if settings.fsync == "interval" and (
         name == TRANSACTIONS_TOPIC or (name == SCHEMAS_TOPIC and settings.schema_registry)
@@ -75,7 +76,7 @@ def configs_in_effect(name: str, configs: Mapping[str, str], settings: Settings)
 
 
 def default_copies(settings: Settings, name: str) -> int:
-    """The copies that `DEFAULT_FACTOR` or one of `COORDINATORS_FACTORS` asks for."""
+    """The replication factor in the setting ``name``, or `AUTO_COPIES` if the setting has its default."""
     copies: int = settings.value(name)
     return copies if copies > 1 or settings.is_given(name) else AUTO_COPIES
 
@@ -89,7 +90,7 @@ def describe_topic_configs(
 
 
 def cluster_defaults(image: ClusterImage, settings: Settings) -> dict[str, int]:
-    """What a node's settings for copies come to while they are unset."""
+    """The effective values of the replication settings while they are unset."""
     copies = possible_copies(image, AUTO_COPIES) if image.feature_level >= COPIES_LEVEL else 1
     of_new_topics = possible_copies(image, default_copies(settings, DEFAULT_FACTOR) or copies)
     return {DEFAULT_FACTOR: copies, OFFSETS_FACTOR: copies, "min.insync.replicas": usual_min_insync(of_new_topics)}
@@ -218,7 +219,8 @@ class TopicPlanner:
         elif partitions < 1:
             raise InvalidPartitions("Number of partitions was set to an invalid non-positive value.")
         if requested.name in COORDINATORS_FACTORS and requested.replication_factor == DEFAULT_COUNT:
-            copies = replicas if self._image.feature_level >= COPIES_LEVEL else 1  # they work on fewer nodes too
+            # Internal topics are created even if the cluster has fewer nodes than their replication factor.
+            copies = replicas if self._image.feature_level >= COPIES_LEVEL else 1
         else:
             copies = checked_copies(self._image, self._settings, replicas)
         return copies, places_of_new_topic(self._image, self._led_counts, topic_id, copies, partitions)

@@ -1,4 +1,4 @@
-"""What the metadata knows of transactions that span segments, in commands and in the image."""
+"""Converts the transactions that span segments between their form in commands and their form in the cluster image."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from walrusmq.broker.metadata.commands import CommandAbort, CommandTransaction, 
 from walrusmq.segments.segment import Abort, OpenTransaction, SealedSegment
 
 MAX_BATCHED_TRANSACTIONS = 200
-"""A command that names more gets an entry of its own, or a full batch could exceed the limit on an entry's size."""
+"""A command with more transactions isn't batched, since a full batch could then exceed the size limit of an entry."""
 
 
 def is_too_long_to_batch(command: object) -> bool:
@@ -20,30 +20,30 @@ def is_too_long_to_batch(command: object) -> bool:
 
 
 def command_aborts(aborts: Iterable[Abort]) -> list[CommandAbort]:
-    """For a command."""
+    """Convert aborted transactions for a command."""
     return [CommandAbort(**each._asdict()) for each in aborts]
 
 
 def command_transactions(transactions: Iterable[OpenTransaction]) -> list[CommandTransaction]:
-    """For a command."""
+    """Convert open transactions for a command."""
     return [CommandTransaction(**each._asdict()) for each in transactions]
 
 
 def image_aborts(aborts: Iterable[CommandAbort]) -> tuple[Abort, ...]:
-    """From a command or a snapshot."""
+    """Convert the aborted transactions in a command or a snapshot for the image."""
     return tuple(Abort(each.producer_id, each.first_offset, each.marker_offset) for each in aborts)
 
 
 def image_transactions(transactions: Iterable[CommandTransaction]) -> tuple[OpenTransaction, ...]:
-    """From a command or a snapshot."""
+    """Convert the open transactions in a command or a snapshot for the image."""
     return tuple(OpenTransaction(each.producer_id, each.epoch, each.first_offset) for each in transactions)
 
 
 def pass_on_aborts(earlier: list[SealedSegment], place: int, gone: SealedSegment, *, is_lost: bool) -> None:
-    """A segment has left the chain, at this place. The one before it takes over the aborts that still matter.
+    """Move the aborts of the removed segment ``gone``, which had the index ``place``, to the segment before it.
 
-    The earlier records of an aborted transaction stay aborted if its marker is lost. Compaction only drops a marker
-    once those records are gone.
+    If the segment was lost, an aborted transaction's earlier records must stay aborted without their marker. If
+    compaction emptied it, its own markers are obsolete: compaction drops a marker only after the transaction's records.
     """
     aborts = [each for each in gone.crossing_aborts if is_lost or each.marker_offset >= gone.end_offset]
     if aborts and place:

@@ -1,4 +1,7 @@
-"""The users of the cluster: their SCRAM credentials, the commands that change them, and their part of a snapshot."""
+"""The users of the cluster: their SCRAM credentials, the commands that change them, and their part of a snapshot.
+
+A login with an unknown name is checked against a *decoy* credential, so that it doesn't reveal which users exist.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ MAX_USERS = 50_000
 MAX_NAME_CHARACTERS = 1000
 MAX_SALT_BYTES = 1024
 DECOY_KEY_BYTES = 32
-#: A decoy takes one of this many shapes of real credentials. Most clusters have one or two.
+# A decoy imitates the `Shape` of a real credential. At most this many shapes are considered.
 MAX_SHAPES = 32
 
 #: Kafka's Java client writes a salt as a number in base 36. Other clients use random bytes.
@@ -71,7 +74,7 @@ class SetCredentials:
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class DeleteCredential:
-    """Remove a credential. A user ends with the last one."""
+    """Remove a credential. Removing the last credential removes the user."""
 
     name: str = field(String, "0+")
     mechanism: int = field(Int8, "0+")
@@ -94,7 +97,7 @@ class Users:
     def __init__(self, decoy_key: bytes = b"") -> None:
         self.by_name: dict[str, dict[ScramMechanism, Credential]] = {}
         self.decoy_key = decoy_key
-        """A secret, so that an unknown name gets the same salt on each node and after each restart, as a user does."""
+        """The secret from which decoys' salts are derived. Like a real salt, each is the same on all nodes, always."""
         self._shapes: dict[ScramMechanism, Counter[Shape]] = {mechanism: Counter() for mechanism in ScramMechanism}
 
     def credential(self, name: str, mechanism: ScramMechanism) -> Credential | None:
@@ -106,10 +109,10 @@ class Users:
         return list(self.by_name.get(name, {}).values())
 
     def decoy(self, name: str, mechanism: ScramMechanism) -> Credential:
-        """Stands in for a missing credential. It has the shape of a real one, and no password fits it."""
+        """A fake credential for an unknown user. It looks like a real credential, but no password matches it."""
         seed = hmac.digest(self.decoy_key, bytes([mechanism]) + name.encode(errors="surrogatepass"), "sha256")
         shapes = list(islice(self._shapes[mechanism], MAX_SHAPES)) or [Shape(MIN_ITERATIONS, SALT_BYTES)]
-        # by rank and not by index, so that most names keep their shape when another shape comes or goes
+        # Rendezvous hashing, so that most names keep their shape when another shape is added or removed.
         shape = max(shapes, key=lambda each: hashlib.sha256(seed + b"%d,%d" % each).digest())
         salt = hashlib.shake_256(seed).digest(shape.salt_bytes) or _java_salt(seed)
         return Credential(mechanism, shape.iterations, salt, bytes(mechanism.key_bytes), bytes(mechanism.key_bytes))
@@ -150,7 +153,7 @@ def setting(name: str, credentials: Iterable[Credential], *, is_first: bool = Fa
 
 
 def checked_mechanism(name: str, number: int) -> ScramMechanism:
-    """Check what each change of a user has. Raises a KafkaError, in Kafka's words where it has some."""
+    """Validate a user's name and a mechanism's number. Raises a KafkaError, with Kafka's message where it has one."""
     if not name:
         raise UnacceptableCredential("Username must not be empty")
     if len(name) > MAX_NAME_CHARACTERS:

@@ -1,4 +1,4 @@
-"""The object store: one more holder of sealed segments. Only a node with ``remote.storage.url`` loads this.
+"""Tiered storage: keeps sealed segments in an object store. Only a node with ``remote.storage.url`` loads this.
 
 ``assembly`` builds it all. ``bucket`` talks to the store, and ``objects`` is the format of a stored segment.
 

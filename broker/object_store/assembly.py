@@ -1,4 +1,4 @@
-"""Builds this package's parts for a node, and starts them. A start never waits for the store."""
+"""Builds and runs a node's parts for tiered storage. Starting the node never waits for the object store."""
 
 from __future__ import annotations
 
@@ -41,27 +41,27 @@ logger = logging.getLogger("walrusmq.store")
 
 CHECK_S = 10.0
 FAILING_CHECK_S = 1.0
-"""How often the store is asked whether it is there."""
+"""How often the node checks that the store is reachable: normally, and after a failure."""
 RETENTION_CHECK_S = 30.0
 """How often local retention is checked, unless ``log.retention.check.interval.ms`` is shorter."""
 SHORTEST_CHECK_S = 0.05
 ANSWER_S = 1.5
 LAST_SNAPSHOT_S = 2.0
-"""At a stop, the store has `ANSWER_S` for its first answer, and the last `LAST_SNAPSHOT_S` are for the snapshot."""
+"""At shutdown, the store must first answer within `ANSWER_S`. `LAST_SNAPSHOT_S` is reserved for the snapshot."""
 CACHE_FOLDER = "cache"
-WHAT = "be used"
+WHAT = "be used"  # in reports, this follows "the object store can't"
 
 
 class ObjectStore:
     """Owns the parts that use the object store, runs their periodic work, and passes applied commands on to them.
 
-    Making one raises SettingError if obstore is missing, or the URL is unsafe.
+    The constructor raises SettingError if the library obstore is missing, or the URL is unsafe.
     """
 
     def __init__(
         self, parts: NodeParts, store: SegmentStore, partitions: PartitionServices, data_dir: str, bucket: Bucket | None
     ) -> None:
-        """A test may give it a ``bucket``."""
+        """``bucket`` replaces the configured store, in tests."""
         settings = parts.settings
         assert settings.remote_storage_url is not None
         self._parts = parts
@@ -70,19 +70,20 @@ class ObjectStore:
             _refuse_store_in(data_dir, settings.remote_storage_url)
         self.bucket = bucket
         self.health = health = Health(parts.clock, parts.metrics)
-        self.claim = claim = Claim(parts, bucket, health)
-        self._downloads = downloads = Downloads(bucket, partial(open_bucket, settings=settings), parts.metrics)
+        self.claim = claim = Claim(parts, bucket, health, self._fill_again)
+        self._downloads = downloads = Downloads(
+            bucket, partial(open_bucket, settings=settings), parts.metrics, lambda key: self._repairs.suspect(key)
+        )
         folder = os.path.join(data_dir, CACHE_FOLDER)
         self.cache = BlockCache(store.resources, folder, lambda: settings.remote_storage_cache_bytes)
         self._reads = StoredReads(store.resources, downloads, self.cache, health)
         self._uploads = Uploads(parts, store.files, partitions, bucket, claim, downloads, health)
         self._retention = LocalRetention(parts, partitions, claim, downloads, health)
-        self._repairs = Repairs(parts, store.files, partitions.sealed.changes, claim, downloads, health)
+        self._repairs: Repairs = Repairs(parts, store.files, partitions.sealed.changes, claim, downloads, health)
         self._old_folders = OldFolders(parts, downloads)
         self.backlog = Backlog(parts, partitions, health)
         self.sweeper = Sweeper(parts, self._repairs, bucket, claim, health)
         self.snapshots = Snapshots(parts, partitions, bucket, claim, health, self._old_folders)
-        downloads.on_fault, claim.on_emptied = self._repairs.suspect, self._fill_again
         self.sweeper.protectors.append(self.snapshots.protected)
         self._tasks = Tasks(logger)
         partitions.use_object_store(self._reads, downloads)
@@ -106,7 +107,7 @@ class ObjectStore:
         self.backlog.catch_up()
 
     async def store_all(self) -> None:
-        """Before a clean stop: seal and store what this node has, and then a snapshot, in a few seconds."""
+        """Before a clean shutdown, seal and upload this node's segments, and then a snapshot of the metadata."""
         if not self._parts.settings.store_stop_s:
             return
         until_s = asyncio.get_running_loop().time() + self._parts.settings.store_stop_s

@@ -1,4 +1,4 @@
-"""The records that a restore would lose, because they aren't in the store yet: their age, and their seal at a stop."""
+"""Tracks the *backlog*: the records that aren't in the object store yet, and that a restore would therefore lose."""
 
 from __future__ import annotations
 
@@ -30,11 +30,11 @@ UPLOAD_MS = 600_000
 """A record is late if it isn't stored this long after its segment should have been sealed."""
 SEALS_AT_ONCE = 50
 POLL_S = 0.02
-WHAT = "keep up"
+WHAT = "keep up"  # in reports, this follows "the object store can't"
 
 
 class Backlog:
-    """Measures how old the oldest record is that isn't in the store, and stores what it can before a stop.
+    """Measures the age of the backlog's oldest record, and has the backlog uploaded before a shutdown.
 
     It counts the cluster's sealed segments, and the open ones that this node leads.
     """
@@ -60,7 +60,7 @@ class Backlog:
         return 0 if self._oldest_ms is None else max(0, self._parts.clock.now_ms() - self._oldest_ms) / 1000
 
     def catch_up(self) -> None:
-        """Look at all segments."""
+        """Schedule a scan of all segments."""
         self._scans.add(None)
 
     def follow(self, command: Any) -> None:
@@ -70,9 +70,9 @@ class Backlog:
                 self._sealed_since_ms.setdefault(name, self._open_since_ms.get(name, self._parts.clock.now_ms()))
 
     async def _scan(self, _: None) -> None:
-        """Find the unstored segments. The metadata doesn't have their age, so their newest timestamp stands in.
+        """Find the sealed segments that aren't uploaded. Their age is estimated from their newest timestamp.
 
-        A compacted one counts from now, since its records may be in the store with an earlier generation.
+        A compacted segment's age counts from now, since its records may have been uploaded before the compaction.
         """
         now_ms = self._parts.clock.now_ms()
         async for each in self._parts.slicer.each(sealed_segments(self._image)):
@@ -111,7 +111,7 @@ class Backlog:
             self._health.worked(WHAT)
 
     async def store_all(self) -> None:
-        """Seal this node's open segments, and wait until all that it holds is stored. The caller limits the time."""
+        """Seal this node's open segments, and wait until all its segments are uploaded. The caller limits the time."""
         slicer, me = self._parts.slicer, self._parts.me.node_id
         unsealed = [each async for each in slicer.each(self._with_open_records()) if each is not None]
         for some in batches(unsealed, SEALS_AT_ONCE):

@@ -1,4 +1,4 @@
-"""Objects under a URL, through obstore. Every call has a time limit, and no error shows a key."""
+"""Access to an object store, through the library obstore. Every call has a timeout, and no error shows credentials."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ logger = logging.getLogger("walrusmq.store")
 SNAPSHOTS = "snapshots"
 """The folder of a cluster's snapshots."""
 TIMEOUT_S = 20.0
-"""For one call, with its retries. Each byte that it moves adds to that."""
+"""The timeout of one call with its retries. The time to transfer its data at `SLOWEST_BYTES_PER_S` is added."""
 SLOWEST_BYTES_PER_S = 1 << 18
 PART_BYTES = 8 << 20
 """S3 takes up to 10,000 parts of at least 5 MiB, and Azure 50,000. So this is enough for 80 GB."""
@@ -43,21 +43,21 @@ RETRIES: Any = {
     "retry_timeout": timedelta(seconds=10),
     "backoff": {"init_backoff": timedelta(seconds=0.1), "max_backoff": timedelta(seconds=2), "base": 3},
 }
-"""For lost connections and throttling. The callers try again later, too."""
+"""obstore's own retries, for lost connections and throttling. Callers also retry later."""
 LISTED_AT_ONCE = 500
 MAX_ERROR_CHARACTERS = 400
 MIN_SECRET_CHARACTERS = 4
-"""Hiding shorter texts would garble every message."""
+"""Shorter secrets aren't masked in errors, because they would match ordinary text."""
 SECRET_VARIABLE = r"(AWS|AZURE|GOOGLE)_.*(KEY|KEY_ID|TOKEN|SECRET)"
 HEADER_VARIABLES = ("AWS_ACCESS_KEY_ID", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_DEFAULT_REGION")
-"""obstore panics if one has a line ending, as values from files often do."""
+"""obstore panics if one of these variables contains a line ending, as values from files often do."""
 NO_BUCKET = "NoSuchBucket|ContainerNotFound"
 ARCHIVED = "InvalidObjectState|BlobArchived"
 THROTTLED = r"\b(429 Too Many|503 Service)|SlowDown|ServerBusy"
 NO_CONDITIONS = r"NotImplemented|\b501 Not|not (yet )?(supported|implemented)|Operation not permitted"
-"""How a store refuses a conditional write, and a folder a hard link."""
+"""The errors of a store without conditional writes. For a local folder, such writes need hard links."""
 CAUSE = r'message: "([^"]*)"|error: "(failed to lookup[^"]*)"|(Invalid(?:Certificate|Message)\(\s*\w+)'
-"""Where obstore's details say why a connection has failed."""
+"""Finds the reason for a failed connection in the details of obstore's error."""
 EXIT_POLL_S = 0.02
 EXIT_POLLS = 100
 KEY_OPTIONS = {
@@ -77,7 +77,7 @@ class ObjectMissing(StoreError):
 
 
 class ObjectArchived(ObjectMissing):
-    """A rule has moved the object to where it can't be read."""
+    """A lifecycle rule has moved the object to an archive tier, where it can't be read."""
 
 
 class Refused(StoreError):
@@ -100,7 +100,7 @@ class Bucket(Protocol):
     """Keys are relative to the URL. All calls may raise StoreError."""
 
     async def get(self, key: str, start: int = 0, end: int | None = None) -> Buffer:
-        """A range of an object; less if the object ends in it. Raises ObjectMissing."""
+        """Read a byte range of an object, or fewer bytes if the object ends earlier. Raises ObjectMissing."""
 
     async def size_of(self, key: str) -> int:
         """Raises ObjectMissing."""
@@ -109,13 +109,13 @@ class Bucket(Protocol):
         """Store an object, whole and durably, or not at all."""
 
     async def put_parts(self, key: str, parts: AsyncIterator[Buffer]) -> None:
-        """Like `put`, with little memory. An error of ``parts`` is passed on."""
+        """Like `put`, but as a multipart upload. Any exception from the iterator is raised unchanged."""
 
     async def create(self, key: str, data: bytes) -> bool:
         """Store a small object unless it exists, and return whether it is new. Some stores always overwrite."""
 
     async def delete(self, keys: Sequence[str]) -> None:
-        """Objects that don't exist are no error."""
+        """Delete objects. Missing objects are ignored."""
 
     def list(self, prefix: str) -> AsyncIterator[Sequence[Listed]]:
         """All objects below a folder, some at a time, in no order."""
@@ -124,7 +124,7 @@ class Bucket(Protocol):
         """The folders right below the URL."""
 
     async def close(self) -> None:
-        """End its thread."""
+        """Stop the bucket's background thread."""
 
 
 def open_bucket(url: str, settings: Settings) -> Bucket:
@@ -141,7 +141,7 @@ def open_bucket(url: str, settings: Settings) -> Bucket:
 def _await_obstore_threads() -> None:
     """Wait until obstore's threads have left Python code.
 
-    They enter it to hand over a result. If one is still there when the interpreter exits, the process aborts.
+    They run Python code to deliver a result. If the interpreter exits at that moment, the process aborts.
     """
     for _ in range(EXIT_POLLS):
         time.sleep(EXIT_POLL_S)
@@ -150,7 +150,7 @@ def _await_obstore_threads() -> None:
 
 
 def without_secrets(text: str, secrets: Sequence[str]) -> str:
-    """A library's error in one short line. A store's response may quote the request, so only its verdict is kept."""
+    """Shorten an error to one line without secrets. Of an XML response, only the code and the message are kept."""
     text, _, details = text.partition("\n\nDebug source")
     if "HttpError" in details and (cause := re.search(CAUSE, details)):
         text += ": " + re.sub(r"\(\s*", ": ", cause[cause.lastindex or 0])
@@ -309,7 +309,7 @@ class _Obstore:
         return from_url(self._url, config=config, client_options=client, retry_config=RETRIES)
 
     async def _sync(self, key: str) -> None:
-        """obstore's folder store syncs nothing."""
+        """Sync an object in a local folder, which obstore doesn't do."""
         if self._folder is not None:
             await self._thread.run(partial(_sync_up_to, os.path.dirname(self._folder), f"{self._folder}/{key}"))
 
@@ -338,7 +338,7 @@ def _kind_of(error: Exception) -> type[StoreError]:
 
 
 def _make_private(folder: str) -> None:
-    """Snapshots have the users' credentials. obstore can't give a file a mode, so their folder is closed first."""
+    """Restrict the snapshots' folder to its owner. Snapshots contain credentials, and obstore can't set file modes."""
     os.makedirs(folder, exist_ok=True)
     try:
         keep_to_owner(folder)

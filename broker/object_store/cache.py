@@ -1,8 +1,8 @@
-"""The blocks of stored segments that consumers read, each in a file. A start empties the cache.
+"""A disk cache for the parts (*blocks*) of segments that consumers read from the object store. Startup empties it.
 
-Most blocks are read once, by a consumer that goes through a topic. Those are dropped early, and only a block that is
-wanted again stays (as in 2Q: Johnson and Shasha, 1994). So such a consumer pushes nothing out, the system reuses the
-same pages for it, and they seldom reach the disk. A file is never overwritten: a socket may still hold its pages.
+Most blocks are read once, by a consumer that scans a topic. Such blocks are evicted early, and only a block that is
+read again stays (as in 2Q: Johnson and Shasha, 1994). So a scan doesn't evict popular blocks, and its files are usually
+deleted before the kernel writes them to disk. A file is never overwritten, because a socket may still be sending it.
 """
 
 from __future__ import annotations
@@ -22,15 +22,15 @@ from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.resources import StoreResources
 
 MIN_COST_BYTES = 64 << 10
-"""What a small block counts as, so that the number of files is bounded too."""
+"""The minimum size that a block is charged for, so that the number of files is bounded too."""
 KEEP_UNREAD_S = 5.0
-"""How long a block is safe while it waits for its first reader."""
+"""How long a block is protected from eviction while it waits for its first reader."""
 KEEP_IN_USE_S = 1.0
-"""How long a block that is half read is safe from read-ahead."""
+"""How long after its last read a partly read block can't be evicted for read-ahead."""
 MAX_PASSED_BYTES = 32 << 20
-"""How much is kept of the blocks that were read to their end only once, for a consumer that is close behind."""
+"""The limit on *passed* blocks, which were read to their end once. They serve a second consumer close behind."""
 MAX_REMEMBERED = 16_384
-"""How many blocks are known to have been read to their end: those of 32 GB."""
+"""How many fully read blocks are remembered, to detect a second read. This covers 32 GB."""
 
 Key = tuple[str, int]
 """An object's key, and a block's number."""
@@ -77,10 +77,10 @@ class BlockCache:
         self._promised_bytes = 0
         """The cache space taken by unread blocks and by those being downloaded."""
         self._passed: OrderedDict[Key, None] = OrderedDict()
-        """The blocks here that were read to their end once, and not since. The oldest first."""
+        """The cached blocks that were read to their end once, and not again, oldest first."""
         self._passed_bytes = 0
         self._remembered: OrderedDict[Key, None] = OrderedDict()
-        """The blocks that were read to their end, here or not."""
+        """The blocks that were read to their end, including evicted blocks."""
         self.size_bytes = 0
 
     def start(self) -> None:
@@ -97,13 +97,13 @@ class BlockCache:
         return self._blocks.get(key)
 
     def use(self, key: Key) -> None:
-        """Note a read."""
+        """Record that a block is being read."""
         self._blocks[key].used_s = self._shared.clock.monotonic()
         self._blocks.move_to_end(key)
         self._release(key)
 
     def finish(self, key: Key) -> None:
-        """Note that a read has reached the block's end."""
+        """Record that a read has reached the block's end."""
         if key in self._remembered:
             self._remembered.move_to_end(key)
             return

@@ -1,7 +1,8 @@
-"""Finds the folder below the URL in which this cluster may write, and is the only one to delete there.
+"""Claims a folder of the object store for this cluster. The deletions of segments and snapshots go through here.
 
-The object ``owner`` names the cluster that may use the URL. That cluster writes and deletes only in a folder with a
-random name. A marker in the folder shows that the URL leads to the right place, and ``turns`` that no clone uses it.
+The object ``owner`` names the cluster that may use the store's URL. That cluster writes and deletes only in its own
+folder, which has a random name. The *marker*, an object in the folder, shows that the URL leads to the right store. A
+*clone* is a cluster that runs on copies of this cluster's disks. Taking a *turn* fences such clones (see ``turns``).
 """
 
 from __future__ import annotations
@@ -36,11 +37,14 @@ MAX_MADE = 200_000
 Turns can't shut a clone out of such a store, so a node deletes only the objects that it remembers storing.
 """
 MAX_FAILED_DELETES = 20
-"""After that many in a row, the store is taken to be down. Refusals don't count."""
+"""After this many failed deletions in a row, the store counts as down. Permission errors aren't counted."""
 
 
 def sealed_segments(image: ClusterImage) -> Iterator[LocalSegment | None]:
-    """All sealed segments, with a None after each partition. The image may change meanwhile."""
+    """Yield all sealed segments, and None after each partition so the caller can pause.
+
+    The image may change meanwhile.
+    """
     for topic in list(image.topics.values()):
         for index, partition in enumerate(topic.partitions):
             for segment in partition.sealed[:]:
@@ -61,11 +65,11 @@ def named_objects(image: ClusterImage, folder: str) -> Steps[dict[str, LocalSegm
 class Claim:
     """Finds or makes the cluster's folder in the store, and makes sure that no other cluster uses it.
 
-    Between the decision to delete an object or a node's copy and the deletion itself, the cluster takes a turn (see
-    ``turns``). So a clone of its disks never deletes what this cluster needs.
+    The cluster takes a turn after it decides to delete an object or a local replica, and before it deletes. So a clone
+    never deletes data that this cluster needs.
     """
 
-    def __init__(self, parts: NodeParts, bucket: Bucket, health: Health) -> None:
+    def __init__(self, parts: NodeParts, bucket: Bucket, health: Health, on_emptied: Callable[[], None]) -> None:
         self._parts = parts
         self._image = parts.image
         self._bucket = bucket
@@ -74,11 +78,11 @@ class Claim:
         self._work = SharedWork()
         self._checked = ""
         self._confirmed = "", -1
-        """The folder of this node's last turn, and the index of the metadata log that the turn came after."""
+        """The folder of this node's last turn, and the index of the metadata log that was applied before that turn."""
         self._made: OrderedDict[str, None] = OrderedDict()
-        """The keys that were stored since this node started, unless turns are exclusive."""
-        self.on_emptied: Callable[[], None] = lambda: None
-        """Called when the folder has lost its marker, and so perhaps more."""
+        """The keys that were stored since this node started. Kept only if the store may lack conditional writes."""
+        self._on_emptied = on_emptied
+        """Called when the folder's marker was missing, because other objects may then be missing too."""
 
     async def stop(self) -> None:
         await self._work.end()
@@ -94,10 +98,11 @@ class Claim:
         return await self._work.outcome("claiming the object store", self._check)
 
     async def watch(self) -> None:
-        """Like `check`, and leave the folder if a clone has taken it."""
+        """Like `check`, but also move to a new folder if a clone has taken over this folder."""
         await self.check()
         folder = await self.folder()
-        if self._turns.is_exclusive is None and self._image.feature_level >= TURNS_LEVEL:  # it has risen since
+        # The feature level has risen since the last `confirm`, so this node hasn't taken a real turn yet.
+        if self._turns.is_exclusive is None and self._image.feature_level >= TURNS_LEVEL:
             folder = await self.confirm(self._image.applied_index)
         try:
             await self._turns.verify(folder)
@@ -107,16 +112,16 @@ class Claim:
             raise _as_store_error(error) from None
 
     async def confirm(self, index: int) -> str:
-        """Take a turn, unless one was taken since this entry of the metadata log. Returns the folder.
+        """Take a turn, unless this node took one after it applied the entry ``index``. Returns the folder.
 
-        No clone that lacks the entry can use the folder then. Raises StoreError.
+        Afterwards, no clone that was made before that entry can use the folder. Raises StoreError.
         """
         while self._confirmed[0] != self._image.store.folder or self._confirmed[1] < index:
             await self._work.outcome("taking a turn in the object store", self._begin_turn)
         return self._confirmed[0]
 
     def record_created(self, key: str) -> None:
-        """This cluster is storing an object, or has just done so."""
+        """Record that this cluster is creating an object, and so may delete it later."""
         if not self._turns.is_exclusive:
             self._made[key] = None
             if len(self._made) > MAX_MADE:
@@ -126,7 +131,10 @@ class Claim:
         return is_in_folder(key, self._image.store.folder) and (bool(self._turns.is_exclusive) or key in self._made)
 
     async def delete(self, keys: Iterable[str], decided_at: int, on_deleted: Callable[[], None] = lambda: None) -> None:
-        """Delete what the image at this index didn't need. Raises StoreError, after it has tried all of them."""
+        """Delete objects that were unused at the log index ``decided_at``.
+
+        The first StoreError is raised at the end.
+        """
         failure, in_a_row = None, 0
         async for key in self._parts.slicer.each(keys):
             await self.confirm(decided_at)
@@ -183,13 +191,13 @@ class Claim:
 
     async def _has_marker(self, folder: str) -> bool:
         try:
-            await self._bucket.get(f"{folder}/{MARKER}")  # unlike a HEAD, its errors give a reason
+            await self._bucket.get(f"{folder}/{MARKER}")  # A GET, because the error response to a HEAD has no reason.
         except ObjectMissing:
             return False
         return True
 
     async def _mark_again(self, folder: str) -> None:
-        """Without its marker, the folder may have lost only that, or everything. Or the URL leads somewhere else."""
+        """Write the folder's missing marker again, unless the URL seems to lead to the wrong store."""
         image, url = self._image, self._parts.settings.remote_storage_url
         named, has_objects = await self._parts.slicer.run(named_objects(image, folder)), False
         async for some in self._bucket.list(f"{folder}/{SEGMENTS}"):
@@ -206,12 +214,12 @@ class Claim:
         await self._bucket.put(f"{folder}/{MARKER}", f"{self._parts.me.cluster_id}\n".encode())
         logger.error("%s had lost %s/%s. What else it lacks is stored again from the nodes", url, folder, MARKER)
         self._confirmed = "", -1
-        self.on_emptied()
+        self._on_emptied()
         if await self._owner() is None:
             await self._bucket.create(OWNER, f"{image.store.owner}\n".encode())
 
     async def _do_all_miss_it(self) -> bool:
-        """Whether all live nodes find the folder empty. If only some do, their URL is wrong."""
+        """Whether all live nodes find the folder empty. If only some do, those nodes have a wrong URL."""
         image, me = self._image, self._parts.me.node_id
         others = {node.id for node in image.live_nodes} - {me}
         if others and image.feature_level >= TURNS_LEVEL and me not in image.store_lineage.missed_by:
@@ -228,7 +236,7 @@ class Claim:
         wanted = self._image.store.owner
         if (owner := await self._owner()) is None:
             await self._bucket.create(OWNER, f"{wanted}\n".encode())
-            owner = await self._owner() or wanted  # an archived one can't be read
+            owner = await self._owner() or wanted  # an archived object exists, but can't be read
         if owner != wanted:
             url = self._parts.settings.remote_storage_url
             raise StoreError(
@@ -237,9 +245,10 @@ class Claim:
             )
 
     async def _make_folder(self, replaced: str) -> None:
-        """Record the owner, store it, store the folder's marker, and record the folder.
+        """Choose the owner and a new folder, in the metadata and in the store.
 
-        In this order, the next attempt can go on after a crash at any step.
+        The owner goes into the metadata first, and the folder goes into the store first. In this order, a retry
+        succeeds after a crash at any step.
         """
         parts, image, bucket = self._parts, self._image, self._bucket
         url, name = parts.settings.remote_storage_url, f"{parts.me.cluster_id}-{random_name()}"

@@ -1,4 +1,7 @@
-"""Gets the tables and blocks of stored segments, and verifies them. All calls may raise StoreError."""
+"""Downloads and verifies the parts of segments in the object store. All calls may raise StoreError.
+
+An object consists of *blocks* of batches, and a *table* with their positions and checksums (see ``objects``).
+"""
 
 from __future__ import annotations
 
@@ -21,9 +24,9 @@ MAX_TABLE_BYTES = 32 << 20
 """The memory for tables: enough for those of 40 GB of logs."""
 TABLES_AT_ONCE = 32
 BLOCKS_AT_ONCE = 3
-"""For one pass over a whole object."""
+"""How many blocks are downloaded in parallel while a whole object is read."""
 COPIED_BYTES = 4 << 20
-"""What a node that copies a segment gets at a time."""
+"""The size of each download when a node copies a segment back to its disk."""
 
 
 class Downloads:
@@ -33,17 +36,23 @@ class Downloads:
     out to be missing or damaged is reported to `on_fault`.
     """
 
-    def __init__(self, bucket: Bucket, open_other: Callable[[str], Bucket], metrics: Metrics) -> None:
+    def __init__(
+        self,
+        bucket: Bucket,
+        open_other: Callable[[str], Bucket],
+        metrics: Metrics,
+        on_fault: Callable[[str], None] = lambda key: None,
+    ) -> None:
         self._bucket = bucket
         self._open_other = open_other
         self._others: dict[str, Bucket] = {}
-        """By URL: where the clusters that this one was restored from have stored their segments."""
+        """Other stores, by URL. After a restore, segments may still be in the old cluster's store."""
         self._metrics = metrics
         self._tables: OrderedDict[str, Table] = OrderedDict()
         self._table_bytes = 0
         self._table_slots = asyncio.Semaphore(TABLES_AT_ONCE)
         self._work = SharedWork()
-        self.on_fault: Callable[[str], None] = lambda key: None
+        self._on_fault = on_fault
         """Called with the key of each object that turns out to be missing or damaged."""
 
     async def stop(self) -> None:
@@ -69,7 +78,7 @@ class Downloads:
         return data
 
     async def parts(self, segment: SealedSegment) -> AsyncGenerator[Buffer]:
-        """The whole object as it is now, verified."""
+        """Yield the object's verified blocks and then its table, bypassing all caches."""
         table = await self.read_table(segment)
         asked: deque[asyncio.Task[Buffer]] = deque()
         try:
@@ -86,7 +95,7 @@ class Downloads:
         yield table.encode(segment)
 
     async def verify(self, segment: SealedSegment) -> None:
-        """Read the whole object. Raises ObjectMissing or DamagedObject if it can't stand in for the log."""
+        """Read the whole object. Raises ObjectMissing or DamagedObject unless it is an intact copy of the segment."""
         async with aclosing(self.parts(segment)) as parts:
             async for _ in parts:
                 pass
@@ -126,7 +135,7 @@ class Downloads:
         return table
 
     async def read_table(self, segment: SealedSegment) -> Table:
-        """Like `table`, but as it is now."""
+        """Like `table`, but always downloaded."""
         with self._watching(segment):
             return Table.decode(await self._get(segment, segment.size_bytes, None), segment)
 
@@ -135,7 +144,7 @@ class Downloads:
         try:
             yield
         except (ObjectMissing, DamagedObject):
-            self.on_fault(segment.stored_key)
+            self._on_fault(segment.stored_key)
             raise
 
     async def _get(self, segment: SealedSegment, start: int, end: int | None) -> Buffer:
@@ -144,7 +153,7 @@ class Downloads:
         try:
             data = await bucket.get(key, start, end)
         except StoreError as error:
-            # stores differ in how they refuse a range
+            # Stores report a range beyond the object's end in different ways, so check the size.
             if type(error) is StoreError and "range" in str(error).lower() and await bucket.size_of(key) <= start:
                 raise DamagedObject(f"the object {segment.stored_key} is damaged: it is too short") from None
             raise
@@ -152,7 +161,7 @@ class Downloads:
         return data
 
     def bucket_at(self, url: str) -> Bucket:
-        """Without a URL, the cluster's own."""
+        """The bucket at this URL. An empty URL means the cluster's own bucket."""
         if url and url not in self._others:
             self._others[url] = self._open_other(url)
         return self._others[url] if url else self._bucket

@@ -1,4 +1,4 @@
-"""What fails with the object store on this node, for the log, the overview page, ``doctor`` and the metrics."""
+"""Tracks this node's problems with the object store, for the log, the overview page, ``doctor`` and the metrics."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ logger = logging.getLogger("walrusmq.store")
 REPEAT_S = 60.0
 """How often a lasting failure is logged."""
 FORGET_S = 120.0
-"""A failure that hasn't happened again for this long is over: nobody may be asking any more."""
+"""A failure is forgotten if it hasn't recurred for this long, because the work may never be tried again."""
 
 
 class Health:

@@ -1,4 +1,7 @@
-"""What a snapshot says about itself: who wrote it, what it descends from, and the defaults of its topics. No I/O."""
+"""The description in each metadata snapshot in the object store: its cluster's history and topic defaults. No I/O.
+
+A restore uses it to find which of several clusters in a store is the latest.
+"""
 
 from __future__ import annotations
 
@@ -11,20 +14,20 @@ MAX_ORIGINS = 20
 
 
 class Origin(NamedTuple):
-    """A restore."""
+    """One restore in a cluster's history."""
 
     command_url: str
-    """What ``--restore`` was given."""
+    """The value of ``--restore``."""
     other_url: str
-    """The old cluster's URL, unless the new one has the same."""
+    """The URL of the old cluster's store. Empty if the new cluster uses the same URL."""
     snapshot: str
     """The key of the snapshot that was restored."""
     passed: str
-    """The key of the newest snapshot that was asked for. It differs from ``snapshot`` if it was damaged."""
+    """The key of the newest snapshot that ``--restore`` matched. If it was damaged, ``snapshot`` is an older key."""
     is_whole: bool
-    """Whether nothing was missing."""
+    """Whether the restore found all segments."""
     last_upload: int
-    """What `old_folders.last_upload_in` gave for the snapshot's folder."""
+    """The old cluster's log index at its last upload, as seen by the restore."""
 
     @property
     def folder(self) -> str:
@@ -35,23 +38,23 @@ class Description(NamedTuple):
     """The line at the start of a snapshot. Snapshots of earlier releases lack it."""
 
     writer: str
-    """The name under which its cluster had the turn."""
+    """The content of the cluster's latest ownership marker (see ``turns``)."""
     parent: str
-    """The key of the snapshot before it in its folder, if any."""
+    """The key of the previous snapshot in the same folder, if any."""
     former_folder: str
-    """The folder that its cluster has left to a copy of itself, or to its original."""
+    """The folder that the cluster has abandoned, because its clone or its original may be using it."""
     origins: Sequence[Origin]
-    """The oldest first."""
+    """The restores that have led to the cluster, oldest first."""
     topic_defaults: Mapping[str, str]
     """The value of each topic config, for the topics that don't set it."""
 
     def encode(self) -> str:
-        """One line."""
+        """Encode the description as one line of JSON."""
         return json.dumps({**self._asdict(), "origins": encode_origins(self.origins)})
 
     @classmethod
     def decode(cls, line: bytes) -> Description:
-        """Fields of later versions are passed over. Raises ValueError, KeyError, TypeError."""
+        """Decode a description, and ignore unknown fields. Raises ValueError, KeyError, TypeError."""
         fields = json.loads(line)
         return cls(*(fields[name] for name in cls._fields))._replace(origins=decode_origins(fields["origins"]))
 

@@ -1,8 +1,8 @@
-"""Local retention: a partition's leader takes the nodes off the stored segments that are past ``local.retention.*``.
+"""Local retention: drops the nodes' replicas of segments that are in the object store and past ``local.retention.*``.
 
-It first takes a turn (see ``turns``). That shuts out clones of the cluster, which would delete an object that they
-don't know. Then it verifies the object, since the upload may be long ago. The nodes' inventories verify it once more,
-just before they remove the files.
+The partition's leader first takes a *turn* (see ``turns``). That fences clones of the cluster, which might delete the
+object. Then it verifies the object, since the upload may have been long ago. Each node verifies the object once more,
+just before it removes its files.
 """
 
 from __future__ import annotations
@@ -32,10 +32,10 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.store")
 
 AT_ONCE = 4
-WHAT = "replace local copies"
+WHAT = "replace local copies"  # in reports, this follows "the object store can't"
 
 Due = tuple[SegmentName, str]
-"""A segment, and its key when it was found."""
+"""A segment to drop, and the key that its object had when the drop was queued."""
 
 
 class LocalRetention:
@@ -55,7 +55,7 @@ class LocalRetention:
         self._downloads = downloads
         self._health = health
         self._known_at: dict[Due, int] = {}
-        """The index of the metadata log at which each drop was queued. Many share one turn."""
+        """The index of the metadata log at which each drop was queued. One later turn covers all these drops."""
         self._checks = WorkQueue(self._check, 1, logger, "applying local retention")
         self._drops = WorkQueue(self._drop, AT_ONCE, logger, "dropping the local copies of a segment")
 
@@ -90,10 +90,11 @@ class LocalRetention:
                 self._drops.add(due)
 
     def _candidates(self, partition: Partition, before_ms: int) -> Steps[list[tuple[SealedSegment, bool]]]:
-        """The segments that may be due, oldest first, each with whether that is certain.
+        """The segments that may be past local retention, oldest first, each with a flag that is true if that is
+        certain.
 
-        It isn't for a segment without timestamps: the caller then checks its file's age. As in Kafka, a segment is due
-        by size if the later ones fill the limit.
+        For a segment without timestamps, the caller must check the file's age. As in Kafka, a segment is due by size if
+        the later segments alone reach the limit.
         """
         config, later_bytes, found = partition.config, partition.log.position, []
         for segment in partition.chain.sealed[::-1]:
@@ -107,10 +108,10 @@ class LocalRetention:
         return found[::-1]
 
     def _staying(self, partition: Partition, segment: SealedSegment) -> tuple[int, ...]:
-        """The holders that keep their copy of a stored segment that is past local retention.
+        """The nodes that keep their replica of a segment that is past local retention.
 
-        Usually none does. But compaction needs all segments on the leader: its copy stays, and so do the others until
-        it has one.
+        Usually no node does. But compaction needs all segments on the leader. So in a compacted topic the leader keeps
+        its replica, and the other nodes keep theirs until the leader has the segment.
         """
         if not partition.config.has_local_retention:
             return segment.holders
@@ -131,7 +132,8 @@ class LocalRetention:
                 return
             if not await self._downloads.is_intact(segment):
                 return
-            if log.unwritten_producers is not None:  # save the producer state: only these logs can rebuild it
+            # Save the producer state first, because it can be rebuilt only from local segments.
+            if log.unwritten_producers is not None:
                 shared = partition.resources
                 await shared.file_thread(log.folder).run(
                     partial(save_producers, shared.files, log, log.unwritten_producers)

@@ -27,7 +27,7 @@ from walrusmq.segments.log.transactions import AbortFinder, Aborts, marker_at
 from walrusmq.segments.segment import NO_TIMESTAMP, SealedSegment
 
 BLOCK_BYTES = 2 << 20
-"""A block ends with the batch that fills it this far."""
+"""A block ends with the first batch that brings it to this size."""
 INDEX_INTERVAL_BYTES = 16 << 10
 """Wider than in a local index, since a reader downloads the whole table first."""
 
@@ -42,7 +42,7 @@ class DamagedObject(StoreError):
 
 
 class Block(NamedTuple):
-    """Whole batches of a log."""
+    """A run of whole batches. ``first_entry`` and ``end_entry`` give its part of the table's sparse index."""
 
     position: int
     size_bytes: int
@@ -65,11 +65,11 @@ class Table:
         self.offsets, self.positions = array("I"), array("Q")
         self.aborts = Aborts()
         self.written_ms = 0
-        """The time of the log's file, which is the age of records without timestamps."""
+        """The modification time of the segment's file. Retention uses it for records without timestamps."""
 
     @property
     def size_bytes(self) -> int:
-        """About the memory that it uses."""
+        """An estimate of the table's size in memory."""
         return 1024 + 400 * len(self.blocks) + 12 * len(self.offsets) + self.aborts.size_bytes
 
     def block_at(self, offset: int) -> int:
@@ -111,7 +111,7 @@ class Table:
 
 
 def is_table(head: Buffer) -> bool:
-    """Whether a table begins with these bytes. No batch has so high an offset."""
+    """Whether these bytes begin a table. Read as a batch, they would have an impossibly high offset."""
     return bytes(head[: len(_KIND)]) == _KIND
 
 
@@ -148,7 +148,7 @@ class LogBlocks:
             read, first_offset = partial(read_exactly, files, fd), self._next_offset
             block = self._scan(read, self._place)
             data = read(block.size_bytes, block.position)
-            # the object may outlive all copies, so the very bytes that go into it are verified
+            # Verify the exact bytes that are uploaded, because the object may become the only copy.
             end, pace = block.position + block.size_bytes, Pace()
             for _ in scan_log(read_from(data, block.position, read), block.position, end, first_offset, self._place):
                 pace.step()

@@ -1,4 +1,7 @@
-"""The folder that a cluster was restored from: what it still has, and whether it can go. In doubt, it must stay."""
+"""Tells the operator when the object store's folder that a cluster was restored from is safe to delete.
+
+The restored cluster copies the old segments into its own folder. In doubt, the advice is to keep the old folder.
+"""
 
 from __future__ import annotations
 
@@ -26,13 +29,13 @@ logger = logging.getLogger("walrusmq.store")
 
 
 async def last_upload_in(bucket: Bucket, folder: str) -> int:
-    """The index of the metadata log at which its newest segment's upload began, or -1. Raises StoreError."""
+    """The index of the metadata log at which the folder's newest upload began, or -1. Raises StoreError."""
     listing = bucket.list(f"{folder}/{SEGMENTS}")
     return max([max((begun_at(each.key) for each in some), default=-1) async for some in listing], default=-1)
 
 
 async def why_needed(origin: Origin, downloads: Downloads, slicer: TimeSlicer) -> str | None:
-    """Why the folder must stay, even if the new cluster has verified copies of all its segments. Raises StoreError."""
+    """A reason to keep the old folder even after its segments are copied, or None. Raises StoreError."""
     if not origin.is_whole:
         return "the restore couldn't bring back everything"
     bucket = downloads.bucket_at(origin.other_url)
@@ -61,7 +64,7 @@ class OldFolders:
         await self._verdicts.stop()
 
     async def follow(self, folder: str, keys: Collection[str], *, is_first: bool) -> None:
-        """A snapshot with these keys has been stored."""
+        """Called after each snapshot, with the keys of its segments. Verification begins once all are in ``folder``."""
         lineage = self._parts.image.store_lineage
         if not all([is_in_folder(key, folder) async for key in self._parts.slicer.each(keys)]):
             self._is_due = True
@@ -90,7 +93,7 @@ class OldFolders:
             logger.warning("all stored segments are in %s now. But keep the folder %s: %s", folder, old, reason)
 
     async def _verify_copies(self) -> None:
-        """Read the objects of the segments from before the restore, which raised the epochs. Raises StoreError."""
+        """Verify the copies of the restored segments, which have lower epochs than the floor. Raises StoreError."""
         image = self._parts.image
         async for each in self._parts.slicer.each(sealed_segments(image)):
             if each is None or (topic := image.topics.get(each.topic_id)) is None:
@@ -102,9 +105,10 @@ class OldFolders:
 
 
 async def original_of(image: ClusterImage, segment: SealedSegment, downloads: Downloads) -> SealedSegment | None:
-    """The segment with an intact object in the folder that it was restored from, if any. Raises StoreError.
+    """Find an intact object for the segment in the folder that the cluster was restored from. Raises StoreError.
 
-    The old cluster may have gone on, and used the id for other records. Those have another leader epoch.
+    Returns the segment with that object's key, or None. The old cluster may have kept running, and used the segment's
+    id for other records. So the leader epoch must match too.
     """
     if not (origins := decode_origins(image.store_lineage.origins)):
         return None

@@ -1,4 +1,4 @@
-"""Reads of stored segments, for the partitions that this node leads.
+"""Serves reads from the object store, one *block* of a segment at a time, for the partitions that this node leads.
 
 A read never waits: it starts a download, and the partition's watchers are told when the block is in the cache. So all
 partitions of a Fetch are served at once. The longer a consumer keeps reading, the further ahead blocks are downloaded.
@@ -36,12 +36,12 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.store")
 
 MAX_AHEAD_BYTES = 32 << 20
-"""How far one consumer is read ahead for."""
+"""The limit on read-ahead for one consumer."""
 MAX_AHEAD = 16
 MAX_AWAITED = 32
-"""How many blocks are downloaded at once: ahead of consumers, and for those that wait. Each is in memory meanwhile."""
+"""The limits on parallel downloads: for read-ahead, and for waiting consumers. Each keeps a block in memory."""
 ROOM_POLL_S = 0.02
-WHAT = "be read"
+WHAT = "be read"  # in reports, this follows "the object store can't"
 
 Place = tuple[str, int]
 """An object's key, and an offset."""
@@ -185,7 +185,7 @@ class StoredReads:
             while (cached := self._cache.get(key)) is None or cached.file is None:
                 if cached or self._cache.reserve(key, block.size_bytes, table.indexes_of(block), is_awaited=True):
                     await self._work.outcome(key, partial(self._download, segment, block, number))
-                else:  # all of the cache is promised to other readers
+                else:  # the whole cache is reserved for other readers
                     await asyncio.sleep(ROOM_POLL_S)
         return cached
 
@@ -217,7 +217,7 @@ class StoredReads:
             left -= max(later.size_bytes, BLOCK_BYTES // 2)
 
     def _prefetch(self, segment: SealedSegment, table: Table, first: int, left: int, ahead: int) -> int:
-        """Start the downloads of ``left`` bytes, as far as there is room. Returns what is left of them."""
+        """Start to download up to ``left`` bytes from block ``first`` on. Returns how many more may be prefetched."""
         for number in range(first, len(table.blocks)):
             if left <= 0:
                 break
@@ -247,6 +247,6 @@ class StoredReads:
 
 
 def _place_of(segment: SealedSegment, block: Block) -> LogPlace:
-    """A cached block is a log of its own."""
+    """The expected offsets and size of a cached block, which is read like a small segment."""
     place = LogPlace.of_sealed(segment, None)
     return place._replace(first_offset=block.first_offset, end_offset=block.end_offset, size_bytes=block.size_bytes)

@@ -1,8 +1,9 @@
-"""What happens to an object that is missing or damaged, whoever has noticed: a read, a copy, the sweeper, the scrubber.
+"""Repairs segments whose objects are missing or damaged. A *holder* is a node that has a replica of a segment.
 
-If a node has the segment, the metadata forgets the object, and so the segment is stored again. A file that only waits
-for its removal will do, or the object that a restore has copied. Otherwise a missing object may still come back, and
-nothing changes. What is left of a damaged one is salvaged, once every node has been asked.
+If a node has the segment, the object's key is removed from the metadata, which causes a new upload. The data may also
+come from a local file that awaits deletion, or from the folder that the cluster was restored from. Without any such
+source, a missing object is left alone, since it may come back. From a damaged object, the intact batches are salvaged
+after every node has been asked for a replica.
 """
 
 from __future__ import annotations
@@ -46,19 +47,19 @@ logger = logging.getLogger("walrusmq.store")
 AT_ONCE = 4
 RETRY_S = 5.0
 LASTING_S = 2.0
-"""Damage must last this long before anything is given up. Someone may be putting the object back."""
+"""Damage must last this long before records are given up, because an operator may be replacing the object."""
 DELAYS_PER_SCRUB = 24
-"""The pause between two passes, in ``remote.storage.delete.delay.ms``: a day. The first pass waits only one."""
+"""The pause between two scrubs, in multiples of ``remote.storage.delete.delay.ms``. By default that is a day."""
 SHORTEST_PAUSE_S = 5.0
 MIN_READ_BYTES = 1 << 20
-"""What a request counts as, at least. Stores charge for each."""
+"""Each scrubbed object adds this many bytes to the rate limit's count, because stores charge for each request."""
 SPREAD = 2_654_435_761
-"""A large prime, so that each start begins its pass elsewhere."""
-WHAT = "be repaired"
+"""A large prime, so that scrubbing begins at a different object after each restart."""
+WHAT = "be repaired"  # in reports, this follows "the object store can't"
 
 
 class Repairs:
-    """Has missing and damaged objects stored again, and scrubs the store to find them.
+    """Repairs missing and damaged objects. To find them, it also *scrubs* the store: it slowly reads the objects.
 
     The metadata only forgets an object while a live node has the segment's file, or after its batches were salvaged.
     """
@@ -77,7 +78,7 @@ class Repairs:
         self._queue = WorkQueue(self.repair, AT_ONCE, logger, "repairing an object")
         self._work = SharedWork()
         self._tried: dict[str, bool] = {}
-        """The keys that were looked at since the last `retry`, and whether they need another try."""
+        """The keys that were checked since the last `retry`, and whether each needs another attempt."""
         self._throttle = Throttle(lambda: parts.settings.scrub_bytes_per_second)
         self._has_scrubbed = False
 
@@ -86,7 +87,7 @@ class Repairs:
         await self._work.end()
 
     def suspect(self, key: str) -> None:
-        """Look at an object soon."""
+        """Queue an object to be checked and repaired."""
         if key not in self._tried:
             self._tried[key] = False
             self._queue.add(key)
@@ -99,7 +100,7 @@ class Repairs:
                 self.suspect(key)
 
     async def repair(self, key: str) -> None:
-        """Look at an object now. A failure is reported, and tried again."""
+        """Check and repair an object now. A failure is reported, and retried later."""
         self._tried[key] = False
         try:
             await self._work.outcome(key, partial(self._repair, key))
@@ -140,8 +141,8 @@ class Repairs:
     async def _store_again(self, current: LocalSegment, fault: StoreError) -> None:
         """Have the metadata forget the object, so that a holder uploads the segment again.
 
-        If the holders' copies are damaged too, the object stays until they have mended them from it. Only an object
-        that is missing for good can't help them.
+        If the holders' replicas are damaged too, the object is kept until they have repaired themselves from it. That
+        doesn't apply to a missing object.
         """
         answers = await self._changes.ask(current, live_holders(self._image, current.segment), must_verify=True)
         enough = (Confirmation, CorruptMessage) if type(fault) is ObjectMissing else Confirmation
@@ -151,7 +152,9 @@ class Repairs:
         _report(current, fault)
 
     async def _become_holder(self, current: LocalSegment, fault: StoreError, source: LocalSegment) -> None:
-        """Make this node the holder of a segment that has none. What no node has comes from the source's object."""
+        """Rebuild a segment without holders on this node, from files left on any node and from the object of
+        ``source``.
+        """
         image, me, confirmed = self._image, self._parts.me.node_id, self._changes.own_confirmation()
         asked = [node.id for node in image.live_nodes if node.id != me]
         try:
@@ -165,7 +168,7 @@ class Repairs:
             _report(current, fault)
 
     async def _salvage(self, current: LocalSegment, fault: StoreError) -> None:
-        """The intact batches become a new generation. The object's bytes stay on this node, set aside."""
+        """Rewrite the segment with only its intact batches. The damaged bytes are kept in a separate local file."""
         changes, name, folder = self._changes, name_of(current), self._transfers.folder_of(current)
         old, confirmed, kept_bytes = current.segment, changes.own_confirmation(), 0
         if await self._download_rest(current):
@@ -189,7 +192,7 @@ class Repairs:
         )  # fmt: skip
 
     async def _download_rest(self, current: LocalSegment) -> int:
-        """Append the object's bytes to this node's file, as they are. Returns its size."""
+        """Append the rest of the object to this node's file, without verifying it. Returns the file's size."""
         segment, name, folder = current.segment, name_of(current), self._transfers.folder_of(current)
         copy, position = LogCopy(self._files, folder, segment), await self._local_bytes(current)
         await self._downloads.check_steady(segment)
@@ -214,7 +217,10 @@ class Repairs:
         return max(delay_s * (DELAYS_PER_SCRUB if self._has_scrubbed else 1), SHORTEST_PAUSE_S)
 
     async def scrub(self) -> None:
-        """Slowly read the objects that could still be stored again, of which this node is the first holder."""
+        """Slowly verify the objects whose first holder is this node.
+
+        While there is a holder, damage can be repaired.
+        """
         self._has_scrubbed, me = True, self._parts.me
         keys = [
             each.segment.stored_key
@@ -225,7 +231,8 @@ class Repairs:
         for key in keys[first:] + keys[:first]:
             await self._throttle.spend(MIN_READ_BYTES)
             if (current := self._segment_at(key)) is not None:
-                with suppress(StoreError):  # a fault has reached `suspect`, and the claim reports an outage
+                # `Downloads` has already reported a bad object to `suspect`, and outages are reported elsewhere.
+                with suppress(StoreError):
                     async with aclosing(self._downloads.parts(current.segment)) as parts:
                         async for part in parts:
                             await self._throttle.spend(len(part))

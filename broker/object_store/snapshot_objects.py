@@ -3,7 +3,7 @@
     FOLDER/snapshots/INDEX-TIME     INDEX is the last entry of the metadata log in it, and TIME is in ms
         magic, CRC-32C of the rest, format version, size of the keys; the keys, a line each; the cluster image
 
-The first of those lines may be "#" and a `Description`. An earlier release takes it for a key in no folder.
+The list of keys may begin with a line of "#" and a `Description`. Earlier releases read that line as a harmless key.
 Later formats must begin in the same way, so that every version can tell which objects a snapshot needs.
 """
 
@@ -24,7 +24,7 @@ from walrusmq.runtime.time_slicer import Steps
 
 FORMAT_VERSION = 1
 FOLDER = r"([^/]+)-[0-9a-f]{12}"
-"""A cluster's folder begins with its id."""
+"""The pattern of a cluster's folder: the cluster id, and a random suffix."""
 NAME = r"([0-9]{1,18})-([0-9]{1,14})"
 STEP_BYTES = 1 << 16
 
@@ -58,13 +58,13 @@ class SnapshotContent(NamedTuple):
     description: Description | None
 
     def image(self) -> bytes:
-        """Raises UnreadableSnapshot."""
+        """The encoded cluster metadata. Raises UnreadableSnapshot."""
         if self.version > FORMAT_VERSION:
             raise UnreadableSnapshot(f"it has format {self.version}, and this version reads up to {FORMAT_VERSION}")
         return bytes(self.rest)
 
     def keys(self) -> Steps[list[str]]:
-        """The keys of the stored segments that it names."""
+        """The object keys of the segments that the snapshot refers to."""
         found: list[str] = []
         begun = b""
         for at in range(0, len(self.key_lines), STEP_BYTES):

@@ -1,8 +1,11 @@
-"""The controller stores a snapshot of the metadata at intervals, and keeps the sweeper from the objects that they name.
+"""Stores snapshots of the metadata in the object store, for restores. The controller does this at intervals.
 
-It first has the committed offsets sealed and stored. Partitions are then copied one by one, so each is whole in itself.
-A compacted one is copied when all its sealed segments are stored: newer ones may have replaced records of the older.
-If that takes too long, it keeps the segments that the last snapshot had. No partition holds up the others.
+It first seals the segments with committed offsets, so that they are uploaded. It then copies each partition's list of
+segments (its *chain*). Each chain is consistent in itself, but the chains may be from different moments.
+
+A compacted partition is copied only once all its sealed segments are uploaded, because compaction may have removed
+records whose newer values aren't uploaded yet. If that takes too long, the snapshot reuses that partition's segments
+from the previous snapshot.
 """
 
 from __future__ import annotations
@@ -48,27 +51,27 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.store")
 
 LONGEST_CHECK_S = 1.0
-"""How often a node looks whether it is the controller, and a snapshot is due."""
+"""How often a node checks whether it must take a snapshot."""
 RETRY_MS = 10_000
 UPLOADS_WAIT_S = 60.0
 """How long a snapshot waits for the segments of compacted partitions, unless its interval is shorter."""
 EARLY_MS = 2_000
-"""The least time between two snapshots, when one is wanted early."""
+"""The delay before a snapshot that `store_soon` has requested."""
 POLL_S = 0.05
 SEALS_AT_ONCE = 50
 KEYS_PER_STEP = 2_000
 LATE_INTERVALS = 3
 MIN_LATE_MS = 120_000
-"""The newest snapshot is too old after that many intervals, and no sooner than this."""
-EXPIRY = "delete old snapshots"
-WHAT = "keep a recent snapshot of the metadata"
+"""The newest snapshot is reported as late once it is older than both `LATE_INTERVALS` intervals and this time."""
+EXPIRY = "delete old snapshots"  # in reports, this follows "the object store can't"
+WHAT = "keep a recent snapshot of the metadata"  # in reports, this follows "the object store can't"
 
 
 class Snapshots:
     """Takes the snapshots that a restore begins with, and deletes the expired ones.
 
-    An old snapshot is only deleted after a new one was read back. `protected` gives all keys that any snapshot names,
-    also the one that is being taken.
+    An old snapshot is deleted only after a new snapshot was read back. `protected` keeps the sweeper from deleting the
+    segments of any snapshot, including a snapshot in progress.
     """
 
     def __init__(
@@ -90,14 +93,14 @@ class Snapshots:
         self._chains: dict[PartitionKey, PartitionImage] = {}
         """The partitions of the snapshot that is being taken."""
         self._named: dict[SnapshotName, list[str]] = {}
-        """The keys in this cluster's folder that each known snapshot names."""
+        """For each known snapshot, the keys in this cluster's folder that it refers to."""
         self._old_folders = old_folders
         self._wanted_index = 0
-        """The newest snapshot should have this entry of the metadata log, without waiting for the interval."""
+        """A snapshot is taken early unless the newest snapshot includes this index of the metadata log."""
         self._taking = asyncio.Lock()
 
     def store_soon(self) -> None:
-        """Don't wait for the interval: users or ACLs have changed, or the cluster's folder has no snapshot."""
+        """Request an early snapshot, because users or ACLs have changed, or the cluster's folder has no snapshot."""
         self._wanted_index = self._image.applied_index
         self._due_ms = min(self._due_ms, self._parts.clock.now_ms() + EARLY_MS)
 
@@ -106,7 +109,7 @@ class Snapshots:
 
     @property
     def age_s(self) -> float:
-        """The age of the newest snapshot. 0 unless this node takes them."""
+        """The age of the newest snapshot. 0 unless this node is the controller, and snapshots are on."""
         return 0 if self._newest_ms is None else max(0, self._parts.clock.now_ms() - self._newest_ms) / 1000
 
     @property
@@ -129,7 +132,7 @@ class Snapshots:
             return
         if self._newest_ms is None:
             self._newest_ms = now_ms
-        # if it is due even later, the interval or the clock has changed: take one now
+        # A due time more than one interval ahead means that the interval or the clock has changed, so it is ignored.
         if 0 < self._due_ms - now_ms <= self._interval_ms:
             return
         try:
@@ -149,14 +152,14 @@ class Snapshots:
             self._health.worked(WHAT)
 
     async def store_last(self) -> None:
-        """Take a snapshot before a stop. Any node does, since the controller may be gone. Raises KafkaError."""
+        """Take a snapshot at shutdown. Every node does, since the controller may be gone. Raises KafkaError."""
         if self._interval_ms:
             async with self._taking:
                 kept = await snapshots_in(self._bucket, await self._claim.folder())
                 await self._store_snapshot(kept, self._parts.clock.now_ms(), wait_s=0)
 
     async def _keep_recent(self, now_ms: int) -> SnapshotName:
-        """Returns the newest snapshot. Raises KafkaError."""
+        """Take a snapshot unless the store has a recent one. Returns the newest snapshot. Raises KafkaError."""
         await self._claim.check()
         kept = await snapshots_in(self._bucket, await self._claim.folder())
         if kept:
@@ -201,7 +204,7 @@ class Snapshots:
             )
             try:
                 await read_snapshot(self._bucket, name)
-            except DamagedObject:  # it would count as recent
+            except DamagedObject:  # Delete the damaged snapshot, or it would postpone the next attempt.
                 await self._claim.delete([name.key], name.log_index)
                 raise
         finally:
@@ -214,7 +217,7 @@ class Snapshots:
             await self._seal_state(name)
 
     async def _seal_state(self, name: str) -> None:
-        """A coordinator's topic is sealed for each snapshot, and not by ``remote.storage.seal.ms``."""
+        """Seal the open segments of a coordinator's topic. ``remote.storage.seal.ms`` doesn't apply to such topics."""
         topic = self._image.topics_by_name.get(name)
         if topic is None or not ((config := self._log_config(topic)).is_stored and config.is_reserved):
             return
@@ -249,7 +252,7 @@ class Snapshots:
         return image
 
     def _copy_stored(self) -> Steps[list[PartitionKey]]:
-        """Copy the compacted partitions that are ready. Returns the others."""
+        """Copy the chains of the compacted partitions that are fully uploaded. Returns the remaining partitions."""
         awaited = []
         for topic in list(self._image.topics.values()):
             config = self._log_config(topic)
@@ -270,7 +273,7 @@ class Snapshots:
         return self._chains[topic_id, index]
 
     def _copy_image(self) -> Steps[ClusterImage]:
-        """A copy that is only good for saving. Commands don't change it."""
+        """Copy the metadata just deeply enough to save it while further commands are applied."""
         image = copy.copy(self._image)
         for owner in (image, *(_copy_attribute(image, name) for name in ("acls", "users"))):
             for name, value in vars(owner).items():
@@ -282,13 +285,14 @@ class Snapshots:
                 partitions.append(self._chain(topic.id, index, partition))
                 yield
             image.topics[topic.id] = replace(topic, partitions=partitions)
-        image.applied_index = self._image.applied_index  # no generation or key may name a later entry
+        # Use the latest index: the copied segments may refer to entries that were applied during the copy.
+        image.applied_index = self._image.applied_index
         return image
 
     async def protected(self) -> Collection[str]:
-        """The keys that snapshots name, also those of clusters that were restored from this one. Raises StoreError."""
+        """The keys that any snapshot refers to, even that of a cluster restored from this one. Raises StoreError."""
         slicer, folder = self._parts.slicer, self._image.store.folder
-        # before the listing: a snapshot that is being taken stays in `_chains` until it can be listed
+        # Read `_chains` before listing the store. A snapshot that finishes in between is then seen at least once.
         keys = {key async for key in slicer.each(_keys_of(list(self._chains.values())))}
         names = [name for some in (await snapshots_by_folder(self._bucket)).values() for name in some]
         self._named = {name: self._named[name] for name in names if name in self._named}
@@ -300,7 +304,7 @@ class Snapshots:
         return keys
 
     async def _keys_in(self, name: SnapshotName, folder: str) -> list[str] | None:
-        """None if it can't be read. It is then read again before each deletion, since the fault may pass."""
+        """A snapshot's keys in ``folder``. None if the snapshot is unreadable, in which case the next sweep retries."""
         slicer = self._parts.slicer
         try:
             keys = await slicer.run((await read_snapshot(self._bucket, name)).keys())
@@ -317,7 +321,8 @@ class Snapshots:
 def expired_among(names: list[SnapshotName], count: int, interval_ms: int) -> list[SnapshotName]:
     """The snapshots to delete, so that ``count`` stay.
 
-    Those that stay are an interval apart, except for the newest. So a burst of early ones doesn't push out the history.
+    The kept snapshots are at least an interval apart, except for the newest. So a burst of early snapshots doesn't push
+    out the older history.
     """
     spaced: list[SnapshotName] = []
     for name in names[:-1]:
@@ -328,7 +333,7 @@ def expired_among(names: list[SnapshotName], count: int, interval_ms: int) -> li
 
 
 def with_earlier(partition: PartitionImage, earlier: list[SealedSegment]) -> list[SealedSegment]:
-    """A compacted chain that isn't all stored, with the stored segments that an earlier snapshot had of it."""
+    """The chain of a compacted partition with pending uploads, using the segments of the ``earlier`` snapshot."""
     by_id = {each.id: each for each in partition.sealed}
     for old in earlier:
         now = by_id.get(old.id)

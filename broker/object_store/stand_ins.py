@@ -1,7 +1,8 @@
-"""Decides when a holder uploads a segment in place of those before it, which may be unable to reach the store.
+"""Decides when a node *stands in* for another, and uploads a segment to the object store in its place. No I/O.
 
-Nodes don't ask each other. A holder waits as long as the others keep storing older segments, so a backlog isn't
-uploaded twice. If they are merely slow, one upload is wasted, and the sweeper removes it. No I/O.
+The nodes that have a segment are its *holders*. The first live holder should upload it, but may be unable to reach the
+store. Nodes don't ask each other about this. Instead, each later holder waits for a while, and keeps waiting as long as
+the earlier holders upload older segments. If they were merely slow, the sweeper deletes the duplicate object.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ CHECKS_PER_PATIENCE = 4
 
 
 class Turn(NamedTuple):
-    """This node's place in the line for a segment that isn't stored."""
+    """This node's position among the holders of a segment that isn't uploaded yet."""
 
     before: tuple[int, ...]
     """The live holders that come first."""
@@ -32,9 +33,9 @@ class StandIns:
 
     def __init__(self) -> None:
         self._since_s: dict[SegmentName, tuple[Turn, float]] = {}
-        """In the order of their arrival."""
+        """The watched segments, oldest first, each with the time when the wait began."""
         self.taken: set[SegmentName] = set()
-        """Those that this node has stopped waiting for."""
+        """The segments for which this node has stopped waiting, and which it uploads itself."""
 
     def check_s(self) -> float:
         return PATIENCE_S / CHECKS_PER_PATIENCE

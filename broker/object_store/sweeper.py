@@ -1,7 +1,8 @@
-"""Deletes the objects in the cluster's folder that nothing has named for ``remote.storage.delete.delay.ms``.
+"""Garbage collection: deletes the objects that have been unreferenced for ``remote.storage.delete.delay.ms``.
 
-The controller does that. Safety needs no clock: it first raises the claim's floor, so that the metadata refuses the key
-of any upload that is still under way, and only then looks at the image for the last time.
+The controller does this. An unreferenced object may belong to an upload that is about to be recorded in the metadata.
+So the sweeper first raises `StoreClaim.floor`, which makes the metadata refuse such uploads. Only then does it check
+the references for the last time. Safety therefore doesn't depend on any clock.
 """
 
 from __future__ import annotations
@@ -29,13 +30,13 @@ logger = logging.getLogger("walrusmq.store")
 SHORTEST_INTERVAL_S = 0.2
 LONGEST_INTERVAL_S = 900.0
 REPAIRS_AT_ONCE = 16
-WHAT = "be swept"
+WHAT = "be swept"  # in reports, this follows "the object store can't"
 
 
 class Sweeper:
-    """Compares the objects in the cluster's folder with the image: deletes the unused, and has the missing repaired.
+    """Compares the cluster's folder with the metadata. It deletes unused objects, and has missing objects repaired.
 
-    It never deletes an object that the image or one of the `protectors` names.
+    It never deletes an object that the metadata or one of the `protectors` refers to.
     """
 
     def __init__(self, parts: NodeParts, repairs: Repairs, bucket: Bucket, claim: Claim, health: Health) -> None:
@@ -47,7 +48,7 @@ class Sweeper:
         self._health = health
         self._unnamed_since_s: dict[str, float] = {}
         self.protectors: list[Callable[[], Awaitable[Collection[str]]]] = []
-        """Each gives keys that must stay, although the image may not name them. If one raises, nothing is deleted."""
+        """Functions that return further keys to keep. If any of them raises, nothing is deleted."""
 
     def interval_s(self) -> float:
         return min(max(self._delay_s / 4, SHORTEST_INTERVAL_S), LONGEST_INTERVAL_S)
@@ -57,12 +58,12 @@ class Sweeper:
         return self._parts.settings.remote_storage_delete_delay_ms / 1000
 
     async def sweep(self) -> None:
-        """One round. It does nothing on a node that isn't the controller."""
+        """Sweep once, if this node is the controller."""
         if self._parts.proposer.log.leader == self._parts.me.node_id:
             await self.sweep_here()
 
     async def sweep_here(self) -> None:
-        """One round. Any other node than the controller only looks for missing objects."""
+        """Sweep once. A node that isn't the controller only looks for missing objects."""
         try:
             await self._claim.check()
             await self._sweep(await self._claim.folder())
@@ -80,7 +81,7 @@ class Sweeper:
             now_s = self._parts.clock.monotonic()
             for key, size_bytes, _ in some:
                 if key in unlisted and size_bytes <= unlisted[key].segment.size_bytes:
-                    continue  # it lacks its table, so it counts as missing
+                    continue  # the object is truncated, so it counts as missing
                 if unlisted.pop(key, None) is None and 0 <= begun_at(key) <= image.applied_index:
                     unnamed[key] = self._unnamed_since_s.get(key, now_s)
         self._unnamed_since_s = unnamed
@@ -115,7 +116,7 @@ class Sweeper:
         return keys
 
     async def _repair(self, unlisted: Collection[LocalSegment]) -> list[LocalSegment]:
-        """Returns the segments that stay without an object, and that no node holds."""
+        """Repair missing objects. Returns the segments that are still neither in the store nor on any node."""
         lost = []
         for some in batches(list(unlisted), REPAIRS_AT_ONCE):
             await asyncio.gather(*(self._repairs.repair(each.segment.stored_key) for each in some))

@@ -1,10 +1,11 @@
-"""Tells a cluster from a clone of its disks, which has the same metadata and so claims the same folder.
+"""Fences *clones*: clusters on copies of this cluster's disks, which claim the same folder in the object store.
 
     FOLDER/turns/NUMBER     the random name of its writer
 
-A cluster *takes a turn* by recording the next number and a new name in its metadata, and then creating that object on
-the condition that it doesn't exist. Of two clusters with the same past only one can. The other finds a turn that its
-metadata doesn't know, now or whenever it looks again. So does a cluster whose disks were rolled back.
+A *turn* is such a numbered ownership marker. A cluster takes a turn by recording the next number and a new random name
+in its metadata, and then creating the object with a conditional write. If a cluster and its clone both try, only one
+write succeeds. The loser finds a turn that its metadata doesn't know, and `Claim` moves it to a new folder. The same
+happens to a cluster whose disks were rolled back.
 """
 
 from __future__ import annotations
@@ -24,9 +25,9 @@ logger = logging.getLogger("walrusmq.store")
 
 TURNS = "turns"
 KEPT_TURNS = 3
-"""More than one, so that a listing finds one while turns come and go."""
+"""Several turns are kept, so that a listing finds at least one even while turns are being created and deleted."""
 MAX_ATTEMPTS = 10
-"""How often a look begins again, because other nodes of this cluster have taken turns meanwhile."""
+"""How often `Turns.verify` starts over, because other nodes of this cluster have taken turns meanwhile."""
 
 
 class OtherWriter(StoreError):
@@ -41,7 +42,7 @@ def random_name() -> str:
 class Turns:
     """Takes and checks the cluster's turns in its folder. All calls may raise KafkaError.
 
-    A turn is only begun once the one before it is known to be this cluster's.
+    A turn is begun only after the previous turn is known to belong to this cluster.
     """
 
     def __init__(self, parts: NodeParts, bucket: Bucket) -> None:
@@ -52,13 +53,14 @@ class Turns:
         """Whether the store refuses to create an object twice. None until this node has taken a turn."""
 
     async def verify(self, folder: str) -> list[int]:
-        """Make sure that the newest turn is this cluster's. Returns the older ones. Raises OtherWriter."""
+        """Check that this cluster wrote the newest turn. Returns the turns that can be deleted. Raises OtherWriter."""
         image = self._image
         for _ in range(MAX_ATTEMPTS):
             lineage, stored = image.store_lineage, await self._stored(folder)
             newest = max(stored, default=0)
             if newest > lineage.turn:
-                await self._parts.proposer.propose(ClaimStore())  # this node's image may be behind
+                # This node's metadata may be behind. Committing an empty command brings it up to date.
+                await self._parts.proposer.propose(ClaimStore())
                 is_own = False
             elif newest < lineage.turn:  # the turn is recorded, and its object isn't written yet or was deleted
                 if await self._bucket.create(_key(folder, lineage.turn), lineage.writer.encode()):
@@ -78,7 +80,7 @@ class Turns:
         raise StoreError("the cluster's folder or its turn keeps changing")
 
     async def begin(self, folder: str) -> None:
-        """Show that no clone from before this call has the folder, and shut all of them out. Raises OtherWriter."""
+        """Write the next ownership marker, which fences older clones. Raises OtherWriter if a clone wrote it first."""
         image, turn = self._image, self._image.store_lineage.turn + 1
         await self.verify(folder)
         if image.feature_level < TURNS_LEVEL:
@@ -104,7 +106,7 @@ class Turns:
     async def _is_by(self, folder: str, turn: int, writer: str) -> bool:
         try:
             return bytes(await self._bucket.get(_key(folder, turn))) == writer.encode()
-        except ObjectArchived:  # nobody can tell any more
+        except ObjectArchived:  # an archived marker can't prove ownership
             return False
         except ObjectMissing:
             if self._image.store_lineage.turn == turn:

@@ -1,7 +1,8 @@
-"""Stores sealed segments. The first live holder uploads one, reads it back, and records its key with `SetHolders`.
+"""Uploads sealed segments to the object store. The nodes that have a segment are its *holders*.
 
-If it doesn't, the next holder stands in.
-A key is never used twice. So an upload whose outcome is unknown is simply repeated, and the sweeper removes the rest.
+The first live holder uploads the segment, reads it back, and records the object's key with `SetHolders`. If it fails
+to, the next holder takes over (see ``stand_ins``). A key is never used twice. So an upload with an unknown outcome is
+simply repeated, and the sweeper deletes any leftover object.
 """
 
 from __future__ import annotations
@@ -49,18 +50,18 @@ logger = logging.getLogger("walrusmq.store")
 
 SMALL_AT_ONCE = 8
 LARGE_AT_ONCE = 2
-"""A large segment has several parts. Small ones never wait for them."""
+"""The limits on parallel uploads. Multipart uploads have their own queue, so they never delay small segments."""
 FIRST_RETRY_S = 0.25
 LAST_RETRY_S = 10.0
 """The pause after a failure. It doubles while uploads keep failing."""
 MAX_PROPOSALS = 10
 """How often a key is proposed while its segment keeps changing."""
 NEW, FAILED = 0, 1
-WHAT = "take segments"
+WHAT = "take segments"  # in reports, this follows "the object store can't"
 
 
 class Uploads:
-    """Uploads the sealed segments that are this node's to store, and retries until each is stored or gone.
+    """Uploads the segments for which this node is responsible, and retries until each is stored or deleted.
 
     A key is only recorded after its object was read back whole.
     """
@@ -94,11 +95,11 @@ class Uploads:
         await self._thread.stop()
 
     def catch_up(self) -> None:
-        """Look at all segments."""
+        """Schedule a scan of all segments."""
         self._scans.add(None)
 
     def follow(self, command: Any) -> None:
-        """Look at what an applied command concerns."""
+        """Check the segments that an applied command may have affected."""
         match command:
             case RolloverSegment() | SetHolders() | CompactSegment() | MoveSegment():
                 self._consider(SegmentName(command.topic_id, command.partition, command.segment_id), NEW)
@@ -108,7 +109,7 @@ class Uploads:
                 self.catch_up()
 
     async def stand_in(self) -> None:
-        """Upload what other holders have left for too long, if this node can reach the store."""
+        """Upload the segments that other holders have failed to upload in time, if this node can reach the store."""
         stand_ins, slicer, clock = self.stand_ins, self._parts.slicer, self._parts.awake
         overdue = await slicer.run(
             stand_ins.overdue(lambda name: self._turn(find_sealed(self._image, name)), clock.monotonic())
@@ -137,7 +138,10 @@ class Uploads:
             self._queues[current.segment.size_bytes > PART_BYTES].add(name, rank)
 
     def _is_wanted(self, current: LocalSegment) -> bool:
-        """An object in another folder doesn't count: the cluster that wrote it may delete it."""
+        """Whether the segment needs an upload.
+
+        An object in another cluster's folder doesn't count, as it may vanish.
+        """
         segment, topic = current.segment, self._image.topics.get(current.topic_id)
         if not segment.size_bytes or topic is None or is_in_folder(segment.stored_key, self._image.store.folder):
             return False
@@ -153,7 +157,7 @@ class Uploads:
         return Turn(tuple(able[: able.index(me)]), current.segment.size_bytes) if me in able else None
 
     def _mine(self, name: SegmentName) -> LocalSegment | None:
-        """The segment, if this node should upload it now. If others come first, it is watched."""
+        """The segment, if this node should upload it now. If other holders come first, start waiting for them."""
         current = find_sealed(self._image, name)
         turn = self._turn(current)
         if turn is None:
@@ -172,7 +176,7 @@ class Uploads:
         except (KafkaError, OSError, DamagedLog) as error:
             if isinstance(error, StoreError):
                 self._health.failed(WHAT, error)
-                self.stand_ins.taken.clear()  # this node does no better
+                self.stand_ins.taken.clear()  # this node can't upload either, so it stops standing in
             elif not isinstance(error, KafkaError) and find_sealed(self._image, name) == current:
                 await self._report_damage(current, error)
             await self._backoff.sleep()
@@ -203,7 +207,8 @@ class Uploads:
             else:
                 await self._bucket.put(key, b"".join([part async for part in parts]))
         await self._downloads.verify(replace(segment, stored_key=key))
-        await self._claim.check()  # a folder that is no longer mounted takes files all the same
+        # If a network folder was unmounted, the upload has gone to the local disk without an error.
+        await self._claim.check()
         self._parts.metrics.store_uploads += 1
         self._parts.metrics.store_uploaded_bytes += segment.size_bytes
         return key
@@ -215,7 +220,7 @@ class Uploads:
         yield blocks.table.encode(held.segment)
 
     async def _record(self, uploaded: LocalSegment, key: str) -> None:
-        """The holders may have changed during the upload. Raises KafkaError."""
+        """Record the key in the metadata, and retry if the holders change meanwhile. Raises KafkaError."""
         for _ in range(MAX_PROPOSALS):
             current = find_sealed(self._image, name_of(uploaded))
             if current is None or current.key != uploaded.key or not self._is_wanted(current):

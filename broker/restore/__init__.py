@@ -1,10 +1,10 @@
-"""Founds a cluster from the object store. Only ``store check``, and a node with --restore and no data, load this.
+"""Restores a cluster from the object store. Only ``store check`` and an empty node with ``--restore`` load this.
 
 ``survey`` finds what the store has, and changes nothing. ``founding`` writes that into the data folder,
 and ``check`` only reports it.
 
-- ``source`` chooses the snapshot, and ``later_segments`` adds what was stored after it.
-- ``patience`` waits out a store that throttles or stumbles.
-- ``new_image`` turns the snapshot's image into that of the new cluster, and ``old_defaults`` keeps topic settings.
-- ``first_batches`` has what the open segments begin with: aborts, lowered offsets, and groups without members.
+- ``source`` chooses the metadata snapshot, and ``later_segments`` adds the segments that were uploaded after it.
+- ``patience`` retries requests while the store throttles or fails.
+- ``new_image`` adapts the snapshot's metadata to the new cluster, and ``old_defaults`` preserves topic settings.
+- ``first_batches`` builds the records that abort open transactions, lower committed offsets, and empty the groups.
 """

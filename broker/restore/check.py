@@ -1,4 +1,4 @@
-"""``walrusmq store check``: reads all that a restore needs, and says what it would give."""
+"""``walrusmq store check``: reads everything that a restore needs, and reports what the restore would recover."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 class Checked(NamedTuple):
-    """The outcome. ``old_folder`` is the one that the cluster was restored from, if it was."""
+    """The result of a check. If the cluster was itself restored, ``why_needed`` says why to keep its ``old_folder``."""
 
     survey: Survey
     old_folder: str = ""
@@ -30,7 +30,7 @@ class Checked(NamedTuple):
 
     @property
     def damaged_snapshot(self) -> str | None:
-        """The key of the newest one, if a restore would pass it over."""
+        """The key of the newest snapshot, if a restore would skip it as damaged."""
         source = self.survey.source
         return None if source.passed == source.name else source.passed.key
 
@@ -39,7 +39,8 @@ async def check_store(url: RestoreUrl, settings: Settings) -> Checked:
     """Raises NotRestorable, StoreError, SettingError."""
 
     def open_patiently(root: str) -> PatientBucket:
-        if root.startswith("file://") and not os.path.isdir(system.folder_of_url(root)):  # a call would make it
+        # Check first, because any request would create the folder.
+        if root.startswith("file://") and not os.path.isdir(system.folder_of_url(root)):
             raise NotRestorable(f"there is no such folder: {root}")
         return PatientBucket(open_bucket(root, settings))
 
@@ -62,9 +63,9 @@ async def check_store(url: RestoreUrl, settings: Settings) -> Checked:
             return Checked(survey, origin.folder, "it may have what is missing here")
         try:
             return Checked(survey, origin.folder, await why_needed(origin, downloads, slicer))
-        except NotRestorable:  # its URL is a folder that is gone
+        except NotRestorable:  # the old cluster's store was a local folder, and is gone
             return Checked(survey)
-        except StoreError as error:  # a restore doesn't need it
+        except StoreError as error:  # the old folder isn't needed for a restore, so the check passes
             return Checked(survey, origin.folder, f"it can't be compared: {error}")
     finally:
         await downloads.stop()

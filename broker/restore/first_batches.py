@@ -1,9 +1,10 @@
 """The batches with which the open segments of a restored cluster begin.
 
-- Each transaction that is open where a partition now ends gets an abort marker: nobody knows how it ended.
-- A committed offset beyond that end is lowered to it. Its group would skip the records that get those offsets.
-  A share group likewise forgets what it has done beyond the end.
-- Groups lose their members. A new one then needn't wait for the dead, and an old one can't commit its old position.
+- Each transaction that is open at a partition's restored end gets an abort marker, since its outcome is unknown.
+- A committed offset beyond that end is lowered to the end. Otherwise the group would skip new records. A share group
+  likewise forgets its progress beyond the end.
+- Groups lose their members. New members then needn't wait for old members to time out, and old members can't commit
+  their outdated positions.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ RECORDS_PER_BATCH = 100
 
 
 class StoredGroups:
-    """What a coordinator would find in one partition of ``__consumer_offsets``."""
+    """The groups and offsets in one partition of ``__consumer_offsets``, replayed from the object store."""
 
     def __init__(self) -> None:
         memory = FairBudget(sys.maxsize)
@@ -70,7 +71,8 @@ class StoredGroups:
             except UnknownRecord:  # the coordinator reports it
                 continue
             if not isinstance(stored, OffsetCommitKey):
-                self._others.pop(record.key, None)  # the order decides a group's type
+                # Keep the keys in the order of their last write, because that order decides a group's type.
+                self._others.pop(record.key, None)
                 if value is not None:
                     self._others[record.key] = decoded
                 continue
@@ -137,9 +139,12 @@ def _batches(data: Buffer) -> Iterator[RecordBatch | Marker]:
 
 
 def first_batches(opened: OpenSegment, pending: Iterable[int], changes: Sequence[StateRecord], now_ms: int) -> bytes:
-    """The open segment's log. The markers' epoch fences the producers.
+    """Encode an open segment's first batches.
 
-    ``pending`` are the producers with unfinished offsets. The metadata lacks one if its marker's object is missing.
+    The abort markers have the highest epoch, which fences their producers.
+
+    ``pending`` are the producers with uncommitted transactional offsets. ``opened`` doesn't list such a producer if its
+    transaction ended in a segment that is lost.
     """
     offset, epoch, log = opened.first_offset, opened.leader_epoch, []
     for producer_id in dict.fromkeys([*(each.producer_id for each in opened.transactions), *pending]):

@@ -1,6 +1,6 @@
-"""Fills an empty data folder from a snapshot, so that it looks like that of a single node which has stopped.
+"""Carries out ``--restore``: fills an empty data folder, so that it looks like the folder of a stopped single node.
 
-It only reads the object store. The folder gets its identity last, so a restore that is interrupted begins again.
+The object store is only read. The node's identity is written last, so an interrupted restore starts over.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ class _Plan:
     changes: dict[int, list[StateRecord]] = field(default_factory=dict)
     """The new records of ``__consumer_offsets``, by partition."""
     pending: dict[int, list[int]] = field(default_factory=dict)
-    """The producers that have unfinished offsets there."""
+    """The producers with uncommitted transactional offsets, by partition of ``__consumer_offsets``."""
     lowered_offsets: int = 0
     warnings: list[str] = field(default_factory=list)
 
@@ -85,7 +85,7 @@ async def restore(
             downloads = Downloads(bucket, open_patiently, parts.metrics)
             opened.push_async_callback(downloads.stop)
             if url.root.startswith("file://") and not files.exists(system.folder_of_url(url.root)):
-                raise NotRestorable("there is no such folder")  # the first call would make it
+                raise NotRestorable("there is no such folder")  # any request would create the folder
             survey = await _survey(parts, url, downloads, PatientBucket(own_bucket) if other_url else None)
             plan = _adopt(survey, parts, founder, url, other_url)
         except (NotRestorable, KafkaError) as error:
@@ -101,7 +101,10 @@ async def restore(
 
 
 async def _survey(parts: NodeParts, url: RestoreUrl, downloads: Downloads, elsewhere: Bucket | None) -> Survey:
-    """``elsewhere`` is where the new cluster stores, if that isn't the URL. Raises NotRestorable, StoreError."""
+    """Choose a snapshot, and find what can be restored with it. Raises NotRestorable, StoreError.
+
+    ``elsewhere`` is the new cluster's store, if it differs from the store that is restored from.
+    """
     settings, sources = parts.settings, Sources(downloads.bucket_at(""), parts.slicer)
     await sources.read()
     names = sources.choose(url, settings.ignored_folders)
@@ -165,7 +168,7 @@ async def _write(plan: _Plan, files: Files, folder: str, thread: Background, now
 
 
 def write_open_segment(files: Files, folder: PartitionFolder, opened: OpenSegment, log: bytes) -> None:
-    """Write its log, and an empty producer state. Without that, the node would look for one in the earlier logs."""
+    """Write an open segment, and an empty producer state so that the node doesn't rebuild it from older segments."""
     files.mkdir(folder.path)
     write_producers(files, folder, opened.id, opened.first_offset, [])
     if log:
@@ -183,7 +186,7 @@ def write_metadata(files: Files, folder: str, image: ClusterImage) -> None:
 
 
 def _report(plan: _Plan, survey: Survey, identity: NodeIdentity, now_ms: int) -> None:
-    """Log what came back, and last what is missing."""
+    """Log what was restored, and then what is missing."""
     name, missing = survey.source.name, survey.missing
     logger.warning("restored cluster %s as %s, from %s", name.cluster_id, identity.cluster_id, survey.summary(now_ms))
     logger.warning(

@@ -1,7 +1,7 @@
-"""Adds the segments that were stored after a snapshot to its image.
+"""Lets a restore recover the segments that were uploaded after the metadata snapshot. `Survey` uses this.
 
-Only sealed segments are ever uploaded. An object's key names its partition and its segment, and its batches tell all
-that the metadata would: so the snapshot is only needed for the topics themselves.
+Only sealed segments are ever uploaded. An object's key identifies its partition and its segment, and the rest of the
+segment's metadata can be derived from its batches. So the snapshot only has to know the topic.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 
 class Unnamed(NamedTuple):
-    """An object that the snapshot doesn't name. The least compacted one of a segment sorts first."""
+    """An object that the snapshot doesn't refer to. Among a segment's objects, the least compacted sorts first."""
 
     segment_id: int
     generation: int
@@ -38,7 +38,7 @@ class Unnamed(NamedTuple):
 
 
 async def unnamed_objects(bucket: Bucket, folder: str, named: set[str]) -> dict[PartitionKey, list[Unnamed]]:
-    """Raises StoreError."""
+    """List the folder's segment objects whose keys aren't in ``named``, by partition. Raises StoreError."""
     found: dict[PartitionKey, list[Unnamed]] = {}
     async for some in bucket.list(f"{folder}/{SEGMENTS}"):
         for key, size_bytes, modified_ms in some:
@@ -53,9 +53,9 @@ async def unnamed_objects(bucket: Bucket, folder: str, named: set[str]) -> dict[
 async def describe(
     bucket: Bucket, unnamed: Unnamed, opened: OpenSegment
 ) -> tuple[SealedSegment, tuple[OpenTransaction, ...]]:
-    """The segment in an object, and the transactions that are open at its end. Raises StoreError.
+    """Derive a segment's metadata from its object, with the transactions still open at its end. Raises StoreError.
 
-    The caller must still verify it. A transaction that is open before a gap doesn't go on after it.
+    The caller must still verify the object. If segments are missing before it, no open transactions are carried over.
     """
     transactions: Transactions | None = None
     size_bytes, end_offset, epoch = 0, 0, opened.leader_epoch
@@ -80,7 +80,7 @@ async def describe(
 
 
 async def stored_as(downloads: Downloads, old: SealedSegment, unnamed: Unnamed) -> SealedSegment:
-    """A segment of the snapshot, in a later object, which may have a later generation. Raises StoreError."""
+    """Point a segment of the snapshot at a newer object, which may be further compacted. Raises StoreError."""
     new = replace(old, stored_key=unnamed.key)
     if unnamed.generation != old.generation:
         opened = OpenSegment(old.id, old.leader, old.leader_epoch, old.first_offset, ())
@@ -94,7 +94,7 @@ async def stored_as(downloads: Downloads, old: SealedSegment, unnamed: Unnamed) 
 
 
 def append(partition: PartitionImage, segment: SealedSegment, still_open: Iterable[OpenTransaction]) -> None:
-    """Continue a chain. A gap before the segment gets an unstored one, which aborts what was open there."""
+    """Append a segment to a partition. A gap before it gets a placeholder that aborts the open transactions."""
     opened = partition.open
     if segment.id > opened.id and segment.first_offset > opened.first_offset:
         aborts = tuple(Abort(each.producer_id, each.first_offset, opened.first_offset) for each in opened.transactions)
@@ -114,7 +114,7 @@ def append(partition: PartitionImage, segment: SealedSegment, still_open: Iterab
 
 
 async def _batches(bucket: Bucket, unnamed: Unnamed) -> AsyncIterator[tuple[BatchHeader, Marker | None]]:
-    """Up to the first bytes that are no batch: the table, unless the object is damaged."""
+    """Yield each batch's header and transaction marker. Stop at the object's trailing table, or at damage."""
     data, begin, position = memoryview(b""), 0, 0
 
     async def read(size: int) -> memoryview:

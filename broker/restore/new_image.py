@@ -1,4 +1,4 @@
-"""Turns the image in a snapshot into that of a new cluster with one node. No I/O."""
+"""Turns the metadata (*image*) in a restored snapshot into the metadata of a new cluster with one node. No I/O."""
 
 from __future__ import annotations
 
@@ -27,9 +27,9 @@ def drop_transactions(image: ClusterImage) -> list[bytes]:
 
 
 def keep_stored(partition: PartitionImage, unreadable: Container[str] = ()) -> None:
-    """End a chain with its last stored segment, and leave out those before it that can't be read.
+    """End a partition with its last uploaded segment, and drop the earlier segments that can't be read.
 
-    What they have aborted stays aborted.
+    Transactions that were aborted in the dropped segments stay aborted.
     """
     _cut(partition)
     kept: list[SealedSegment] = []
@@ -48,7 +48,8 @@ def _cut(partition: PartitionImage) -> None:
     lost = sealed[place:]
     del sealed[place:]
     end_offset = lost[0].first_offset if lost else opened.first_offset
-    # a transaction whose abort is lost is open again; one that was committed in a lost segment stays committed
+    # A transaction whose abort marker is lost counts as open, and is aborted again. A transaction whose commit marker
+    # is lost stays committed.
     aborted = [
         OpenTransaction(abort.producer_id, MAX_PRODUCER_EPOCH, abort.first_offset)
         for segment in lost
@@ -63,7 +64,7 @@ def _cut(partition: PartitionImage) -> None:
 
 
 def give_to(image: ClusterImage, node_id: int, now_ms: int, origins: Sequence[Origin]) -> None:
-    """Make this node the only one. Epochs and producer ids jump ahead of all that the old cluster has given out.
+    """Make this node the only node. Leader epochs and producer ids jump past any that the old cluster has used.
 
     The last of the ``origins`` is this restore.
     """

@@ -1,7 +1,7 @@
-"""Keeps the settings that restored topics had from the old nodes' flags, variables and files. No I/O.
+"""Preserves the topic defaults of a restored cluster, which came from the old nodes' settings. No I/O.
 
-Where the new node's default differs, the old value becomes the topic's own. A value that the new node was given wins,
-unless it would remove records that the old cluster kept.
+Where the new node has a different default, the old value is set as a config on each topic. A default that is set
+explicitly on the new node wins, unless it would delete records that the old cluster kept.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ if TYPE_CHECKING:
     from walrusmq.broker.settings import Settings
 
 LIMITS = ("retention.ms", "retention.bytes", "delete.retention.ms", "min.compaction.lag.ms")
-"""With a lower value, records go sooner. A negative one means never."""
+"""The configs for which a lower value deletes records sooner. A negative value means no limit."""
 
 
 def keep_defaults(image: ClusterImage, old: Mapping[str, str], settings: Settings) -> Iterator[str]:
-    """Change the image's topics. Yields a line for each setting."""
+    """Set the old defaults on the topics that used them. Yields a warning for each such setting."""
     for name, new in topic_defaults(settings).items():
         is_given = settings.is_given(TOPIC_CONFIGS[name].node_config or name)
         if name not in old or old[name] == new or not _is_valid(name, old[name]):
@@ -43,7 +43,7 @@ def keep_defaults(image: ClusterImage, old: Mapping[str, str], settings: Setting
 
 
 def keep_history(image: ClusterImage, taken_ms: int, settings: Settings) -> Iterator[str]:
-    """Like `keep_defaults`, for a snapshot of an earlier release. Only its records tell what the defaults were."""
+    """Like `keep_defaults`, for an old snapshot without defaults. Turns retention off where it would delete records."""
     unsure = False
     for topic in image.topics.values():
         config, chains = log_config(topic.configs, settings), [each.sealed for each in topic.partitions if each.sealed]
@@ -70,7 +70,7 @@ def _keeps_less(name: str, new: str, old: str) -> bool:
 
 
 def _is_valid(name: str, text: str) -> bool:
-    """A codec may be missing here."""
+    """Whether this node accepts the value. For example, it may lack a compression codec that the old nodes had."""
     try:
         validate(name, text)
     except InvalidConfig:

@@ -1,4 +1,4 @@
-"""A restore has only one attempt, so it repeats each request while the store throttles or stumbles."""
+"""Retries a restore's requests while the object store throttles or fails, so that one error doesn't abort it."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ T = TypeVar("T")
 
 THROTTLED_S = 3_600.0
 FAILING_S = 60.0
-"""How long one request is repeated. A store that has never answered gets no second try, unless it throttles."""
+"""How long a throttled or failing request is retried. If the store has never answered, the first failure is final."""
 FIRST_RETRY_S = 0.2
 LAST_RETRY_S = 5.0
 REPORT_S = 30.0

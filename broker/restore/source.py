@@ -1,7 +1,7 @@
-"""Chooses the snapshot to restore. It never guesses between two lines of descent.
+"""Chooses the metadata snapshot to restore. Each cluster that has used the object store has its own folder there.
 
-A folder is *continued* by a cluster that was restored from its newest snapshot, with its newest segments. A folder that
-nothing continues is the end of a line. A bare URL means the only such end.
+A cluster *continues* a folder if it was restored from that folder's newest snapshot and segments. A URL that names no
+folder selects the one folder that no cluster continues. If there are several, the user must choose.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.restore")
 
 CLOCKS_APART_MS = 60_000
-"""What the store's clock may be ahead of a node's."""
+"""How far the store's clock may be ahead of a node's clock."""
 
 
 class NotRestorable(DataFolderError):
@@ -47,19 +47,22 @@ class Source(NamedTuple):
     image: ClusterImage
     description: Description | None
     passed: SnapshotName
-    """The newest one that was asked for. All after ``name`` are damaged."""
+    """The newest snapshot that the URL matched.
+
+    If it differs from ``name``, the snapshots after ``name`` are damaged.
+    """
 
 
 class Folder(NamedTuple):
-    """What a cluster's newest snapshot says about its descent."""
+    """A cluster's folder, with the history of restores that its newest snapshot records."""
 
     newest: SnapshotName
     origins: Collection[Origin] = ()
     former_folder: str = ""
     restored_ms: int = 0
-    """When an earlier release, which recorded no origins, restored it. Its first leader epoch tells that."""
+    """When the cluster was restored, derived from its leader epochs. Needed for releases that recorded no origins."""
     last_upload: int = -1
-    """Only known if a cluster was restored from its newest snapshot."""
+    """The log index of the folder's last upload. Read only if a cluster was restored from the newest snapshot."""
 
     def continues(self, other: Folder) -> bool:
         if self.origins or self.former_folder:
@@ -90,7 +93,7 @@ class Sources:
         self._slicer = slicer
         self.by_folder: dict[str, list[SnapshotName]] = {}
         self.folders: dict[str, Folder] = {}
-        """Empty if there is only one. Those that the restore passes over are here too."""
+        """The history of every folder, including ignored folders. Empty if the store has only one folder."""
 
     async def read(self) -> None:
         self.by_folder = await snapshots_by_folder(self._bucket)
@@ -104,7 +107,7 @@ class Sources:
     async def _descent(self, names: list[SnapshotName]) -> Folder:
         try:
             source = await self.load(names, level=logging.DEBUG)
-        except NotRestorable:  # it counts as a line of its own
+        except NotRestorable:  # without a readable snapshot, the folder continues no other
             return Folder(names[-1])
         restored_ms, described = ORIGIN_MS + (source.image.first_epochs.floor + 1) * EPOCH_MS, source.description
         if described is None:
@@ -134,7 +137,7 @@ class Sources:
         return self.by_folder[ends[0].newest.folder]
 
     def made_by(self, url: RestoreUrl) -> list[SnapshotName]:
-        """The newest snapshots of the clusters that an earlier restore from this very folder or snapshot has led to."""
+        """The newest snapshot of each cluster that descends from an earlier restore with this same URL."""
         named = self.folders.get(url.folder)
         return [
             each.newest
@@ -144,12 +147,12 @@ class Sources:
         ]
 
     def shared_until_ms(self, name: SnapshotName) -> int:
-        """Until when a clone may have stored segments in this snapshot's folder. -1 if none has left it."""
+        """Until when a clone of the cluster may have uploaded into this snapshot's folder. -1 if no clone is known."""
         clones = (folder for folder, each in self.folders.items() if each.former_folder == name.folder)
         return max((self.by_folder[folder][0].taken_ms + CLOCKS_APART_MS for folder in clones), default=-1)
 
     async def load(self, names: list[SnapshotName], level: int = logging.WARNING) -> Source:
-        """The newest of these that is undamaged."""
+        """Load the newest undamaged snapshot among ``names``. Damaged snapshots are logged at ``level``."""
         for name in reversed(names):
             image = ClusterImage()
             try:

@@ -1,6 +1,6 @@
-"""Finds all that a restore can bring back, and all that it can't. It only reads.
+"""Finds which data a restore can recover from the object store, and which is missing. It changes nothing there.
 
-A restore and ``walrusmq store check`` both go by it, so the check says what the restore would do.
+A restore and ``walrusmq store check`` both use `Survey`, so the check predicts what the restore would do.
 """
 
 from __future__ import annotations
@@ -30,18 +30,18 @@ if TYPE_CHECKING:
 
 TABLES_AT_ONCE = 32
 OBJECTS_AT_ONCE = 8
-"""Each has a few blocks in memory."""
+"""How many whole objects are verified in parallel. Each keeps a few blocks in memory."""
 MAX_NAMED = 10
-"""How many topics a line names."""
+"""How many topics a line of the report lists."""
 
 
 class Missing(NamedTuple):
-    """Records that the old cluster had sealed, and that don't come back."""
+    """Records that the old cluster had sealed, but that can't be restored."""
 
     what: str
     why: str
     is_unreadable: bool = False
-    """Whether the snapshot names an object for them, which could be put back."""
+    """Whether the records were uploaded, and their object is now missing or damaged."""
 
     def __str__(self) -> str:
         return f"{self.what}: {self.why}"
@@ -54,7 +54,7 @@ class Survey:
     """
 
     def __init__(self, source: Source, downloads: Downloads, slicer: TimeSlicer, *, reads_all: bool) -> None:
-        """Unless it ``reads_all``, it reads the table at the end of each object, and all of the committed offsets."""
+        """With ``reads_all``, all objects are verified. Otherwise only their indexes and the committed offsets are."""
         self.source = source
         self._image = source.image
         self._downloads = downloads
@@ -86,7 +86,7 @@ class Survey:
             await self.groups[-1].load(partition, self._downloads, self._slicer)
 
     async def _faults_among(self, named: Iterable[tuple[TopicImage, SealedSegment]]) -> dict[str, StoreError]:
-        """By key. Raises StoreError if the whole store fails."""
+        """Check the segments' objects, and return the errors by key. Raises StoreError if the whole store fails."""
         faults, left = {}, iter(named)
 
         async def read_some() -> None:
@@ -114,7 +114,10 @@ class Survey:
         return error
 
     async def _add_later(self, named: set[str], faults: Collection[str], sources: Sources) -> None:
-        """An older snapshot that was asked for by name gets only the segments that were sealed by then."""
+        """Add the objects that were uploaded after the snapshot.
+
+        If the user chose an older snapshot, only the segments that were already sealed in it are added.
+        """
         image, name = self._image, self.source.name
         is_newest, shared_ms = self.source.passed == sources.by_folder[name.folder][-1], sources.shared_until_ms(name)
         unnamed = await later_segments.unnamed_objects(self._downloads.bucket_at(""), name.folder, named)
@@ -135,7 +138,7 @@ class Survey:
                 self.missing.append(Missing(objects[0].key.rpartition("/")[0], why))
 
     async def _mend(self, partition: PartitionImage, objects: Iterable[Unnamed], faults: Collection[str]) -> None:
-        """Give an object to the sealed segments that had none at the snapshot, or have been stored again since."""
+        """Use newer objects for the snapshot's sealed segments that have no object, or an unreadable object."""
         for unnamed in objects:
             if (place := place_of(partition.sealed, unnamed.segment_id)) is None:
                 continue
@@ -179,7 +182,7 @@ class Survey:
                 self.missing.append(Missing(what, str(faults.get(each.stored_key, "never stored")), is_unreadable))
 
     def counts(self) -> dict[str, int]:
-        """What comes back."""
+        """How many topics, segments, users and so on the restore recovers."""
         image, topics = self._image, self._topics()
         segments = [each for topic in topics for partition in topic.partitions for each in partition.sealed]
         return {
@@ -198,7 +201,7 @@ class Survey:
         return f"its snapshot of {utc(taken_ms)} ({in_words(now_ms - taken_ms)} old): {', '.join(counts)}"
 
     def recency_lines(self, now_ms: int) -> list[str]:
-        """How recent the records are."""
+        """The lines of the report that say how recent the restored records are."""
         topics = self._topics()
         times = (each.max_timestamp for topic in topics for chain in topic.partitions for each in chain.sealed)
         newest_ms, lines = min(max(times, default=-1), now_ms), []

@@ -9,21 +9,21 @@ from walrusmq.consensus.raft.configuration import Configuration
 MAX_SNAPSHOT_BYTES = 1 << 30
 """The largest snapshot. 20,000 partitions take a few MB."""
 MAX_APPLIED_AT_ONCE = 500
-"""The limit on committed entries in one Ready, so that others get their turn."""
+"""The limit on committed entries in one Ready, so that applying them doesn't hold the event loop."""
 IDLE_HEARTBEAT_S = 0.5
-"""Well below the shortest election time of an idle group, which is halfway between the usual two."""
+"""The pause between an idle group's heartbeats. It is well below that group's shortest election timeout, 0.9 s."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RaftConfig:
-    """Times are in seconds. An election begins at a random moment between the two election times."""
+    """The settings of one Raft node. Its election timeout is random, from ``election_min_s`` to ``election_max_s``."""
 
     node_id: int
     founders: Configuration
     """The members if neither log nor snapshot names any: the node itself if it starts a group, else nobody."""
     heartbeat_s: float = 0.1
     idle_heartbeat_s: float = 0.0
-    """The longer time between heartbeats while nothing happens and all members answer. With 0, there is none."""
+    """The longer pause between heartbeats while the log doesn't grow and all members answer. 0 turns this off."""
     election_min_s: float = 0.6
     election_max_s: float = 1.2
     message_bytes: int = 1 << 20

@@ -27,7 +27,7 @@ class QuorumMember:
 
 @declared_struct
 class SavedMember:
-    """A QuorumMember."""
+    """The stored form of a `QuorumMember`."""
 
     node_id: int = field(Int32, "0+")
     host: str = field(String, "0+")
@@ -44,7 +44,7 @@ class SavedConfiguration:
 
 @dataclass(frozen=True, slots=True)
 class AddLearner:
-    """A node that gets the log and doesn't vote."""
+    """Add a learner: a member that receives the log, but doesn't vote."""
 
     node_id: int
     host: str
@@ -53,7 +53,7 @@ class AddLearner:
 
 @dataclass(frozen=True, slots=True)
 class PromoteLearners:
-    """Make learners voters: one, or several if there is only one voter."""
+    """Turn learners into voters. Several can be promoted at once only while the group has a single voter."""
 
     node_ids: tuple[int, ...]
 
@@ -96,7 +96,7 @@ class Configuration:
 
     @property
     def voters(self) -> frozenset[int]:
-        """The nodes whose votes and whose copies count."""
+        """The members that count towards a majority, in elections and in commits."""
         return frozenset(member.node_id for member in self.members if member.is_voter)
 
     @property

@@ -1,4 +1,4 @@
-"""When a node that hears no leader begins an election."""
+"""Decides when a `RaftNode` that hears from no leader begins an election."""
 
 from __future__ import annotations
 
@@ -8,10 +8,11 @@ from walrusmq.consensus.raft.config import RaftConfig
 
 
 class ElectionTimer:
-    """The time is random. But if the leader is known to have crashed, the voters take turns, beginning at once.
+    """Usually the timeout is random. If the leader is known to have crashed, elections are *staggered* instead.
 
-    Turns keep them from splitting the vote. They go round until the shortest election time has passed, because a node
-    may ask before the others know of the crash, or have too short a log.
+    The voters then campaign in turn, the first of them at once, so that they don't split the vote. An attempt may fail,
+    because the candidate's log is too short or the other voters haven't noticed the crash yet. So the turns repeat
+    until the shortest election timeout has passed.
     """
 
     __slots__ = ("_config", "_random", "_round_s", "_turns_end_s", "due_s")
@@ -24,7 +25,7 @@ class ElectionTimer:
         self.due_s = 0.0
 
     def restart(self, now_s: float, *, is_idle: bool = False) -> None:
-        """Wait for a whole election time. An idle leader's next heartbeat comes later, so it gets a longer one."""
+        """Start a new random timeout. It is longer on average if the leader is idle, and so sends fewer heartbeats."""
         minimum, maximum = self._config.election_min_s, self._config.election_max_s
         if is_idle:
             minimum = (minimum + maximum) / 2
@@ -32,9 +33,10 @@ class ElectionTimer:
         self._turns_end_s = float("-inf")
 
     def stagger(self, place: int, count: int, now_s: float) -> None:
-        """Be the one at ``place``, from 0 on, of ``count`` voters."""
+        """Begin staggered elections among ``count`` voters. ``place`` is this node's position, counted from 0."""
         turn_s = self._config.heartbeat_s / 2
-        self.due_s = now_s + (place * turn_s if count > 2 else 0.0)  # each of two needs the other's pre-vote anyway
+        # Two voters can both start at once: each needs the other's pre-vote, so only one of them goes on.
+        self.due_s = now_s + (place * turn_s if count > 2 else 0.0)
         self._round_s = count * turn_s
         self._turns_end_s = now_s + self._config.election_min_s
 

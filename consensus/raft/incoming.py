@@ -34,7 +34,7 @@ class IncomingSnapshot:
         return known == ((piece.sender, piece.term), piece.last_index, piece.size)
 
     def add(self, piece: SnapshotPiece) -> bool:
-        """Take the piece if it is the next one. Returns whether the snapshot is complete."""
+        """Add the piece if it is the next in order. Returns whether the snapshot is complete."""
         if piece.offset == len(self._data) and len(self._data) + len(piece.data) <= self._total:
             self._data += piece.data
         return len(self._data) == self._total

@@ -1,4 +1,7 @@
-"""The leader's role: it accepts entries, replicates them, and tracks when a majority has them."""
+"""The leader's role in Raft: it accepts entries, replicates them, and commits them once a majority has them.
+
+A `RaftNode` has a `Leadership` while it leads. A *round* is one heartbeat to all members (see ``rounds``).
+"""
 
 from __future__ import annotations
 
@@ -130,6 +133,14 @@ class Leadership:
         progress = self._progress.get(node_id)
         return progress.heard_s if progress is not None else float("-inf")
 
+    def heard_within(self, silence_s: float, now_s: float) -> set[int]:
+        """This node, and the members that have been silent for less than ``silence_s``.
+
+        The long pause between an idle group's heartbeats doesn't count as silence, because members only ever answer.
+        """
+        since_s = now_s - silence_s - (self._node.config.idle_heartbeat_s if self.is_idle else 0.0)
+        return {self._node.node_id} | {node_id for node_id, each in self._progress.items() if each.heard_s > since_s}
+
     def tick(self, now_s: float) -> None:
         """Send heartbeats, step down if a majority is silent, and give up a handover that takes too long."""
         if not self._hears_majority(now_s):
@@ -146,12 +157,16 @@ class Leadership:
 
     @property
     def idle_until_s(self) -> float | None:
-        """When the next heartbeat is due, if the group is idle: at a multiple of the pause, with the other timers."""
+        """When the next heartbeat of an idle group is due. None if the group isn't idle.
+
+        The time is a multiple of the pause, so that the process wakes once for all its timers. The core can't use the
+        runtime's ``in_step`` for this, which reads the event loop's clock and may lengthen a pause.
+        """
         pause_s = self._node.config.idle_heartbeat_s
         return (self._beat_s // pause_s + 1) * pause_s if self.is_idle and self._is_settled() else None
 
     def hurry(self) -> None:
-        """Count the group as busy, since somebody waits for a round."""
+        """End the idle state, so that heartbeats are sent at the normal rate for a while."""
         self._beat_index = -1
 
     def _is_settled(self) -> bool:
@@ -188,9 +203,10 @@ class Leadership:
         self._confirm_rounds()
 
     def _check_unacknowledged(self, response: AppendResponse, progress: PeerProgress) -> None:
-        """A later message was answered, so earlier entries are lost, still syncing, or their response was lost.
+        """Handle a member that has answered a later heartbeat, but hasn't acknowledged the entries sent before it.
 
-        If the member's log is long enough, ask whether it matches. It responds once the entries are synced.
+        If its log is too short, the entries were lost, and are sent again. Otherwise they are still being synced, or
+        the acknowledgement was lost. The leader then asks for a new acknowledgement.
         """
         prev_index = progress.next_index - 1
         prev_term = self._node.log.term_at(prev_index)
@@ -211,7 +227,9 @@ class Leadership:
         elif progress.stage is Stage.SNAPSHOT and response.last_index == progress.snapshot_index:
             has_come = response.next_offset > progress.snapshot_offset
             progress.snapshot_offset = response.next_offset
-            if has_come:  # otherwise it is retried later: two responses mustn't start two streams
+            # Without progress, `tick` resends later. Resending here would double the traffic after a duplicate
+            # response.
+            if has_come:
                 self._send_piece(response.sender, progress, now_s)
         self._confirm_rounds()
 
@@ -333,11 +351,7 @@ class Leadership:
 
     def _hears_majority(self, now_s: float) -> bool:
         voters = self._node.configuration.voters
-        since_s = now_s - self._node.config.election_max_s
-        if self.is_idle:  # the members weren't asked during the pause
-            since_s -= self._node.config.idle_heartbeat_s
-        heard = sum(voter == self._node.node_id or self.heard_s(voter) > since_s for voter in voters)
-        return heard > len(voters) // 2
+        return len(voters & self.heard_within(self._node.config.election_max_s, now_s)) > len(voters) // 2
 
     def _confirm_rounds(self) -> None:
         voters = self._node.configuration.voters

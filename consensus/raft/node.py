@@ -1,4 +1,8 @@
-"""A member of the Raft group: its term, its role, its log, and its next tasks."""
+"""`RaftNode`, the core of Raft for one member: elections, and the follower's side of replication.
+
+It has no I/O. A *driver*, such as `MetadataLog`, calls it and carries out each `Ready` that it returns. The leader's
+side is in ``leadership``. "Thesis" means Ongaro's *Consensus: Bridging Theory and Practice* (2014).
+"""
 
 from __future__ import annotations
 
@@ -35,7 +39,7 @@ from walrusmq.consensus.raft.types import (
 )
 
 MAX_TERM_STEP = 1 << 32
-"""Terms grow by one with each election. A member with a far higher term could use them all up."""
+"""Messages that are further ahead in term are ignored, so that a faulty member can't make the term overflow."""
 
 
 class RaftNode:
@@ -103,7 +107,7 @@ class RaftNode:
         return next(members for at, members in reversed(self._configurations) if at <= index)
 
     def encoded_members_at(self, index: int) -> bytes:
-        """The same, encoded for a snapshot. Empty if the group has never had a second member."""
+        """Like `configuration_at`, but encoded for a snapshot. Empty if the group has never had a second member."""
         at, members = next(each for each in reversed(self._configurations) if each[0] <= index)
         return self.snapshot.configuration if at == self.snapshot.last_index else encode_configuration(members)
 
@@ -153,7 +157,8 @@ class RaftNode:
         leadership = self._leading()
         changed = leadership.checked_change(change)
         if len(self.configuration.members) == 1:
-            self._saved_hard_state = HardState(self.term)  # there may be another member from now on
+            # A single node doesn't store its vote. Make the next Ready store it, because a second member is coming.
+            self._saved_hard_state = HardState(self.term)
         place = leadership.propose(encode_configuration(changed), KIND_CONFIGURATION)
         leadership.members_changed()
         return place
@@ -188,7 +193,7 @@ class RaftNode:
 
     @property
     def idle_until_s(self) -> float | None:
-        """Until when this node needs no `tick`, unless something else is called. None if it needs them all."""
+        """The time until which this node needs no `tick` if nothing else happens. None if it needs regular ticks."""
         if self._leadership is not None:
             return self._leadership.idle_until_s
         return None if self.leader == NOBODY else self._timer.due_s
@@ -349,8 +354,8 @@ class RaftNode:
     def _may_lead(self, node_id: int, now_s: float) -> bool:
         """Whether to accept another node as a leader or candidate.
 
-        Only voters may. But this node may have missed a promotion, so it also accepts others while it has no leader. A
-        sole voter doesn't, because it would know of any promotion.
+        Normally only voters are accepted. But this node may have missed a learner's promotion, so it accepts any node
+        while it has no leader. A sole voter never does, because no promotion can happen without it.
         """
         voters = self.configuration.voters
         if node_id in voters or node_id == self.leader:
@@ -407,7 +412,8 @@ class RaftNode:
             is_granted = request.term > self.term and is_new_enough and not is_protected
             if self._timer.is_staggered(now_s):
                 is_granted = is_granted and self._gives_way(request, now_s)
-                if not is_granted:  # the other one knows of the crash too, so this one can win now
+                # The refused candidate knows of the crash too, so it would grant this node's pre-vote now.
+                if not is_granted:
                     self._timer.due_s = now_s
             self.send(self._vote_response(request, is_granted, request.term if is_granted else self.term))
             return
@@ -422,7 +428,7 @@ class RaftNode:
         self._messages_after.append(self._vote_response(request, is_granted, self.term))
 
     def _gives_way(self, request: VoteRequest, now_s: float) -> bool:
-        """While voters take turns, two may still ask at once. The longer log goes first, and then the lower id."""
+        """Whether to yield to a rival in staggered elections. The longer log wins, and then the lower node id."""
         is_level = (request.last_term, request.last_index) == (self.log.last_term, self.log.last_index)
         if self.role is Role.PRE_CANDIDATE and is_level and self.node_id < request.sender:
             return False

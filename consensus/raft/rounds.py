@@ -1,6 +1,8 @@
-"""Rounds: the leader asks all voters to confirm it. A majority proves that it was still the leader when it asked.
+"""Tracks the leader's heartbeat *rounds*. In each round, the leader sends a numbered heartbeat to all members.
 
-Rounds make reads linearizable without a log entry (thesis §6.4), and they extend sessions.
+Once a majority has answered, the round is *confirmed*: no newer leader existed when it began. This makes reads
+linearizable without a log entry (Ongaro's thesis, §6.4). The controller also waits for a confirmed round before it
+extends a node's session.
 """
 
 from __future__ import annotations
@@ -64,7 +66,7 @@ class Rounds:
         return done
 
     def give_up(self) -> list[int]:
-        """Take the reads that can't be confirmed any more."""
+        """Remove all waiting reads and return their ids, because this node is no longer the leader."""
         reads = [read.read_id for read in self._reads]
         self._reads.clear()
         self.is_wanted = False

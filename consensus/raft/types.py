@@ -65,7 +65,7 @@ NO_SNAPSHOT = Snapshot(0, 0, b"")
 class VoteRequest:
     """A candidate asks for a vote. With ``is_pre``, it only asks whether it would get one in ``term``.
 
-    ``is_transfer`` means that the leader requested this election, so voters needn't protect it.
+    ``is_transfer`` means that the leader has asked for this election. Voters then vote even though they still hear it.
     """
 
     sender: int
@@ -94,7 +94,7 @@ class VoteResponse:
 class AppendRequest:
     """Entries that follow the one at ``prev_index``, of ``prev_term``; without any it is a heartbeat.
 
-    ``round`` is the leader's latest: an answer confirms the leader's term for it and all rounds before.
+    ``round`` is the number of the leader's latest heartbeat. The response repeats it (see ``rounds``).
     """
 
     sender: int

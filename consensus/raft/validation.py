@@ -1,4 +1,4 @@
-"""Detects messages that no healthy member sends. A log with their entries could never be read again."""
+"""Detects malformed Raft messages before the core sees them. Storing their entries would make the log unreadable."""
 
 from __future__ import annotations
 

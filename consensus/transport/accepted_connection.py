@@ -1,4 +1,8 @@
-"""The accepting end of a connection. It answers a hello first, then requests in any order."""
+"""The accepting end of a connection between nodes. `Acceptor` creates one for each incoming connection.
+
+It answers the handshake (the *hello*) first, and then requests in any order. A *stream* connection carries the record
+batches that a leader replicates.
+"""
 
 from __future__ import annotations
 
@@ -73,7 +77,7 @@ class AcceptedConnection(FramedConnection):
         self._decode_batches: Decode[Any] | None = None
         """Set on a stream connection, where nearly each frame is a StreamBatches request."""
         self._all_stored = b""
-        """The body of the usual answer to one."""
+        """The encoded response that reports success for a whole StreamBatches request."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)

@@ -48,7 +48,7 @@ class Acceptor:
         when_greeted: Callable[[Peer], None],
         credentials: Credentials | None = None,
     ) -> None:
-        """``when_greeted`` is called after each hello. That node is alive, so it is worth connecting to it."""
+        """``when_greeted`` is called after each handshake (*hello*), so that the transport can connect back at once."""
         self.identity = identity
         self.now_ms = now_ms
         self.connections: set[AcceptedConnection] = set()
@@ -61,7 +61,7 @@ class Acceptor:
         self._credentials = credentials
         self._tls: TlsAcceptor | None = None
         self._server: asyncio.Server | None = None
-        #: In the order in which they connected.
+        # The connections that haven't finished their handshake, oldest first.
         self._unproven: dict[AcceptedConnection, None] = {}
         self._by_peer: dict[int, dict[Purpose, AcceptedConnection]] = {}
         self._joining: set[AcceptedConnection] = set()
@@ -176,8 +176,8 @@ class Acceptor:
     def refused(self, connection: AcceptedConnection, reason: str, why: str) -> None:
         """Count a refused connection, and log it with rate limiting.
 
-        Nothing is logged while this node is joining: others connect as soon as they know of it. Nor if the caller wants
-        another node, such as a dead one that this one has replaced: it logs that itself.
+        Two refusals aren't logged. While this node is still joining, early connections are normal. And a dialer that
+        expects a different node at this address logs the error itself.
         """
         self._counters.connections_refused[reason] += 1
         if reason in (HelloError.NOT_JOINED.name.lower(), HelloError.OTHER_NODE.name.lower()):

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 @dataclass(slots=True)
 class TransportCounters:
-    """All values count from the start. Reasons are words from fixed sets."""
+    """The counts since the node started, for its metrics."""
 
     bytes_received: int = 0
     bytes_sent: int = 0

@@ -1,4 +1,4 @@
-"""The connecting end of a connection. It sends a hello, requests and Raft messages, and expects responses."""
+"""The dialing end of a connection between nodes. After the handshake (*hello*), it sends requests and Raft messages."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ NO_HELLO = "the connection was closed before the hello was answered (is this a n
 logger = logging.getLogger("walrusmq.transport")
 
 UNCOPIED_BYTES = 1 << 17
-"""From this size on, a system call costs less than a copy."""
+"""Parts of this size are written separately, because an extra system call costs less than joining them."""
 BATCH_BYTES = 1 << 20
 """Raft messages are sent together up to this size. A larger one is sent alone."""
 BATCH_START_BYTES = REQUEST_HEADER_BYTES + 8
@@ -64,12 +64,12 @@ class Kind(StrEnum):
 
 
 Answered = Callable[[Any], None]
-"""Is called once, with a request's response or with ConnectionLost."""
+"""A callback that is called once, with a request's response or with ConnectionLost."""
 
 
 @dataclass(slots=True)
 class Call:
-    """A sent request, and whom to tell of its outcome if somebody waits."""
+    """A request that awaits its response, with the callback for the outcome."""
 
     kind: Kind
     response_codec: Codec[Any]
@@ -77,7 +77,7 @@ class Call:
 
 
 class DialedConnection(FramedConnection):
-    """``greeted`` has the peer after the hello, or its error. ``lost`` is done when the connection is closed."""
+    """An outgoing connection. The future ``greeted`` resolves after the handshake, and ``lost`` after the close."""
 
     def __init__(
         self,
@@ -136,7 +136,7 @@ class DialedConnection(FramedConnection):
             if end != len(frame):
                 raise MalformedMessage(f"{len(frame) - end} bytes follow the answer to request {correlation_id}")
         except MalformedMessage:
-            if call.answered is not None:  # `ended` tells only those that are still outstanding
+            if call.answered is not None:  # This call has already left the exchange, so `ended` won't report to it.
                 call.answered(ConnectionLost(f"the connection to {self.peer_address} was malformed"))
             raise
         if call.kind is Kind.BATCH:
@@ -220,8 +220,8 @@ class DialedConnection(FramedConnection):
     def stream(self, request: Any, answered: Answered) -> None:
         """Like `call`, for StreamBatches. Large parts aren't copied, and the caller limits what is outstanding.
 
-        ``answered`` is called in the turn in which the response arrives: a future would cost another. It is never
-        called before this returns, nor if this raises.
+        ``answered`` is called as soon as the response arrives. A future would cost an extra iteration of the event
+        loop. The callback never runs before this method returns, or if this method raises.
         """
         if self._peer is None or self.is_closing:
             raise PeerUnreachable(f"the connection to {self.peer_address} is closed")
@@ -254,7 +254,7 @@ class DialedConnection(FramedConnection):
         self.write(request_frame(api.key, version, correlation_id, body))
 
     def send(self, message: Message) -> bool:
-        """Send a Raft message together with others of this turn. Returns False if it was dropped."""
+        """Queue a Raft message for the next iteration of the event loop. Returns False if the message was dropped."""
         if self._peer is None or self.is_closing:
             self._counters.raft_messages_dropped["not_connected"] += 1
             return False

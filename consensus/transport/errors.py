@@ -1,4 +1,4 @@
-"""Errors between two nodes: a refused hello, or a request without a response."""
+"""Errors between two nodes: a refused handshake (*hello*), or a request without a response."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ class HelloRefused(TransportError):
     code: ClassVar[HelloError] = HelloError.UNKNOWN
 
     def __init__(self, message: str) -> None:
-        """``message`` may contain text from the peer, who may be anybody. So it is reduced to one line."""
+        """``message`` may contain text from an untrusted peer, so it is reduced to one printable line."""
         short = message[:MAX_MESSAGE_CHARACTERS]
         super().__init__("".join(each if each.isprintable() else "?" for each in short))
 

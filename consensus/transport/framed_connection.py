@@ -34,7 +34,6 @@ class FramedConnection(asyncio.BufferedProtocol):
         self._transport: asyncio.Transport | None = None
         self._frames: Iterator[memoryview] | None = None
         self._is_write_paused = False
-        self._is_read_paused = False
 
     def frame_received(self, frame: memoryview) -> None:
         """Handle a frame. It is only valid until this returns. Raises MalformedMessage."""
@@ -53,7 +52,7 @@ class FramedConnection(asyncio.BufferedProtocol):
         raise NotImplementedError
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        # uvloop's transports do all that asyncio.Transport does, without being one
+        # uvloop's transports have the methods of asyncio.Transport, but don't inherit from it.
         transport = cast(asyncio.Transport, transport)
         self._transport = transport
         self.is_connected = True
@@ -73,7 +72,7 @@ class FramedConnection(asyncio.BufferedProtocol):
     def buffer_updated(self, count: int) -> None:
         self._counters.bytes_received += count
         self._frames = self._reader.received(count)
-        self.resume()
+        self._handle_frames()
 
     def pause_writing(self) -> None:
         self._is_write_paused = True
@@ -84,6 +83,13 @@ class FramedConnection(asyncio.BufferedProtocol):
 
     def resume(self) -> None:
         """Handle the received frames, then resume reading."""
+        if self._frames is not None:
+            self._handle_frames()
+            if self._frames is None and self._transport is not None and not self.is_closing:
+                self._transport.resume_reading()
+
+    def _handle_frames(self) -> None:
+        """Handle frames while `may_go_on` allows it. Reading pauses if any are left, since they occupy the buffer."""
         frames = self._frames
         if frames is None or self.is_closing:
             return
@@ -92,8 +98,6 @@ class FramedConnection(asyncio.BufferedProtocol):
                 frame = next(frames, None)
                 if frame is None:
                     self._frames = None
-                    if self._is_read_paused:
-                        self._read(True)
                     return
                 self.frame_received(frame)
                 if self.is_closing:
@@ -106,16 +110,8 @@ class FramedConnection(asyncio.BufferedProtocol):
             logger.exception("failed to handle a frame from %s", self.peer_address)
             self.abort()
         else:
-            self._read(False)
-
-    def _read(self, should_read: bool) -> None:
-        if self._transport is None or self.is_closing or self._is_read_paused != should_read:
-            return
-        self._is_read_paused = not should_read
-        if should_read:
-            self._transport.resume_reading()
-        else:
-            self._transport.pause_reading()
+            if self._transport is not None:
+                self._transport.pause_reading()
 
     def limit_frames(self, max_frame_bytes: int) -> None:
         """Set the largest size of a frame, from the next one on."""

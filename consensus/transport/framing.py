@@ -1,6 +1,6 @@
 """Frames between nodes, without I/O: an int32 size, a header, a body, as on Kafka's wire.
 
-Requests have header 2 without client id, answers header 1.
+Requests use version 2 of Kafka's request header, without a client id. Responses use version 1 of its response header.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from walrusmq.protocol.messages import FIRST_INTERNAL_KEY
 from walrusmq.protocol.messages.headers import RequestHeader, ResponseHeader
 
 _TLS_RECORDS = (b"\x15\x03", b"\x16\x03")
-"""How an alert and a handshake begin."""
+"""The first bytes of a TLS alert and of a TLS handshake."""
 FIRST_BUFFER_BYTES = 1 << 12
 """The buffer of a new connection."""
 KEPT_BUFFER_BYTES = 1 << 17
-"""A larger buffer shrinks to this after its frame."""
+"""A buffer that has grown for a large frame shrinks to this size afterwards."""
 PREFIX_BYTES = 4
 
 _SIZE = Struct(">i")
@@ -65,7 +65,7 @@ def response_frame(correlation_id: int, body: bytes) -> bytes:
 
 
 def read_request(frame: Any) -> RequestStart:
-    """The header of a request in ``frame``, whole but without its size. Raises MalformedMessage."""
+    """Read the header of a request. ``frame`` is a complete frame without its size prefix. Raises MalformedMessage."""
     if len(frame) >= REQUEST_HEADER_BYTES:
         api_key, api_version, correlation_id, rest = _PLAIN_REQUEST_HEADER.unpack_from(frame)
         if rest == _NO_CLIENT_ID_NO_TAGS and api_key >= FIRST_INTERNAL_KEY:  # as `request_start` writes it

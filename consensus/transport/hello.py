@@ -328,7 +328,8 @@ class AcceptorHello:
         assert self._candidate is not None
         request = _decode(HelloProofRequest, body)
         response = HelloProofResponse()
-        # this node may have adopted another secret since its greeting, and the dialer may have read either
+        # This node may have adopted another secret since it answered the hello. The dialer may have read the old secret
+        # or the new secret from the file, so both are accepted.
         keys = filter(None, (self._greeted_with, self._secret.bound_to(self._channel)))
         key = next(
             (each for each in keys if each.is_proven(request.proof, Role.DIALER, self._hello, self._answer_body)), None

@@ -1,11 +1,11 @@
-"""Judges whether a peer is alive by what it sends. It has no I/O and no clock."""
+"""Decides when a `DialedConnection` pings its peer, and when the peer counts as dead. It has no I/O and no clock."""
 
 from __future__ import annotations
 
 from enum import Enum
 
 RESTING_PINGS = 4
-"""A resting connection gets one of this many pings."""
+"""Pings are this many times rarer if another connection already shows that the peer is alive."""
 
 
 class Verdict(Enum):
@@ -17,7 +17,9 @@ class Verdict(Enum):
 
 
 class Keepalive:
-    """Tracks one connection, which is checked every ``check_ms`` while a response is late, and else less often.
+    """Tracks one connection.
+
+    The caller checks it every ``check_ms`` while a response is late, and otherwise less often.
 
     Time during which this node's loop was stalled doesn't count, because that silence says nothing about the peer.
     """
@@ -51,7 +53,9 @@ class Keepalive:
         passed_ms = min(now_ms - self._checked_ms, self._idle_ping_ms / 2)
         self._checked_ms = now_ms
         self._idle_ms += passed_ms
-        if not self._waited_ms or self.is_late:  # the wait may have just begun, or the checks come quickly now
+        # Count little time for a wait that may have only just begun. Do the same once the response is late: checks are
+        # frequent then, so a long gap means that this node was stalled.
+        if not self._waited_ms or self.is_late:
             passed_ms = min(passed_ms, 2 * self._check_ms)
         self._waited_ms = self._waited_ms + passed_ms if is_waiting else 0.0
         if self._waited_ms >= self._silence_ms:

@@ -1,4 +1,8 @@
-"""The limits of connections between nodes: sizes, counts and times."""
+"""The limits of connections between nodes: sizes, counts and times.
+
+A node has one connection to each peer for each `Purpose`. The *control* connection carries Raft's messages and small
+requests. Each connection begins with a handshake, the *hello*, and is *unproven* until that has ended.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,7 @@ UNPROVEN_FRAME_BYTES = 1 << 12
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TransportLimits:
-    """Limits of sizes and counts. What exceeds them is refused or, if Raft resends it, dropped. Both are counted."""
+    """Limits on sizes and counts. Beyond a limit, requests are refused, and Raft messages are dropped."""
 
     unproven_frame_bytes: int = UNPROVEN_FRAME_BYTES
     control_frame_bytes: int = CONTROL_FRAME_BYTES
@@ -67,13 +71,13 @@ class TransportTimes:
     connect_ms: int = 1_000
     #: From the connection to the end of the hello.
     handshake_ms: int = 3_000
-    #: A connection is dead if it is silent this long while a response is due. This is shorter than an election on the
-    #: control connection, and longer on those with large frames.
+    # A connection is dead if it is silent this long while a response is due. The control connection's limit is below
+    # the longest election timeout. Connections with large frames get more time.
     control_silence_ms: int = 1_000
     replication_silence_ms: int = 2_000
     bulk_silence_ms: int = 10_000
-    #: An idle connection gets a ping after this time. While all peers are connected, only control connections do: the
-    #: others rest a few times as long.
+    # An idle connection is pinged after this time. While all peers are connected, this applies only to control
+    # connections, and the other connections are pinged less often.
     idle_ping_ms: int = 1_000
     #: How often all of this is checked while a response is late. See `idle_check_ms` for other times.
     check_ms: int = 50

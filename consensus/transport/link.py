@@ -1,7 +1,8 @@
 """A connection to one node for one purpose. It reconnects whenever the connection is lost.
 
-If a node claims to have moved, the link alternates between the claimed address and the known one. A node that
-has a name is dialed where that leads, and at a claimed address only once for each claim.
+A peer may announce a new address in its handshake. The link then alternates between the announced address and the
+stored address. If the peer has a DNS name, the link dials the address that the name resolves to, and tries an announced
+address only once for each announcement.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ logger = logging.getLogger("walrusmq.transport")
 
 #: After a connection that lasted this long, the next retry comes soon.
 STABLE_S = 1.0
-#: The failure reasons logged since the last connection. With two addresses, they may alternate.
+# The limit on distinct failure reasons that are logged during one outage.
 MAX_REASONS = 16
 #: The longest pause before a control link tries a closed port again. A node that starts there with an empty folder
 #: must hear of this cluster before it founds another.
@@ -36,13 +37,13 @@ class Directory(Protocol):
     """Knows the nodes whose addresses may change, and where they are now."""
 
     dialing: Callable[[Address], None]
-    """Is told of each address before a link dials it."""
+    """Called with each address before a link dials it."""
 
     def is_named(self, node_id: int) -> bool:
-        """Whether the node must be located before it is dialed."""
+        """Whether the node's address must be resolved with `locate` before it is dialed."""
 
     async def locate(self, node_id: int, stored: Address) -> Address:
-        """Where it is now. Raises PeerUnreachable."""
+        """Resolve the node's current address. Raises PeerUnreachable."""
 
 
 class Link:
@@ -89,11 +90,11 @@ class Link:
 
     @property
     def is_named(self) -> bool:
-        """Whether the node's earlier addresses mustn't be dialed: they may be strangers' by now."""
+        """Whether the node is dialed by its DNS name. Its earlier addresses may belong to other hosts by now."""
         return self._directory is not None and self._directory.is_named(self.node_id)
 
     async def locate(self, otherwise: Address) -> Address:
-        """Where the node's name leads, if it has one. Raises PeerUnreachable."""
+        """Resolve the node's DNS name, or return ``otherwise`` if it has no name. Raises PeerUnreachable."""
         if self._directory is None or not self.is_named:
             return otherwise
         return await self._directory.locate(self.node_id, self.address)

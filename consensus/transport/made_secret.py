@@ -1,11 +1,11 @@
-"""The secret that a protected node makes if it has no ``cluster.secret``. Its nodes are then all on one machine.
+"""The secret that a node generates if it is *protected* by logins, certificates or ACLs, but lacks ``cluster.secret``.
 
-It is in a file that only its owner reads. A node tells a dialer where that file is, and the dialer proves that it can
-read it. So the owner's other nodes get in without a setting, and no other user of the machine does. The secret never
-crosses a connection.
+Without that setting, all nodes of the cluster run on one machine. The secret is in a file that only the node's system
+user can read. In the handshake, the accepting node sends the file's path, and the dialing node proves that it can read
+the file. So that user's nodes connect without any setting, and other users can't. The secret itself is never sent.
 
-A cluster may have run without a secret. So a node lets members go without a proof until each of them has given one.
-From then on it requires proofs, also after a restart. A node that wants to join always needs one.
+An existing cluster may have run without a secret. So a node admits members without a proof until every member has given
+a proof. From then on it requires proofs, also after a restart. A joining node always needs a proof.
 """
 
 from __future__ import annotations
@@ -35,18 +35,22 @@ _CONTENT = re.compile(rb"([0-9a-f]{%d})\n" % (2 * SECRET_BYTES))
 
 
 class MadeSecret(Secret):
-    """All nodes end up with that of the lowest node id. Once `is_required` is true, it stays so."""
+    """A generated secret. All nodes adopt the secret of the lowest node id. Once true, `is_required` stays true."""
 
     __slots__ = ("_folder", "_proven", "is_protected", "is_required", "is_wary", "path")
 
     def __init__(self, folder: str, *, is_protected: bool) -> None:
-        """Read the secret in a node's data folder, or make one. A node that is no longer protected only offers it."""
+        """Read the secret in a node's data folder, or generate it.
+
+        An unprotected node gives proofs, but requires none.
+        """
         self._folder = os.path.abspath(folder)
         self.path = os.path.join(self._folder, SECRET_NAME)
         self.is_protected = is_protected
         self.is_wary = False
         self._proven: set[tuple[int, Role]] = set()
-        with contextlib.suppress(OSError):  # there is none, or it isn't ours and is replaced below
+        # The file is missing, or belongs to another user. Either way, it is written below.
+        with contextlib.suppress(OSError):
             os.chmod(self.path, OWNER_ONLY)  # a restore or a volume's driver may have opened it to others
         stored = _read(self.path, owner=system.user_id())
         super().__init__(stored or secrets.token_hex(SECRET_BYTES))
@@ -65,7 +69,7 @@ class MadeSecret(Secret):
         return not self.is_required and (is_member or not self.is_protected)
 
     def of_acceptor(self, path: str | None, mark: bytes, nonce: bytes, *, is_joining: bool) -> Secret:
-        """A member trusts only its owner's files: otherwise anybody could pose as a node that is down."""
+        """Read the acceptor's secret. A member trusts only its own user's files, or any user could pose as a peer."""
         if path is None or mark == self.mark(nonce):
             return self
         text = _read(path, owner=None if is_joining and not self.is_wary else system.user_id())
@@ -83,7 +87,7 @@ class MadeSecret(Secret):
             self._proven.discard((node_id, role))
 
     def unproven(self, members: Collection[int]) -> list[int]:
-        """Those of these nodes that haven't yet proven the secret, both when they dial and when they accept."""
+        """The members that haven't yet proven the secret in both roles, as dialer and as acceptor."""
         return sorted(each for each in members if any((each, role) not in self._proven for role in Role))
 
     def require(self) -> None:
@@ -92,7 +96,7 @@ class MadeSecret(Secret):
         self._store(REQUIRED_NAME, b"")
 
     def _store(self, name: str, content: bytes) -> None:
-        """A full disk mustn't stop the node, which has the secret in memory."""
+        """Write a private file. A failure is only logged, because the node has the secret in memory."""
         path = os.path.join(self._folder, name)
         try:
             shared_files.remove(path + UNFINISHED, missing_ok=True)

@@ -1,6 +1,6 @@
 """Encodes and decodes Raft messages. Each type in ``raft.types`` has a struct with the same name and fields.
 
-Sender and receiver aren't written: the connection's hello has said who they are, and nobody can speak for another.
+The sender and the receiver aren't encoded. They are known from the handshake, so a message can't forge them.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Proves that a node knows ``cluster.secret``, by HMAC-SHA256 over the whole hello. The secret is never sent.
+"""Proves that a node knows ``cluster.secret``, with an HMAC-SHA256 over the handshake (the *hello*).
 
-Without TLS only the hello is authenticated, so anyone who can alter packets between nodes can still do harm. With TLS,
-the proof also covers the certificate. So somebody in between can't relay it, even with a certificate of the same CA.
+The secret is never sent. Without TLS, only the handshake is authenticated, so anyone who can alter packets between
+nodes can still do harm. With TLS, the proof also covers the certificate. So a man in the middle can't relay the proof,
+even with a certificate from the same CA.
 """
 
 from __future__ import annotations
@@ -25,9 +26,9 @@ class Secret:
     __slots__ = ("_key",)
 
     is_required = True
-    """Whether every peer must prove it. Only a `MadeSecret` makes exceptions, has a path, and ever changes."""
+    """Whether every peer must prove that it knows the secret. This is false only for some generated secrets."""
     is_wary = False
-    """Whether the node joins only a cluster that proves a secret of the node's own user."""
+    """Whether a joining node requires the cluster's secret file to belong to the node's own system user."""
     path: str | None = None
 
     def __init__(self, text: str) -> None:
@@ -35,7 +36,7 @@ class Secret:
         self._key = text.encode(errors="surrogateescape")
 
     def bound_to(self, channel: bytes) -> Secret:
-        """A copy for one connection, by its `channel_binding`. It doesn't follow `adopt`."""
+        """Derive the key for one connection from its TLS `channel_binding`. A later `adopt` doesn't change that key."""
         return (
             Secret(hmac.new(self._key, channel, "sha256").hexdigest())
             if channel
@@ -43,7 +44,7 @@ class Secret:
         )
 
     def prove(self, role: Role, hello: bytes, answer: bytes) -> bytes:
-        """The proof over the bodies of both hellos: both nonces, ids and ranges, the cluster and the purpose."""
+        """The HMAC of the hello and its response. It covers the nonces, ids, versions, cluster and purpose."""
         proof = hmac.new(self._key, role.value, "sha256")
         for part in (hello, answer):
             proof.update(len(part).to_bytes(4, "big"))
@@ -55,7 +56,7 @@ class Secret:
         return hmac.compare_digest(proof, self.prove(role, hello, answer))
 
     def mark(self, nonce: bytes) -> bytes:
-        """Tells whether two nodes have the same secret. Only for random secrets: it would help to guess any other."""
+        """A fingerprint for comparing secrets. Use it only for random secrets, since it allows offline guessing."""
         return hmac.digest(self._key, b"walrusmq hello 1: mark" + nonce, "sha256")
 
     def excuses(self, *, is_member: bool) -> bool:
@@ -63,14 +64,14 @@ class Secret:
         return False
 
     def of_acceptor(self, path: str | None, mark: bytes, nonce: bytes, *, is_joining: bool) -> Secret:
-        """The secret to prove to a node that has named its file, and has given its `mark`."""
+        """The secret to use with an accepting node, which has sent the path and the fingerprint of its own secret."""
         return self
 
     def adopt(self, other: Secret) -> None:
-        """Use another node's secret from now on. One that was configured stays."""
+        """Use another node's secret from now on. This does nothing for a configured secret."""
 
     def record_hello(self, node_id: int, role: Role, *, is_proven: bool) -> None:
-        """Note how a hello has ended, in which that node had this role."""
+        """Record whether a peer has proven the secret in a handshake, in which the peer had this role."""
 
     def __repr__(self) -> str:
         return "Secret(…)"

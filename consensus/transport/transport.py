@@ -1,4 +1,8 @@
-"""How a node talks to others: it sends Raft messages and requests, and reconnects when a connection is lost."""
+"""A node's connections to its peers. It sends Raft messages and requests, and reconnects after failures.
+
+There is one `Link` to each peer for each `Purpose`, so that large transfers don't delay heartbeats. Each connection
+begins with a handshake, the *hello*. A *named* peer is dialed by its DNS name instead of its stored address.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +42,7 @@ from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.dialing import dial
 from walrusmq.runtime.system import native
-from walrusmq.runtime.tasks import Tasks, in_step
+from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.tls.credentials import Credentials
 from walrusmq.runtime.tls.handshakes import TlsDialer
 
@@ -64,11 +68,14 @@ class Transport:
         counters: TransportCounters | None = None,
         awake: AwakeClock | None = None,
         jitter: Callable[[], float] = random.random,
+        directory: Directory | None = None,
     ) -> None:
-        """``credentials`` turn TLS on. ``awake`` times the peers, and ``jitter`` returns numbers from 0 to 1."""
+        """``credentials`` turn TLS on, and ``directory`` resolves named peers.
+
+        ``awake`` is the clock for timeouts, which skips stalls of this process. ``jitter`` returns numbers from 0 to 1.
+        """
         self.counters = counters or TransportCounters()
-        self.directory: Directory | None = None
-        """Set before the first peer, to find peers by name."""
+        self.directory = directory
         self._identity = identity
         self._listen = listen
         self._receiver = receiver
@@ -115,7 +122,7 @@ class Transport:
 
     @property
     def identity(self) -> HelloIdentity:
-        """Set what this node says about itself in further hellos. Existing connections don't learn of it."""
+        """The identity that this node gives in its hellos. A change doesn't affect existing connections."""
         return self._identity
 
     @identity.setter
@@ -133,8 +140,8 @@ class Transport:
     def set_peers(self, peers: Mapping[int, Address], *, are_current: bool = False) -> None:
         """Stay connected to these nodes, and to no others. The node's own id is ignored.
 
-        With ``are_current``, a changed address is news, and not replayed history. It is then dialed even if the node's
-        name still leads elsewhere, as it does while DNS is cached. A stopping transport makes no new connections.
+        ``are_current`` means that the addresses are up to date, and don't come from replaying an old log. A changed
+        address is then dialed even if cached DNS still gives another. A stopping transport makes no new connections.
         """
         if self._is_stopping:
             return
@@ -163,7 +170,7 @@ class Transport:
                 links[purpose].heard_of(address)
 
     def drop_unproven(self) -> None:
-        """Close the connections whose peer hasn't proven the secret. Those of members come back with a proof."""
+        """Close the connections whose peer hasn't proven the secret. Real members reconnect with a proof."""
         self._acceptor.drop_unproven()
         for connection in list(self._dialed):
             greeted = connection.greeted
@@ -176,7 +183,7 @@ class Transport:
                 connection.abort()
 
     def link_streams(self) -> None:
-        """Keep a stream connection to each peer too, now that all of them know that purpose."""
+        """Also keep a connection for replicating batches to each peer. Call this once all peers support it."""
         if Purpose.STREAM not in self._linked:
             self._linked += (Purpose.STREAM,)
             for node_id, links in self._links.items():
@@ -216,7 +223,7 @@ class Transport:
         return self._connection(node_id, purpose) is not None
 
     def start_id_of(self, node_id: int) -> bytes | None:
-        """Which process this one is connected to under that node id, if any."""
+        """The random id of the peer's current process, or None if the peer isn't connected."""
         connection = self._connection(node_id, Purpose.CONTROL)
         return None if connection is None else connection.greeted.result().start_id
 
@@ -264,7 +271,7 @@ class Transport:
         return await self._call(connection, request, timeout_ms)
 
     def stream_to(self, node_id: int) -> DialedConnection | None:
-        """The connection that takes batches for a node, if it is up. Use it only in this turn."""
+        """The connection that replicates batches to a node, if it is up. Don't keep it across an ``await``."""
         return self._connection(node_id, Purpose.STREAM)
 
     async def ask(self, address: Address, request: Any, timeout_ms: float) -> Any:
@@ -342,7 +349,7 @@ class Transport:
     def _check_pause_s(self) -> float:
         if any(connection.is_late for connection in self._dialed):
             return self._times.check_ms / 1000
-        return in_step(self._times.idle_check_ms / 1000)
+        return self._times.idle_check_ms / 1000
 
     async def _check(self) -> None:
         now_ms, are_all_up = self._now_ms(), len(self._up) == len(self._links)

@@ -131,17 +131,16 @@ class Storm:
 
 async def abandon(log: MetadataLog) -> None:
     """Simulate a crash by stopping all of a member's tasks and threads."""
-    tasks = [task for task in (log._driver, log._snapshot_writer, *log._forwarding.tasks) if task is not None]
+    tasks = [task for task in (log._driver, log._writer._saving_snapshot, *log._forwarding.tasks) if task is not None]
     for task in tasks:
         task.cancel()
     await asyncio.gather(*tasks, return_exceptions=True)
-    if log._persisting is not None:
-        await asyncio.wait([log._persisting])
-        log._persisting.exception()
+    if log._writer._writing is not None:
+        await asyncio.wait([log._writer._writing])
+        log._writer._writing.exception()
     if log._timer is not None:
         log._timer.cancel()
-    assert log._executor is not None
-    log._executor.shutdown()
+    log._writer._executor.shutdown()
     log._is_running = False
     log._proposals.fail_from(0, lambda: metadata_log.ProposalUncertain("the member has crashed"))
     log._proposals.refuse_waiting(metadata_log.LogNotRunning("the member has crashed"))

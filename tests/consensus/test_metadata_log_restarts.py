@@ -170,11 +170,10 @@ async def answered_or_dead(log: MetadataLog, futures: list[asyncio.Future[Any]])
 
 async def abandon(log: MetadataLog) -> None:
     """Simulate a crash by stopping all of a log's tasks and threads."""
-    for task in (log._driver, log._snapshot_writer):
+    for task in (log._driver, log._writer._saving_snapshot):
         if task is not None:
             task.cancel()
             await asyncio.wait([task])
             if not task.cancelled():
                 task.exception()
-    assert log._executor is not None
-    log._executor.shutdown()
+    log._writer._executor.shutdown()

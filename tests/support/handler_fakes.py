@@ -117,7 +117,7 @@ class FakeNode:
         self.me = NodeIdentity(1, "WalrusMQ-test-cluster1")
         self.controller_id = 1
         self.authorizer = None
-        self.proposer = self
+        self.proposer = self.cluster = self
         self.settings = Settings(**settings)
         self.image = ClusterImage()
         self.producer_ids = ProducerIds()
@@ -165,6 +165,9 @@ class FakeNode:
 
     async def others_have_applied(self) -> None:
         """Do nothing: there are no other nodes to wait for."""
+
+    async def catch_up(self, request_timeout_ms: int = 0) -> None:
+        """Do nothing: a single node never lags."""
 
     def config_lock(self, resource_type: int, resource_name: str) -> asyncio.Lock:
         return self._locks[resource_type, resource_name]

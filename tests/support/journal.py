@@ -57,8 +57,8 @@ async def started(files: Files, folder: str = FOLDER, **settings: Any) -> tuple[
 
 async def snapshot_written(log: MetadataLog) -> None:
     """No snapshot begins while one is being written, so a slow thread would shift all later ones."""
-    if log._snapshot_writer is not None:
-        await asyncio.wait([log._snapshot_writer])
+    if log._writer._saving_snapshot is not None:
+        await asyncio.wait([log._writer._saving_snapshot])
 
 
 def fail(disk: LossyDisk, call: str) -> None:

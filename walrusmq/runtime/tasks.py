@@ -53,7 +53,8 @@ class Tasks:
 
         async def repeat() -> None:
             while True:
-                await asyncio.sleep(interval_s())
+                pause_s = interval_s()
+                await asyncio.sleep(in_step(pause_s) if pause_s > 0 else 0)
                 try:
                     await work()
                 except Exception:

@@ -12,7 +12,7 @@ from walrusmq.consensus.raft.config import IDLE_HEARTBEAT_S, RaftConfig
 from walrusmq.consensus.raft.configuration import Configuration, QuorumMember, encode_configuration
 from walrusmq.consensus.raft.log_view import LogView
 from walrusmq.consensus.raft.node import RaftNode
-from walrusmq.consensus.raft.types import NO_SNAPSHOT, HardState, Role
+from walrusmq.consensus.raft.types import NO_SNAPSHOT, AppendResponse, HardState, Role
 
 THREE = Configuration(tuple(QuorumMember(node_id, "host", node_id, is_voter=True) for node_id in (1, 2, 3)))
 STEP_S = 0.01
@@ -22,6 +22,7 @@ class Group:
     """Three voters with instant disks and messages. A node gets a tick only when it asks for one."""
 
     def __init__(self, seed=0, idle_heartbeat_s=IDLE_HEARTBEAT_S):
+        self.is_lost = lambda message: self.cut_off in (message.sender, message.to)
         founding = (Entry(1, 1, encode_configuration(THREE), KIND_CONFIGURATION),)
         self.now_s = 0.0
         self.cut_off = None
@@ -62,7 +63,7 @@ class Group:
                 if ready.must_persist:
                     node.persisted(ready.mark, self.now_s)
                 for message in (*ready.messages, *ready.messages_after):
-                    if self.cut_off not in (message.sender, message.to):
+                    if not self.is_lost(message):
                         self.nodes[message.to].step(message, self.now_s)
 
 
@@ -101,6 +102,21 @@ def test_an_idle_leader_that_is_cut_off_steps_down_within_an_election_time():
         group.cut_off = group.leader.node_id
         waited_s = group.seconds_until(lambda leader=group.leader: leader.role is not Role.LEADER)
         assert waited_s <= group.leader.config.election_max_s + 2 * STEP_S
+
+
+@pytest.mark.parametrize("losses", [1, 3])
+def test_a_command_is_committed_even_if_its_acknowledgement_is_lost(losses):
+    """The leader mustn't need another command to learn that its entries have arrived."""
+    group = Group()
+    index, _ = group.leader.propose(b"x")
+    left = {node_id: iter([True] * losses) for node_id in group.nodes}
+    group.is_lost = lambda message: (
+        isinstance(message, AppendResponse) and message.index >= index and next(left[message.sender], False)
+    )
+    group.pass_time(STEP_S)
+    assert group.leader.commit < index
+    group.pass_time(1)
+    assert all(node.commit == index for node in group.nodes.values())
 
 
 def failover_s(seed, idle_heartbeat_s):

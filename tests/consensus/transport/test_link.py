@@ -204,7 +204,7 @@ async def test_a_full_bulk_connection_delays_no_heartbeat() -> None:
     nodes = one, other = await cluster(2)
     bulk = next(each for each in other.transport._acceptor.connections if each.peer.purpose is Purpose.BULK)
     bulk.may_go_on = lambda: False  # type: ignore[method-assign]
-    bulk._read(False)
+    bulk._transport.pause_reading()
     for _ in range(100):
         one.transport.send(2, piece(1, 2, 1 << 18))
     for _ in range(20):

@@ -6,7 +6,11 @@ from simulation.brokers.full_disks import fill_all_disks
 from simulation.brokers.rollbacks import roll_back_a_disk
 from simulation.brokers.scene import Scene, scenario
 from simulation.brokers.sick_files import HANGS, SYNCS, Sickness
+from simulation.brokers.wire import Client
 from simulation.events import US_PER_S
+
+from walrusmq.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
+from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
 
 
 @scenario(think_s=0.3)
@@ -46,3 +50,21 @@ def a_rolled_back_disk_wins_the_same_term_again(scene: Scene) -> None:
 @scenario(**ROLLBACK, snapshot_entries=3)
 def a_rolled_back_disk_outvotes_a_higher_term_and_all_logs_are_compacted(scene: Scene) -> None:
     roll_back_a_disk(scene, elections=3)
+
+
+@scenario(nodes=3, assigned=())
+def a_topic_is_deleted_through_a_node_that_lags(scene: Scene) -> None:
+    """Another node has confirmed the topic's creation, so no node may deny that the topic exists."""
+    controller = scene.machine_of(scene.machines[0].node.proposer.controller_id)
+    lagging = next(machine for machine in scene.machines if machine is not controller)
+    scene.sick_disks.infect(lagging, Sickness("syncs hang", SYNCS, HANGS, "/metadata"))
+    scene.sick_disks.cure_after(lagging, US_PER_S)
+    admin, topic = Client(scene, "admin"), CreatableTopic(name="brief", num_partitions=1, replication_factor=1)
+    scene.until(
+        scene.spawn(admin.ask(controller.host, CreateTopicsRequest(topics=[topic], timeout_ms=5_000), 5, 5)).done
+    )
+    assert topic.name not in lagging.node.image.topics_by_name
+    request = DeleteTopicsRequest(topic_names=[topic.name], timeout_ms=5_000)
+    deleting = scene.spawn(admin.ask(lagging.host, request, 5, 5))
+    scene.until(deleting.done)
+    assert not deleting.result().responses[0].error_code, deleting.result()
