@@ -36,12 +36,12 @@ class DamagedLog(PicklableError):
 class _Window:
     """A block of the file in memory. It moves when other bytes are needed."""
 
-    def __init__(self, read: Read, end: int, block_bytes: int) -> None:
+    def __init__(self, read: Read, end: int, block_bytes: int, block: bytes | memoryview = b"", start: int = 0) -> None:
         self._read = read
         self._end = end
         self._block_bytes = block_bytes
-        self._block = memoryview(b"")
-        self._start = 0
+        self._block = memoryview(block)
+        self._start = start
 
     def whole(self, position: int, size: int) -> memoryview:
         """`size` bytes from `position` on, or as many as there are before the end; at most a block of them."""
@@ -75,16 +75,12 @@ def scan_headers(read: Read, position: int, end: int) -> Iterator[tuple[int, Bat
 
 def scan_verified(read: Read, position: int, end: int) -> Iterator[tuple[int, BatchHeader]]:
     """Scan batches and verify their checksums, for a log whose end may be torn. Reads the whole log once."""
-    window = _Window(read, end, VERIFIED_SCAN_BLOCK_BYTES)
-    while position < end:
-        header = _header_at(window, position, end)
-        batch_end = position + header.size_bytes
-        if _checksum(window, position + CRC_COVERS_FROM, batch_end) != header.crc:
-            raise DamagedLog(position, "a batch doesn't match its checksum")
-        yield position, header
-        # the following batches that are whole and intact in the same block take a faster path
-        block, at = window.buffered(batch_end), 0
-        size = len(block)
+    if position >= end:
+        return
+    block, window = memoryview(read(min(VERIFIED_SCAN_BLOCK_BYTES, end - position), position)), None
+    while True:
+        # The fast path handles the intact batches that lie entirely within the block.
+        at, size = 0, len(block)
         while size - at >= HEADER_BYTES:
             header = _new_tuple(BatchHeader, unpack_header(block, at))
             after = at + header.batch_length + LOG_OVERHEAD_BYTES
@@ -92,9 +88,19 @@ def scan_verified(read: Read, position: int, end: int) -> Iterator[tuple[int, Ba
                 break
             if crc32c(block[at + CRC_COVERS_FROM : after]) != header.crc:
                 break
-            yield batch_end + at, header
+            yield position + at, header
             at = after
-        position = batch_end + at
+        position += at
+        if position >= end:
+            return
+        # The next batch crosses the end of the block, or is damaged.
+        window = window or _Window(read, end, VERIFIED_SCAN_BLOCK_BYTES, block, position - at)
+        header = _header_at(window, position, end)
+        batch_end = position + header.size_bytes
+        if _checksum(window, position + CRC_COVERS_FROM, batch_end) != header.crc:
+            raise DamagedLog(position, "a batch doesn't match its checksum")
+        yield position, header
+        block, position = window.buffered(batch_end), batch_end
 
 
 def _header_at(window: _Window, position: int, end: int) -> BatchHeader:

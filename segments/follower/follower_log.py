@@ -10,11 +10,10 @@ import logging
 from collections import deque
 from collections.abc import Callable
 from functools import partial
+from typing import Any
 
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
-from walrusmq.protocol.records.crc import crc32c
-from walrusmq.protocol.records.header import HEADER_BYTES, TRANSACTIONAL, BatchHeader, parse_header
-from walrusmq.protocol.records.legacy import CRC_COVERS_FROM, CURRENT_MAGIC, MIN_BATCH_LENGTH
+from walrusmq.protocol.records.header import TRANSACTIONAL, BatchHeader
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.clock import perf_counter
@@ -22,8 +21,10 @@ from walrusmq.runtime.whole_files import write_exactly
 from walrusmq.segments.leader.partition import SLOW_WRITE_S
 from walrusmq.segments.leader.slow_writes import MAX_INLINE_BYTES
 from walrusmq.segments.log.checkpoint import CHECKPOINT_INTERVAL_BYTES, RecoveryPoint
+from walrusmq.segments.log.indexes import MAX_RELATIVE_OFFSET
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.producers import Producers
+from walrusmq.segments.log.scanner import LogPlace, scan_log
 from walrusmq.segments.log.transactions import marker_at
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.resources import StoreResources
@@ -44,7 +45,7 @@ class FollowerLog:
     """
 
     __slots__ = (
-        "_is_closed", "_queued", "_resources", "_stored", "_synced", "_written", "config", "failure",
+        "_is_closed", "_place", "_queued", "_resources", "_stored", "_synced", "_written", "config", "failure",
         "is_stopped", "log", "on_failed_sync", "producers", "received_position", "written_s",
     )  # fmt: skip
 
@@ -69,6 +70,7 @@ class FollowerLog:
         self.on_failed_sync = on_failed_sync
         self.written_s = 0.0
         """When it last took bytes, by `perf_counter`."""
+        self._place = LogPlace.of_open(log.segment, log.segment.first_offset + MAX_RELATIVE_OFFSET + 1, 0)
         self._is_closed = False
         self._queued: deque[bytes] = deque()
         self._stored, self._written, self._synced = Acknowledgements(), Acknowledgements(), Acknowledgements()
@@ -203,27 +205,22 @@ class FollowerLog:
             self._written.release(0)
 
     def _advance(self, batches: memoryview) -> None:
-        """Verify written batches as `scan_log` would, but in place, and make them part of the log."""
+        """Verify the batches that were just written, and make them part of the log."""
         log, producers, now_ms = self.log, self.producers, self._resources.clock.now_ms()
-        at, size = 0, len(batches)
+        start = log.position
+
+        def read(size: int, position: int) -> Any:
+            """Return a view in place of bytes, because a scan doesn't need a copy."""
+            return batches[position - start : position - start + size]
+
         try:
-            while at < size:
-                if size - at < HEADER_BYTES:
-                    raise DamagedLog(log.position, "half a header")
-                header = parse_header(batches, at)
-                end = at + header.size_bytes
-                if header.batch_length < MIN_BATCH_LENGTH or end > size or header.base_offset != log.end_offset:
-                    raise DamagedLog(log.position, f"a batch that doesn't continue offset {log.end_offset}")
-                if header.partition_leader_epoch != log.segment.leader_epoch or header.magic != CURRENT_MAGIC:
-                    raise DamagedLog(log.position, "a batch with a wrong leader epoch or magic")
-                if crc32c(batches[at + CRC_COVERS_FROM : end]) != header.crc:
-                    raise DamagedLog(log.position, "a batch that doesn't match its checksum")
+            for position, header in scan_log(read, start, start + len(batches), log.end_offset, self._place):
                 if header.producer_id >= 0:
-                    is_plain = not header.attributes & TRANSACTIONAL
-                    marker = None if is_plain else self._track_transaction(batches[at:end], header)
+                    marker = None
+                    if header.attributes & TRANSACTIONAL:
+                        marker = self._track_transaction(read(header.size_bytes, position), header)
                     producers.observe(header, now_ms, marker)
-                log.advance(end - at, header.last_offset_delta + 1, header.max_timestamp)
-                at = end
+                log.advance(header.size_bytes, header.last_offset_delta + 1, header.max_timestamp)
         except DamagedLog as damage:
             log.undo_write()
             self._fail(f"got {damage}", GotBadBytes)

@@ -14,6 +14,8 @@ from support.waiting import until
 
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch
+from walrusmq.protocol.records.compression import Codec
+from walrusmq.protocol.records.record_bytes import pack, unpack
 from walrusmq.segments.follower import follower_log
 from walrusmq.segments.follower.follower_log import FollowerLog
 from walrusmq.segments.follower.follower_logs import FollowerCallbacks
@@ -103,8 +105,15 @@ async def test_a_clean_stop_after_a_kill_syncs_a_copy_that_was_never_opened_agai
 
 @pytest.mark.parametrize(
     "wrong",
-    [BATCHES[2], BATCHES[1][:-1], BATCHES[1][:30], BATCHES[1].replace(b"value", b"vAlue"), bytes(100)],
-    ids=["a gap", "cut off", "half a header", "damaged", "zeros"],
+    [
+        BATCHES[2],
+        BATCHES[1][:-1],
+        BATCHES[1][:30],
+        BATCHES[1].replace(b"value", b"vAlue"),
+        bytes(100),
+        *(BATCHES[1][:at] + b"\x01" + BATCHES[1][at + 1 :] for at in (15, 16)),
+    ],
+    ids=["a gap", "cut off", "half a header", "damaged", "zeros", "another epoch", "another magic"],
 )
 async def test_bytes_that_do_not_continue_the_log_are_refused_and_leave_no_trace(tmp_path: Path, wrong: bytes) -> None:
     node = Follower(tmp_path)
@@ -220,3 +229,17 @@ async def test_a_follower_syncs_later_by_the_same_rules_as_its_leader(tmp_path, 
     assert await take(copy, *BATCHES[:2]) is None
     await until(lambda: copy.log.synced_offset == 2)
     await store.stop()
+
+
+async def test_a_follower_refuses_the_offsets_that_its_recovery_would_call_damaged(tmp_path: Path) -> None:
+    header, records = unpack(BATCHES[0])
+    most = 2**31 - 1
+    batches = [
+        bytes(pack(header._replace(base_offset=n * most, last_offset_delta=most - 1), records, Codec.NONE))
+        for n in range(3)
+    ]
+    node = Follower(tmp_path)
+    copy = node.follow()
+    refusals = [await take(copy, batch) for batch in batches]
+    await node.store.stop()
+    assert [each is not None for each in refusals] == [False, False, True]
