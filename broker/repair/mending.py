@@ -155,7 +155,13 @@ async def salvage_copy(
     confirmed = changes.own_confirmation()
     held, generation = await changes.begin_generation(held)
     work = partial(salvage, files, folder, held.segment, found, generation)
-    new, unreadable_bytes = await transfers.run(name, work)
+    try:
+        new, unreadable_bytes = await transfers.run(name, work)
+    except OSError:
+        # Free the generation number, which no other node has seen. Otherwise the next attempt would need a metadata
+        # command to get a new number, and that command would trigger yet another attempt, without any pause.
+        transfers.abandon(name, generation)
+        raise
     if not new.size_bytes:
         if find_sealed(image, name) == held:
             await transfers.run(name, partial(folder.set_aside_damaged, name.segment_id, found))

@@ -17,6 +17,8 @@ from typing import NamedTuple
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.records.scan import DamagedLog, Read
 from walrusmq.runtime.background import Background, Pace
+from walrusmq.runtime.backoff import Backoff
+from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.files import Files
 from walrusmq.segments.log.abort_files import find_aborts, read_aborts, write_aborts
 from walrusmq.segments.log.damage import ByteRange, describe_missing, find_damage, remove_ranges
@@ -37,6 +39,10 @@ INLINE_REBUILD_BYTES = 256 << 10
 """Up to this size, an index is rebuilt while the read waits. Larger ones are rebuilt in the background."""
 MAX_INDEX_CACHE_BYTES = 16 << 20
 """Enough for the indexes of several GB of log. Those of a 100 MB segment take up to 0.6 MB."""
+FIRST_SALVAGE_RETRY_S = 1.0
+LONGEST_SALVAGE_RETRY_S = 30.0
+"""The pause after a failed salvage. Each attempt copies the whole log, which would fill a nearly full disk again."""
+
 ENTRY_OVERHEAD_BYTES = 1024
 """The objects around an index, so that many empty ones are bounded too."""
 
@@ -57,6 +63,12 @@ class _Rebuilt(NamedTuple):
     """If set, the rebuild has stopped, and nothing was changed."""
 
 
+class _FailedSalvage(NamedTuple):
+    reason: str
+    retry_at_s: float
+    backoff: Backoff
+
+
 class SealedLog:
     """Opens a sealed segment's log and indexes on demand. A suspect log is verified even if its size is right.
 
@@ -67,6 +79,7 @@ class SealedLog:
         "_background",
         "_cache",
         "_damage",
+        "_failed_salvage",
         "_files",
         "_finding_aborts",
         "_folder",
@@ -104,6 +117,7 @@ class SealedLog:
         self._report_damage = report_damage
         self._damage: str | None = None
         self._may_salvage = False
+        self._failed_salvage: _FailedSalvage | None = None
         self._must_verify = is_suspect
         self._is_checked = self._is_closed = False
         self._is_rebuilding = False
@@ -178,6 +192,8 @@ class SealedLog:
     def _load(self) -> SegmentIndexes:
         if self._is_rebuilding:
             raise IndexBeingRebuilt(f"the index of {self.file.path} is being rebuilt")
+        if (failed := self._failed_salvage) is not None and perf_counter() < failed.retry_at_s:
+            raise OSError(f"{self.file.path} is damaged, and couldn't be salvaged: {failed.reason}")
         if self._damage is not None:
             self._wait_or_salvage(self._damage)
         if not self._is_checked:
@@ -324,8 +340,15 @@ class SealedLog:
     def _verify_without(self, damage: list[ByteRange], report: str) -> _Rebuilt:
         """Remove the damaged ranges, log the report, and verify the log again."""
         path = self.file.path
-        kept_path = self._folder.path_aside(path)
-        remove_ranges(self._files, path, damage, kept_path)
+        try:
+            kept_path = self._folder.path_aside(path)
+            remove_ranges(self._files, path, damage, kept_path)
+        except OSError as error:
+            failed = self._failed_salvage
+            backoff = failed.backoff if failed else Backoff(FIRST_SALVAGE_RETRY_S, LONGEST_SALVAGE_RETRY_S)
+            self._failed_salvage = _FailedSalvage(str(error), perf_counter() + backoff.advance_s(), backoff)
+            raise
+        self._failed_salvage = None
         lost_bytes = sum(batch_range.end - batch_range.start for batch_range in damage)
         logger.error("%s. The %d damaged bytes are kept in %s. %s", report, lost_bytes, kept_path, DELETE_ADVICE)
         self._folder.remove_file(self.segment.id, GAPS, self.segment.generation)

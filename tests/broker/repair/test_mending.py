@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import os
 from pathlib import Path
 
@@ -26,6 +27,7 @@ from support.waiting import until
 
 from walrusmq.broker.metadata.commands import MarkLeaving
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
+from walrusmq.segments.sealed import compacted_files
 
 SCRUBBING = {**SETTINGS, "scrub_bytes_per_second": 1 << 35}
 
@@ -185,3 +187,22 @@ async def test_a_damaged_copy_is_not_given_up_while_the_other_holder_is_down(tmp
         async with again(two, **SCRUBBING):
             await until(lambda: content(log_of(one)) == content(log_of(two)))
             assert await consume(one, 10) == VALUES
+
+
+async def test_a_salvage_on_a_full_disk_is_retried_without_writing_to_the_metadata_log(tmp_path, monkeypatch):
+    """A command about the segment would start the next attempt at once, and so defeat the inventory's backoff."""
+    versions, write = [], compacted_files.write_exactly
+
+    def write_at_the_third_attempt(*arguments):
+        versions.append(sealed(nodes[0])[0].version)
+        if len(versions) < 3:
+            raise OSError(errno.ENOSPC, "No space left")
+        write(*arguments)
+
+    monkeypatch.setattr(compacted_files, "write_exactly", write_at_the_third_attempt)
+    async with three_nodes(tmp_path, scrub_bytes_per_second=0, **SETTINGS) as nodes:
+        await create(nodes)
+        await write_segment(nodes)
+        flip(log_of(nodes[0]), in_batch(nodes[0], 3))
+        assert await consume(nodes[0], 9) == VALUES[:3] + VALUES[4:]
+    assert versions == [0, 0, 0]
