@@ -92,8 +92,12 @@ class Balance:
         return moves
 
     def refused(self, node_id: int) -> None:
-        """Record that a node refused a segment. It gets no more until nodes join or leave."""
+        """Record that a node refused a segment. It gets no more until `start_over`, or until nodes join or leave."""
         self._refused.add(node_id)
+
+    def start_over(self) -> None:
+        """Balance the leaders again at the next check, and include the nodes that have refused."""
+        self._refused, self._checks_left = set(), None
 
 
 def evened(topics: Sequence[tuple[bytes, Leaders]], nodes: set[int]) -> Steps[list[Move]]:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
+import math
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import RolloverReason
 from walrusmq.protocol.errors import KafkaError, NotLeaderOrFollower, ReplicaNotAvailable, RequestTimedOut
+from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.tasks import Tasks
 
 if TYPE_CHECKING:
@@ -20,6 +23,10 @@ if TYPE_CHECKING:
     from walrusmq.runtime.time_slicer import TimeSlicer
 
 logger = logging.getLogger("walrusmq.partitions")
+
+SHORTEST_RETRY_S = 1.0
+LONGEST_RETRY_S = 600.0
+"""The pause before a failed move is tried again. It doubles each time, because every attempt seals a segment."""
 
 
 class Rebalancing:
@@ -39,6 +46,10 @@ class Rebalancing:
         self._requested = requested
         self._slicer = slicer
         self._balance: Balance | None = None
+        # The first pause spans a check, so that other nodes get their partitions while one node keeps refusing.
+        first_s = max(SHORTEST_RETRY_S, 2 * settings.monitor_check_ms / 1000)
+        self._backoff = Backoff(first_s, max(first_s, LONGEST_RETRY_S))
+        self._retry_at_s = math.inf
         self._tasks = Tasks(logger)
 
     def start(self) -> None:
@@ -61,10 +72,19 @@ class Rebalancing:
             from walrusmq.broker.metadata.balance import Balance
 
             self._balance = Balance()
+        if asyncio.get_running_loop().time() >= self._retry_at_s:
+            self._retry_at_s = math.inf
+            self._balance.start_over()
         moves = await self._slicer.run(self._balance.plan_moves(self._image, self._settings))
         if moves:
             logger.info("nodes have joined or left: balancing the leaders (partitions to move: %d)", len(moves))
             await self._move(self._balance, moves)
+        elif self._retry_at_s == math.inf:
+            self._backoff.reset()
+
+    def _retry_later(self) -> None:
+        if self._retry_at_s == math.inf:
+            self._retry_at_s = asyncio.get_running_loop().time() + self._backoff.advance_s()
 
     async def _move(self, balance: Balance, moves: Sequence[Move]) -> None:
         """Move one partition at a time, so that few producers wait at once."""
@@ -74,10 +94,12 @@ class Rebalancing:
             except ReplicaNotAvailable as error:
                 logger.warning("no more partitions move to node %d for now: %s", next_leader, error)
                 balance.refused(next_leader)
+                self._retry_later()
                 return
             # a node may be gone: the next check takes that into account
             except (NotLeaderOrFollower, RequestTimedOut) as error:
                 logger.info("rebalancing is paused: %s", error)
+                self._retry_later()
                 return
             except KafkaError as error:
                 logger.info("a partition stays where it is: %s", error)

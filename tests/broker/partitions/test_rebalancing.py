@@ -16,7 +16,7 @@ from support.waiting import PATIENCE_S, until
 from walrusmq.broker.coordination.records import partition_for
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.node import Node
-from walrusmq.broker.partitions import rollovers
+from walrusmq.broker.partitions import rebalancing, rollovers
 from walrusmq.runtime.files import OsFiles
 
 QUICK: dict[str, Any] = {"monitor_check_ms": 20}
@@ -24,7 +24,7 @@ QUICK: dict[str, Any] = {"monitor_check_ms": 20}
 
 @pytest.fixture(autouse=True)
 def no_late_offers_by_chance(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A node that answers too late counts as refusing, and gets no more partitions."""
+    """A node that answers too late counts as refusing, which would add to the count of moves."""
     monkeypatch.setattr(rollovers, "OFFER_TIMEOUT_MS", PATIENCE_S * 1000)
 
 
@@ -97,11 +97,16 @@ async def test_groups_move_to_a_node_that_joins_and_keep_their_offsets(tmp_path:
 
 
 class FullDisk(OsFiles):
+    is_full = True
+
     def free_bytes(self, path: str, /) -> int:
-        return 0
+        return 0 if self.is_full else super().free_bytes(path)
 
 
-async def test_a_node_with_a_full_disk_is_only_asked_once(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_node_with_a_full_disk_is_not_asked_again_during_the_pause(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(rebalancing, "SHORTEST_RETRY_S", 600)
     async with running_node(tmp_path / "1", **QUICK) as one, await Wire.to(one) as wire:
         await create_topic(wire, "idle", 6)
         async with joined_node(tmp_path / "2", join=join(one), files=FullDisk(), **QUICK) as two:
@@ -110,3 +115,16 @@ async def test_a_node_with_a_full_disk_is_only_asked_once(tmp_path: Path, caplog
             assert (led(one), moved(one)) == ([6, 0], 1)
             assert "No space left on the disk" in "".join(two.monitoring.readiness.warnings())
     assert caplog.text.count("no more partitions move to node 2") == 1
+
+
+async def test_a_node_that_has_refused_gets_its_partitions_later(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(rebalancing, "SHORTEST_RETRY_S", 0)
+    async with running_node(tmp_path / "1", **QUICK) as one, await Wire.to(one) as wire:
+        await create_topic(wire, "idle", 6)
+        async with joined_node(tmp_path / "2", join=join(one), files=FullDisk(), **QUICK):
+            await until(lambda: moved(one))
+            assert led(one) == [6, 0]
+            monkeypatch.setattr(FullDisk, "is_full", False)
+            await until(lambda: led(one) == [3, 3])
