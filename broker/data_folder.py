@@ -100,6 +100,8 @@ class NodeIdentity:
     """The URL of the snapshot from which it has founded its cluster."""
     lost_nodes: tuple[int, ...] = ()
     """The nodes that a recovery of this folder has given up. Their machines may return with the same ``node.id``."""
+    marks_gaps: bool = field(default=True, compare=False)
+    """Whether the legal gaps in the folder's open logs are marked. False in a folder from before 0.5.0."""
     incarnation: int = field(default=-1, compare=False)
     """The index in the metadata log at which this start of the node was registered; -1 before that."""
 
@@ -144,6 +146,7 @@ class DataFolder:
             elif stored is not None:
                 self._compare("node.id", stored.node_id, None if node_id == stored.given_node_id else node_id)
                 self._compare("cluster.id", stored.cluster_id, cluster_id)
+                self._mark_old_gaps(stored)
                 self._detect_first_release(stored)
         except OSError as error:
             self.close()
@@ -198,6 +201,17 @@ class DataFolder:
             add_empty_logs(files, str(self.path))
             identity.has_zero_epochs = True
             self._write_identity(identity)
+
+    def _mark_old_gaps(self, identity: NodeIdentity) -> None:
+        if not identity.marks_gaps:
+            from walrusmq.segments.restarts.old_gaps import mark_old_gaps
+
+            mark_old_gaps(self._files, str(self.path))
+            try:
+                self._write_identity(identity)
+            except OSError as error:
+                if error.errno not in NO_SPACE:  # on a full disk, the next start repeats the marking
+                    raise
 
     def find_restored(self) -> Restored:
         """Which parts of the open folder are copies. Raises OSError."""
@@ -291,6 +305,7 @@ class DataFolder:
     def _write_identity(self, identity: NodeIdentity, name: str = IDENTITY_NAME) -> None:
         stored: dict[str, object] = {
             "format_version": FORMAT_VERSION, "node_id": identity.node_id, "cluster_id": identity.cluster_id,
+            "marks_gaps": True,
         }  # fmt: skip
         if identity.has_joined:
             stored["has_joined"] = True
@@ -352,6 +367,7 @@ def _parse_identity(content: bytes, path: str) -> NodeIdentity:
     identity = NodeIdentity(
         node_id, cluster_id, stored.get("has_joined") is True, stored.get("has_zero_epochs") is True
     )
+    identity.marks_gaps = stored.get("marks_gaps") is True
     match stored.get("replaces"):
         case [int(replaced), int(incarnation)]:
             identity.replaces = replaced, incarnation

@@ -106,7 +106,7 @@ def test_an_id_mismatch_shows_both_values_and_both_fixes(
 def test_node_json_has_the_node_id_cluster_id_and_format(tmp_path: Path) -> None:
     opened(tmp_path, 7, CLUSTER_ID)
     stored = json.loads((tmp_path / "node.json").read_text())
-    assert stored == {"format_version": 1, "node_id": 7, "cluster_id": CLUSTER_ID}
+    assert stored == {"format_version": 1, "node_id": 7, "cluster_id": CLUSTER_ID, "marks_gaps": True}
 
 
 def test_node_json_is_synced_before_it_is_renamed(tmp_path: Path) -> None:

@@ -1,0 +1,56 @@
+"""Marks the gaps that releases before 0.5.0 have left in the offsets of open logs. It runs once, at an upgrade.
+
+No checksum covers a batch's offset. So recovery treats a gap before a log's last batch as damage, unless the log was
+marked with `PartitionFolder.allow_gaps`. Earlier releases left such gaps when they removed a damaged batch, but they
+wrote no mark.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+from functools import partial
+
+from walrusmq.protocol.records.scan import DamagedLog, scan_headers
+from walrusmq.runtime.files import Files
+from walrusmq.segments.log.index_files import IndexFiles
+from walrusmq.segments.log.partition_folder import LOG, PartitionFolder, parse_folder_name
+from walrusmq.segments.log.producer_files import read_producers
+from walrusmq.segments.restarts.folder_use import TOPICS_FOLDER
+
+logger = logging.getLogger("walrusmq.segments")
+
+
+def mark_old_gaps(files: Files, data_folder: str) -> None:
+    """Mark the last log of each partition, if it has a gap near its end. Raises OSError."""
+    topics = f"{data_folder}/{TOPICS_FOLDER}"
+    for key in filter(None, map(parse_folder_name, files.listdir(topics) if files.exists(topics) else ())):
+        folder = PartitionFolder(files, topics, "", *key)
+        try:
+            for segment_id, generation in sorted(folder.logs())[-1:]:
+                if not generation and _has_gap_near_end(files, folder, segment_id):
+                    folder.allow_gaps(segment_id)
+        except OSError as error:  # one partition's bad folder must not stop the node
+            logger.warning("%s couldn't be checked for gaps in its offsets: %s", folder.path, error)
+
+
+def _has_gap_near_end(files: Files, folder: PartitionFolder, segment_id: int) -> bool:
+    """Read the headers from the second to last index entry on, which includes the last two batches. Raises OSError."""
+    fd = files.open(folder.file(segment_id, LOG))
+    try:
+        size, next_offset = files.size(fd), None
+        indexed = IndexFiles(files, folder, segment_id).load(0, size)[0].offsets.positions
+        with suppress(DamagedLog):  # recovery deals with a torn or damaged log
+            for position, header in scan_headers(
+                partial(files.pread, fd), indexed[-2] if len(indexed) > 1 else 0, size
+            ):
+                offset = header.base_offset
+                if next_offset is not None and offset > next_offset:
+                    return True
+                # The metadata isn't loaded yet, but the producers file confirms the segment's first offset.
+                if not position and offset and read_producers(files, folder, segment_id, offset) is None:
+                    return True
+                next_offset = header.last_offset + 1
+    finally:
+        files.close(fd)
+    return False
