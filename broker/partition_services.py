@@ -1,4 +1,8 @@
-"""Builds and starts a node's partitions, replication, repair and compaction. Each start adds its stop to a stack."""
+"""Builds and starts a node's partitions, replication, repair and compaction.
+
+`Node` calls the start methods in order. Each registers its cleanup on the exit stack ``opened``, so the parts stop in
+reverse order. The *image* is this node's view of the cluster metadata.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +49,7 @@ logger = logging.getLogger("walrusmq.node")
 
 
 class PartitionServices:
-    """Owns what a node does with its partitions. The parts that only a cluster needs are imported on first use."""
+    """Owns the components that work on partitions. Those that only a cluster needs are imported on first use."""
 
     def __init__(
         self, parts: NodeParts, store: SegmentStore, cluster: Cluster, is_failing_over: Callable[[PartitionImage], bool]
@@ -73,7 +77,7 @@ class PartitionServices:
         self._replication: ReplicationServices | None = None
         self._follows_image = False
         self.lacks_store: list[str] = []
-        """A line for operators, if the start has found stored segments, and no object store."""
+        """A warning for operators, if segments are in an object store that this node isn't configured for."""
         cluster.register_handlers(self._peer_handlers)
 
     @staticmethod
@@ -98,7 +102,7 @@ class PartitionServices:
         )
 
     def use_object_store(self, reader: RemoteReader, logs: StoredLogs) -> None:
-        """Read and copy stored segments with these."""
+        """Connect the object store: ``reader`` serves consumers, and repair copies segments through ``logs``."""
         self._remote_reads.stored, self.sealed.transfers.stored = reader, logs
 
     def start_store(self, restored: Restored, opened: AsyncExitStack) -> None:
@@ -126,7 +130,10 @@ class PartitionServices:
             opened.push_async_callback(tasks.end)
 
     def follow_image(self) -> None:
-        """Open and close partitions as the image changes. They subscribe before all that builds on them."""
+        """Open and close partitions as the image changes.
+
+        Call this before subscribing anything that uses partitions.
+        """
         self._parts.image.subscribe(self.led.follow)
         self._parts.image.subscribe(self.leases.follow)
         self._parts.disk.on_unreadable = ReadErrors(self._parts, self._store).found
@@ -153,7 +160,7 @@ class PartitionServices:
             await self._replication.stop()
 
     def start_background_work(self, opened: AsyncExitStack) -> None:
-        """Start the periodic checks, and the care of sealed segments once there are other holders."""
+        """Start the periodic checks. Repair starts as soon as there is another node or an object store."""
         self._parts.image.subscribe(self._start_sealed)
         opened.push_async_callback(self._stop_sealed)
         self._start_sealed()
@@ -196,7 +203,7 @@ class PartitionServices:
 
     @property
     def sealed(self) -> RepairServices:
-        """The parts that look after sealed segments."""
+        """The components that repair and move sealed segments. They are created on first use."""
         if self._sealed is None:
             from walrusmq.broker.repair.assembly import RepairServices
 

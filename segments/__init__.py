@@ -1,19 +1,20 @@
-"""This node's records: partitions as chains of segments. `SegmentStore` in ``store`` has those of one data folder.
+"""Stores this node's records. `SegmentStore` in ``store`` is the entry point.
 
-The folders, from the top down:
+A partition is a chain of *sealed* (immutable) segments, followed by one *open* segment that receives appends. A
+segment's records are in its *log* file. The subpackages, from the highest layer down:
 
-- ``restarts``: a clean stop, and what a start finds in the folder.
-- ``follower``: the copies of open segments that other nodes lead.
-- ``leader``: a partition on the node that leads it, from the append to the seal.
+- ``restarts``: clean shutdowns, and the checks at startup.
+- ``follower``: this node's replicas of open segments that other nodes lead.
+- ``leader``: the partitions that this node leads.
 - ``sealed``: compacting, copying and serving sealed segments.
 - ``reads``: finding records by offset and by time.
 - ``sync``: group commit and the journal.
 - ``log``: the files of one segment.
 
-What they all use:
+The modules that they have in common:
 
-- A ``segment`` as the metadata records it, a partition's ``chain`` of sealed ones, and its ``log_config``.
-- The store's ``resources``: files, threads, ``counters`` and the ``lease``. Obsolete files go to ``removals``.
-- The ``sync_policy`` says when a log is synced, and ``full_disk`` what follows a refused write.
-- ``stamps`` tell a folder from its copy, and ``missing_codecs`` says what to install.
+- ``segment``, ``chain`` and ``log_config``: a segment's metadata, the list of sealed segments, and the settings.
+- ``resources``, ``counters`` and ``lease``: open files and threads, statistics, and the right to append.
+- ``sync_policy``, ``full_disk`` and ``removals``: when to sync, failed writes, and deleting obsolete files.
+- ``stamps`` detects a copied data folder, and ``missing_codecs`` warns of missing compression libraries.
 """

@@ -15,7 +15,7 @@ from walrusmq.segments.segment import SealedSegment
 
 
 class Chain:
-    """Sealed segments by their metadata. A segment's log is opened when it is first asked for."""
+    """The metadata of a partition's sealed segments. `make_log` opens a segment's log when it is first read."""
 
     __slots__ = ("_crossing", "_first_offsets", "_logs", "_make_log", "_max_timestamps", "holds", "sealed")
 
@@ -93,7 +93,7 @@ class Chain:
         self._max_timestamps = self._crossing = None
 
     def remove(self, place: int) -> None:
-        """Remove the segment at an index, because nothing is left of it."""
+        """Remove the segment at an index, because compaction or damage has left it without records."""
         self._let_go(self.sealed[place].id)
         del self.sealed[place]
         del self._first_offsets[place]

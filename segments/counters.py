@@ -1,4 +1,4 @@
-"""What a store counts of its writes and syncs, in plain numbers that the metrics read."""
+"""Counters of a store's writes and syncs. They are plain numbers, which the metrics exporter reads."""
 
 from __future__ import annotations
 
@@ -7,11 +7,14 @@ from collections.abc import Callable
 from walrusmq.runtime.clock import perf_counter
 
 MAX_RECENT_SYNCS = 256
-"""How many syncs are counted together. Counting each one separately would add 3% to a lone Produce request."""
+"""How many syncs are buffered before the metrics are updated.
+
+Updating after each sync would add 3% to the cost of a small Produce request.
+"""
 
 
 class RecentSyncs:
-    """The duration and the entries of each sync that isn't counted yet. Used on the event loop."""
+    """Buffers the duration and record count of each sync, and passes them to `count` in bulk."""
 
     __slots__ = ("_count", "entries", "seconds")
 
@@ -27,13 +30,13 @@ class RecentSyncs:
             self.flush()
 
     def flush(self) -> None:
-        """Count them now."""
+        """Pass the buffered syncs to the metrics now."""
         self._count(self.seconds, self.entries)
         self.seconds, self.entries = [], []
 
 
 class StoreCounters:
-    """Counts since the start."""
+    """Totals since the node started."""
 
     __slots__ = (
         "damaged_copies",
@@ -50,11 +53,11 @@ class StoreCounters:
         self.syncs = 0
         """Calls of fdatasync that the commit thread makes for batches, in their logs or in the journal."""
         self.sync_seconds = 0.0
-        """Time spent in them, including folder syncs."""
+        """The time spent in those syncs, including syncs of folders."""
         self.sync_began_at = 0.0
         """When the running sync began; 0 if there is none."""
         self.recent_syncs: RecentSyncs | None = None
-        """Set by whoever wants to know about each sync."""
+        """Collects each sync for the histograms. None until monitoring sets it."""
         self.damaged_copies = 0
         """Sealed logs that were found missing or damaged."""
         self.failed_syncs = 0
@@ -63,7 +66,7 @@ class StoreCounters:
         """Writes of batches that took longer than SLOW_WRITE_S, whether on the event loop or on the thread."""
 
     def begin_sync(self) -> float:
-        """On a thread: a sync begins. Returns what `end_sync` needs."""
+        """Record that the calling thread begins a sync. Returns the start time, for `end_sync`."""
         started = self.sync_began_at = perf_counter()
         return started
 

@@ -40,11 +40,14 @@ class RefusedWrites:
         self._errors[partition] = error
 
     def discard(self, partition: object) -> None:
-        """An append has succeeded, or the partition is gone."""
+        """Forget a partition's error, because an append has succeeded or the partition is gone."""
         self._errors.pop(partition, None)
 
     def clear(self) -> None:
-        """A sick disk works again. A node that isn't ready might never get the appends that show it."""
+        """Forget all errors except a full disk, because the disk has recovered.
+
+        Waiting for a successful append isn't enough: a node that reports itself as not ready may get no more requests.
+        """
         self._errors = {partition: error for partition, error in self._errors.items() if error.errno == errno.ENOSPC}
 
     def describe(self, folder: str) -> list[str]:

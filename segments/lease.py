@@ -10,10 +10,10 @@ ENDLESS = inf
 
 
 class Lease:
-    """Every append checks the lease, whatever its source.
+    """The time until which the controller has promised not to give this node's partitions to another node.
 
-    So a process that was frozen for longer than its lease writes nothing when it wakes up. Its clock must keep running
-    while the machine is suspended.
+    Every append checks it, so a process that was paused for too long writes nothing when it resumes. For that, the
+    clock `now_s` must keep running while the machine is suspended.
     """
 
     __slots__ = ("now_s", "valid_until_s")

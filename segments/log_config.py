@@ -38,9 +38,9 @@ class Compaction(NamedTuple):
     max_lag_ms: int = FOREVER
     """Records older than this are compacted, whatever `min_dirty_ratio` is."""
     min_dirty_ratio: float = 0.5
-    """The share of the log that must be new before it is compacted again."""
+    """The fraction of the log that must be new before it is compacted again."""
     delete_retention_ms: int = 86_400_000
-    """How long a deleted key stays."""
+    """How long a tombstone is kept."""
 
 
 @dataclass(slots=True, frozen=True)
@@ -79,17 +79,26 @@ class LogConfig:
     is_reserved: bool = False
     """Whether only the node itself appends, and producers are refused."""
     min_insync_replicas: int | None = None
-    """None if it is unset, and so depends on the number of copies."""
+    """None if the setting is unset. The default depends on the replication factor."""
     allows_unclean_election: bool = False
     is_stored: bool | None = None
-    """Whether sealed segments belong in the object store. None if they do, but this node has none."""
+    """Whether sealed segments are uploaded to the object store (tiered storage).
+
+    None if the topic asks for that, but this node has no object store configured.
+    """
     local_retention_ms: int = -2
     local_retention_bytes: int = -2
-    """When the nodes give up their copies of stored segments; negative: never."""
+    """With `local_retention_ms`, the limits at which local copies of uploaded segments are removed.
+
+    Negative means never.
+    """
 
     @property
     def relies_on_store(self) -> bool:
-        """Whether a stored segment needs no copies. Coordinators never wait for the store."""
+        """Whether an uploaded segment needs no local copies.
+
+        Internal topics keep theirs, so that coordinators never wait for the object store.
+        """
         return bool(self.is_stored) and not self.is_reserved
 
     @property
@@ -103,7 +112,10 @@ class LogConfig:
 
     @property
     def rotates_leader(self) -> bool:
-        """Whether segments rotate across nodes. Compaction and coordinators need all of theirs on one node."""
+        """Whether each new segment opens on another node.
+
+        Compacted and internal topics don't rotate, because their leader needs all segments locally.
+        """
         return self.rotates and self.compaction is None and not self.is_reserved
 
     @property
@@ -118,5 +130,5 @@ class LogConfig:
 
     @property
     def effective_durability(self) -> Durability:
-        """`flush.messages=1` asks for a sync of every batch, whatever `fsync` says."""
+        """The durability in effect: `flush.messages=1` syncs every batch, regardless of `fsync`."""
         return Durability.BATCH if self.flush_messages <= 1 else self.durability

@@ -13,7 +13,7 @@ REPEAT_AFTER_S = 600.0
 """How long the same warning is left out. A client may cause it with every request."""
 
 _quiet_until_s: dict[tuple[str, str], float] = {}
-"""By codec and consequence, for the whole process, which has one set of libraries."""
+"""When each warning may be logged again. It is global, because all nodes in a process lack the same libraries."""
 
 
 def warn_of(error: CodecMissing, consequence: str) -> None:

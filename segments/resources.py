@@ -1,7 +1,4 @@
-"""What the partitions of a store share: open files, threads and counters. They never share data.
-
-So one partition's bad file doesn't affect another.
-"""
+"""The open files, threads and counters that all partitions of a `SegmentStore` use."""
 
 from __future__ import annotations
 
@@ -28,7 +25,10 @@ from walrusmq.segments.sync.commit import CommitThread
 DEFAULT_OPEN_FILES = 512
 """The default: half of the usual limit of 1,024."""
 FILE_THREADS = 8
-"""A failover makes files for all partitions at once. More threads would crowd out the syncs that producers wait for."""
+"""The number of threads for file operations.
+
+A failover creates many files at once, but more threads would slow down the syncs that producers wait for.
+"""
 
 
 class SlowWriting(Protocol):
@@ -58,7 +58,7 @@ class RemoteReader(Protocol):
     async def first_since(
         self, partition: Any, segment: SealedSegment, timestamp: int, start_offset: int
     ) -> tuple[int, int] | None:
-        """(timestamp, offset) of the first record of that time (ms) or later, from `start_offset` on.
+        """Return the timestamp and offset of the first record at or after `timestamp` (ms), from `start_offset` on.
 
         Raises KafkaStorageError.
         """
@@ -86,14 +86,17 @@ class StoreResources:
         self.files = files
         self.clock = clock
         self.clients_now_ms: Callable[[], int] | None = None
-        """A second clock that timestamps may fit. The test kit sets it, because tests freeze their clients' time."""
+        """A second clock against which record timestamps are accepted.
+
+        The test kit sets it, because tests may freeze their clients' time.
+        """
         self.lease = Lease(clock.monotonic)
         """The right to append to any partition."""
         self.counters = counters
         self.handles = HandlePool(files, max_open_files or DEFAULT_OPEN_FILES)
         self.commit = CommitThread(files, fsync_interval_ms, self.counters, slicer)
         self.background = BackgroundPool("walrus-files", FILE_THREADS)
-        """For the work that appends depend on, such as making files. It never waits for searches or removals."""
+        """The threads for work that appends wait for, such as creating files. Searches and removals run elsewhere."""
         self.searches = Background("walrus-searches")
         self.verifier = ReadVerifier(files, self.searches)
         self.removals = Removals(self.background)
@@ -135,7 +138,7 @@ class StoreResources:
         )  # fmt: skip
 
     def report_damage(self, folder: PartitionFolder, segment: SealedSegment, why: str) -> bool:
-        """A sealed log is missing, short or damaged. Returns whether readers must wait, because it will be mended."""
+        """Report a missing or damaged sealed log. Returns True if it will be repaired, so that readers should wait."""
         if (mender := self._mender()) is not None:
             return mender(folder, segment, why)
         if len(segment.holders) > 1:

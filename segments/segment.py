@@ -1,8 +1,8 @@
-"""What the cluster image knows about a partition's segments: the metadata that RolloverSegment recorded.
+"""The metadata of a partition's segments, as the metadata log records it.
 
 Leader epochs here are the ones that clients see. An epoch is usually one less than the id of its first segment, so a
-new topic begins with epoch 0, as in Kafka. A topic whose name has been in use begins higher, and a restore skips many
-epochs. Segment ids begin at 1.
+new topic begins with epoch 0, as in Kafka. A topic that reuses a deleted topic's name begins at a higher epoch, and a
+restore skips many epochs. Segment ids begin at 1.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ PartitionKey = tuple[bytes, int]
 """Topic id and partition."""
 
 STORE = -2
-"""In place of a node's id: the object store."""
+"""Stands for the object store where a node id is expected."""
 
 NO_TIMESTAMP = -1
 """The largest timestamp of a segment whose batches carry none, and the offset that goes with it."""
@@ -43,8 +43,8 @@ class Abort(NamedTuple):
 class SealedSegment:
     """An immutable segment with its exact metadata.
 
-    Entries are `end_offset - first_offset`. `max_timestamp_offset` is where the first batch with the largest timestamp
-    (ms) begins, by its header.
+    It covers the offsets from `first_offset` up to, but not including, `end_offset`. `max_timestamp_offset` is where
+    the first batch with the largest timestamp (ms) begins, by its header.
     """
 
     id: int
@@ -60,15 +60,21 @@ class SealedSegment:
     generation: int = 0
     """0 for the log as it was sealed. Each compaction increases it, and writes a new file."""
     version: int = 0
-    """Each change of its holders or its generation increases it."""
+    """Increases with each change of `holders` or `generation`, so that stale changes can be refused."""
     abort_count: int = 0
-    """How many aborted transactions have their marker in it. They are in its `.aborts` file."""
+    """How many aborted transactions end in this segment. Its `.aborts` file lists them."""
     crossing_aborts: tuple[Abort, ...] = ()
-    """Those of them that began in an earlier segment. If later segments were lost, theirs follow."""
+    """The aborted transactions that end in this segment, but began in an earlier one.
+
+    If the following segments were lost, their crossing aborts are appended here.
+    """
     stored_key: str = ""
-    """Its key in the object store, if that has this generation. Then `holders` may be empty."""
+    """The segment's key in the object store, if this generation was uploaded. `holders` may then be empty."""
     was_replicated: bool = field(default=False, compare=False, repr=False)
-    """Whether it is known to have had several members. Then it was sealed without gaps, and has only its own epoch."""
+    """Whether the segment is known to have been written by several replicas.
+
+    If so, it was sealed without gaps in its offsets, and all of its batches have its epoch.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,11 +86,11 @@ class OpenSegment:
     leader_epoch: int
     first_offset: int
     members: tuple[int, ...]
-    """The nodes that write it, for all its life. The leader comes first."""
+    """The segment's replicas, with the leader first. They never change while the segment is open."""
     is_synced: bool = False
     """Whether the members of a replicated segment sync before they acknowledge."""
     transactions: tuple[OpenTransaction, ...] = ()
-    """Those that are open at its first offset, the oldest first."""
+    """The transactions that are open at the segment's first offset, the oldest first."""
 
     @property
     def is_replicated(self) -> bool:
@@ -93,10 +99,10 @@ class OpenSegment:
 
 
 def is_taken_over(sealed: Sequence[SealedSegment], opened: OpenSegment) -> bool:
-    """Whether another node led the partition until the open segment began, or may have.
+    """Whether the open segment may have begun with a leader change or a failover.
 
-    The segment before it may not be in the chain: it had no records, or has expired. After a failover, even the same
-    leader may lack batches that it had written.
+    If the previous segment was empty or has expired, only the epochs can tell. A failover counts even if the leader
+    stayed the same, because it may have dropped unacknowledged batches.
     """
     if sealed and sealed[-1].id == opened.id - 1:
         was_replicated = opened.is_replicated or len(sealed[-1].holders) > 1

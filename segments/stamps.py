@@ -1,7 +1,8 @@
-"""Stamps tell a folder from a copy of it, however the copy was made.
+"""Detects whether a folder is the original or a copy, such as a restored backup.
 
-A stamp is a small file that holds its own id in the file system. A copy of that file has another id. Each start and
-stop writes a new stamp, so an older one is also noticed if it was written over the present one.
+A *stamp* is a small file that contains its own file id: its inode number and, where available, its creation time. A
+copied stamp has a different id, and so no longer matches its content. Each start and shutdown creates a new stamp, so
+restoring an old stamp in place is detected too.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ STAMP_FILE = "stamp"
 STAMP_FILES = frozenset({STAMP_FILE, STAMP_FILE + UNFINISHED})
 INODES = 2**64
 LAST_PLACEHOLDER_INODE = 1
-"""A file system without inode numbers reports 0 or 1 for every file. It can't tell a copy."""
+"""A file system without inode numbers reports 0 or 1 for every file. Copies can't be detected there."""
 MAX_ID_DIGITS = 64
 
 
@@ -27,7 +28,7 @@ def is_copy(files: Files, folder: str) -> bool | None:
 
 
 def is_other_id(recorded: str, present: int) -> bool:
-    """Whether a recorded id belongs to another file. One without a time of creation is compared by its inode."""
+    """Whether two ids belong to different files. If either lacks a creation time, only the inodes are compared."""
     if not (recorded.isascii() and recorded.isdecimal() and len(recorded) <= MAX_ID_DIGITS):
         return True
     ids = int(recorded), present

@@ -1,4 +1,9 @@
-"""All partitions of one data folder: opened as the cluster image knows them, recovered, and closed cleanly."""
+"""Opens, recovers and closes all partitions in a node's data folder.
+
+The *image* is this node's view of the cluster metadata. A *copy* is a replica of a segment. The *clean marker* is the
+file in which a clean shutdown lists the end of each log. To *set aside* files is to move them to a folder for the
+operator, instead of deleting them.
+"""
 
 from __future__ import annotations
 
@@ -65,6 +70,13 @@ class SegmentStore:
     """Opens, recovers and closes the partitions and copies in `folder`, the node's data folder.
 
     No other process uses that folder. The store is called on the event loop's thread.
+
+    - `files` and `clock` give access to the disk and the time.
+    - `max_open_files` limits how many logs are open at once.
+    - `fsync_interval_ms` is the time between syncs for topics with ``fsync=interval``.
+    - `producer_id_expiration_ms` is how long an idle producer is remembered.
+    - `slicer` limits how long queued work may hold the event loop.
+    - `callbacks` connects the store to the rest of the node.
     """
 
     def __init__(
@@ -98,7 +110,7 @@ class SegmentStore:
         )
         self.held = LocalSegments(files, resources.searches)
         self.node_id: int | None = None
-        """The node that owns these files. None if no other node holds any."""
+        """This node's id. While it is None, all segments count as local."""
         self._topics_folder = f"{folder}/{TOPICS_FOLDER}"
         self._unwritten_marks: set[str] = set()
         self._producer_id_expiration_ms = producer_id_expiration_ms
@@ -122,10 +134,14 @@ class SegmentStore:
         self._removes_until_s = float("inf")
 
     def start(self, *, is_restored: bool = False) -> None:
-        """Replay the journal, scan the folder, and take the clean marker, which a copy can't trust. Raises OSError."""
+        """Replay the journal, consume the clean marker, and list the partitions' folders.
+
+        With `is_restored`, the folder comes from a backup, and the marker is ignored. Raises OSError.
+        """
         self.files.mkdir(self._topics_folder)
         self.files.sync_folder(self.folder)
-        # a clean stop leaves no journal, so one beside the marker was ignored by an earlier release that ran since
+        # A clean shutdown removes the journal. If both exist, a release without a journal has run in between, and the
+        # journal is outdated.
         was_clean = self.files.exists(f"{self.folder}/{MARKER_FILE}") and not is_restored
         self._has_lost_power = may_have_lost_power(self.files, self.folder)
         self.resources.commit.journal.start(
@@ -145,7 +161,7 @@ class SegmentStore:
         self._expected.add({path: 0 for path in folders if self._expected.synced_bytes(path) is None})
 
     def _handle_journal_loss(self) -> None:
-        """Any log may be older than it was, as in a copy. The mark stays until the node has dealt with that."""
+        """Mark the topics folder as restored from a backup, because any log may have lost its last records."""
         self.has_lost_journal = True
         mark_as_copy(self.files, self._topics_folder)
         for key in sorted(self.partitions_on_disk()):  # a checkpoint may vouch for bytes that only the journal had
@@ -164,7 +180,7 @@ class SegmentStore:
         return bool(self._found)
 
     def limit_stop(self, seconds: float) -> None:
-        """A stop has begun. Logs that aren't synced after this time leave their last records in the journal."""
+        """Limit how long the shutdown syncs logs. Any remaining records stay in the journal for the next start."""
         self.resources.commit.journal.limit_flushing(seconds)
 
     async def stop(self) -> None:
@@ -261,13 +277,16 @@ class SegmentStore:
         return partition
 
     def may_have_unrecorded(self, topic_id: bytes, index: int, segment: OpenSegment, *, is_compacted: bool) -> bool:
-        """Whether `found_segments` must be asked. After a clean stop, only if compaction may have replaced logs."""
+        """Whether the folder may have logs that the metadata lacks.
+
+        After a clean shutdown, only compacted topics can.
+        """
         point = self._clean_points.get((topic_id, index))
         was_clean = (point is not None and point.is_about(segment)) or self._offers.has((topic_id, index), segment.id)
         return self.has_files(topic_id, index) and (is_compacted or not was_clean)
 
     def may_have_lost(self, key: PartitionKey, sealed: Sequence[SealedSegment], segment: OpenSegment) -> bool:
-        """Whether `check_open_log` must be asked. After a clean stop, the marker has the exact end instead."""
+        """Whether the open log may be missing or truncated, so that the caller must run `check_open_log`."""
         point = self._clean_points.get(key)
         if (point is not None and point.is_about(segment)) or self._offers.has(key, segment.id):
             return False
@@ -276,14 +295,17 @@ class SegmentStore:
     def check_open_log(
         self, topic: str, key: PartitionKey, sealed: Sequence[SealedSegment], segment: OpenSegment
     ) -> Callable[[], Verdict]:
-        """Returns a function for a thread, which checks whether an open log is missing or short. Both raise OSError."""
+        """Return a function that checks whether an open log is missing or truncated.
+
+        Run that function on a thread. This call and the function may raise OSError.
+        """
         folder = self.own_folder(topic, *key)
         if not folder.is_made:
             return partial(judge, None, 0, has_existed=self._had_folder(folder, sealed))
         return self._scan_of(self.resources.make_log(folder, segment), Producers(), sealed).check_size
 
     def settle_losses(self) -> None:
-        """The metadata now covers whatever the start has found missing."""
+        """Record that startup has handled all missing files, so that they needn't be reported again."""
         self._expected.is_settled = True
 
     def _had_folder(self, folder: PartitionFolder, sealed: Sequence[SealedSegment]) -> bool:
@@ -301,7 +323,7 @@ class SegmentStore:
         return PartitionFolder(self.files, self._topics_folder, topic, topic_id, index, self._unwritten_marks)
 
     def own_folder(self, topic: str, topic_id: bytes, index: int) -> PartitionFolder:
-        """Like `folder_of`. A folder that was set aside comes back. Raises OSError."""
+        """Like `folder_of`, but for use: if the folder was set aside, it is moved back. Raises OSError."""
         folder = self.folder_of(topic, topic_id, index)
         self.resources.commit.journal.check_replayed(folder)
         name = folder_name(topic_id, index)
@@ -315,11 +337,11 @@ class SegmentStore:
         return self.node_id is None or self.node_id in segment.holders
 
     def holds_alone(self, segment: SealedSegment) -> bool:
-        """Whether no other node has them, nor the object store."""
+        """Whether this node has the segment's only copy, counting the object store too."""
         return self.node_id is None or (segment.holders == (self.node_id,) and not segment.stored_key)
 
     def register_folder(self, topic_id: bytes, index: int) -> None:
-        """The partition has a folder now."""
+        """Record that the caller has created the partition's folder."""
         self._found.add(folder_name(topic_id, index))
 
     def found_of(self, topic_ids: Collection[bytes]) -> list[PartitionKey]:
@@ -342,7 +364,7 @@ class SegmentStore:
         if in_use is not None:
             log = in_use.log
             folder.is_made |= log.folder.is_made
-            # while the journal has the log, it may also stand in for the sync of the folder's name
+            # While the log is in the journal, the folder's entry in its parent may not have been synced yet.
             folder.is_durable |= log.folder.is_durable and not self.resources.commit.journal.has(log)
         await self._offers.accept(key, folder, segment_id, first_offset, producers)
         if folder.is_made:
@@ -353,13 +375,16 @@ class SegmentStore:
         return self._offers.has((topic_id, index), segment_id)
 
     def follow(self, topic: str, key: PartitionKey, segment: OpenSegment, config: LogConfig) -> FollowerLog:
-        """Begin the copy of a segment that another node leads, of which this incarnation is a member."""
+        """Create this node's copy of a new segment. The node must not have restarted since the segment opened."""
         return self.followed.begin(key, segment, self._stored_copy(topic, key, (), segment), config)
 
     async def recover_copy(
         self, topic: str, key: PartitionKey, sealed: Sequence[SealedSegment], segment: OpenSegment, config: LogConfig
     ) -> FollowerLog:
-        """This node's copy of an open segment that it doesn't lead, however short. Raises KafkaStorageError."""
+        """Return this node's copy of an open segment, after recovering it if needed.
+
+        The copy may be incomplete or empty. Raises KafkaStorageError.
+        """
         assert self.node_id is not None, "only a cluster has copies"
         if self.followed.get(key) is None and self._offers.has(key, segment.id) and self.node_id in segment.members:
             return self.follow(topic, key, segment, config)
@@ -382,13 +407,16 @@ class SegmentStore:
         return max(at_stop, self._expected.synced_bytes(folder.file(segment.id, LOG)) or 0)
 
     def verify_copy(self, key: PartitionKey, segment_id: int) -> None:
-        """Another node doubts this node's copy of a replicated segment, which it leads or follows."""
+        """Verify this node's copy of a replicated open segment, because another node got bad bytes from it."""
         copy = self._partitions.get(key) or self.followed.get(key)
         if copy is not None and copy.log.segment.id == segment_id and copy.log.segment.is_replicated:
             self.followed.verify(key, copy.log)
 
     def step_down(self, partition: Partition) -> None:
-        """The partition's open segment is fenced. This node is one more member of it."""
+        """Stop leading a partition that is failing over.
+
+        Its log becomes a follower's copy, which the failover can use.
+        """
         key, log, now_ms = (partition.topic_id, partition.index), partition.log, self.resources.clock.now_ms()
         unloaded = partition.unloaded
         snapshot = partition.producers.snapshot(now_ms) if unloaded is None else decode_snapshot(unloaded.producers)
@@ -397,7 +425,7 @@ class SegmentStore:
         self.followed.add(key, log, snapshot, partition.config).stop()
 
     def end_copy(self, topic: str, key: PartitionKey, segment_id: int) -> None:
-        """A replicated segment was sealed, of which this node may have a copy."""
+        """Close this node's copy of a replicated segment that was sealed, and remove its obsolete files."""
         follower = self.followed.get(key)
         is_tidy = follower is not None and follower.log.position > follower.log.checkpoint_position == 0
         self.followed.end(key)
@@ -406,7 +434,7 @@ class SegmentStore:
             self.followed.tidy_up(self.folder_of(topic, *key), segment_id)
 
     def release(self, topic_id: bytes, index: int) -> None:
-        """Another node leads the partition from now on. The files of its sealed segments stay.
+        """Close a partition that another node now leads. The files of its sealed segments stay.
 
         Files without records are removed, including those that `seal` created for the next segment.
         """
@@ -427,7 +455,7 @@ class SegmentStore:
         return await self.held.first_since(held.key, partial(self._make_held_log, held), timestamp, start_offset)
 
     def salvage(self, held: LocalSegment, position: int) -> None:
-        """Have readers do without the damage at this position of a log that no other copy can mend. Raises OSError."""
+        """Remove the damaged batches from a log that has no other copy, so that consumers skip them. Raises OSError."""
         partition = self.get(held.topic_id, held.index)
         place = None if partition is None else place_of(partition.chain.sealed, held.segment.id)
         if partition is not None and place is not None and position < partition.chain.log(place).size_bytes:
@@ -439,7 +467,7 @@ class SegmentStore:
         return await self.resources.searches.run(partial(self.files.modified_ms, path))
 
     def remove(self, topic_id: bytes, index: int) -> None:
-        """The topic was deleted: the partition is gone at once, its files go in the background."""
+        """Close a partition of a deleted topic at once, and remove its files in the background."""
         name = folder_name(topic_id, index)
         self.followed.end((topic_id, index))
         self._offers.forget((topic_id, index))
@@ -454,7 +482,7 @@ class SegmentStore:
             self.resources.removals.start(f"removing {path}", partial(self._remove_deleted, path))
 
     def set_aside(self, topic_id: bytes, index: int) -> None:
-        """The cluster image has lost the partition, and doesn't say that its topic was deleted: keep its files."""
+        """Close a partition that has vanished from the image without a deletion, and set its files aside."""
         partition = self._partitions.pop((topic_id, index), None)
         if partition is not None:
             partition.leave()

@@ -21,7 +21,8 @@ WhenSynced = Callable[[RecoveryPoint, Callable[[], None]], None]
 def syncs_each(config: LogConfig, segment: OpenSegment) -> bool:
     """Whether every batch is synced at once.
 
-    A segment that opened as synced stays so if the setting changes, because a failover relies on that.
+    A segment that was opened with `is_synced` keeps syncing even if the setting changes, because a failover relies on
+    that.
     """
     return segment.is_synced or config.effective_durability is Durability.BATCH
 
@@ -32,7 +33,10 @@ def ever_syncs(config: LogConfig, segment: OpenSegment) -> bool:
 
 
 def sync_later(commit: CommitThread, log: OpenLog, config: LogConfig, done: SyncDone) -> bool:
-    """After an append, unless `syncs_each`: schedule a sync. Returns False if `flush.messages` makes it urgent."""
+    """Schedule the sync for an append to a log that doesn't sync every batch.
+
+    Returns False if `flush.messages` was reached, so that the sync starts at once.
+    """
     if log.end_offset - log.flush_offset >= config.flush_messages:
         log.flush_offset = log.end_offset
         commit.request(log, done)
@@ -52,7 +56,7 @@ def begin_checkpoint(
     now_ms: int,
     when_synced: WhenSynced,
 ) -> None:
-    """Once the log is synced up to its present end, write a checkpoint of that."""
+    """Capture the log's state now, and write it as a checkpoint once the log is synced this far."""
     log.checkpoint_position = log.position
     if not ever_syncs(config, log.segment):
         return

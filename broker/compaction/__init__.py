@@ -1,4 +1,4 @@
 """Compacts the partitions that this node leads. The work on the files is in `walrusmq.segments.sealed`.
 
-The ``cleaner`` picks the next partition. ``compaction_rounds`` gathers its segments, runs a round and records it.
+The ``cleaner`` picks the next partition. ``compaction_rounds`` compacts it, and records the result in the metadata log.
 """

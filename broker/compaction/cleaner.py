@@ -102,7 +102,7 @@ class Cleaner:
                 yield partition, rules
 
     def _is_whole(self, partition: Partition) -> bool:
-        """Whether all sealed segments are here. If not, the reconciler brings them."""
+        """Whether this node has all sealed segments of the partition. If not, `Reconciler` will copy them here."""
         elsewhere = [each for each in partition.chain.sealed if each.size_bytes and not self._store.holds(each)]
         unreadable = [
             each for each in elsewhere if not (each.stored_key or any(map(self._image.is_live, each.holders)))

@@ -1,7 +1,7 @@
-"""Compaction rounds for a partition: decides when one is due, and runs it on a background thread.
+"""Decides when a partition is due for compaction, and compacts it on a thread. One such run is a *round*.
 
-Other holders copy each rewritten segment. It takes effect once the metadata log records it, so
-a round can be interrupted at any moment.
+Each rewritten segment is a new *generation* of its log, which the other replicas then copy. A generation replaces the
+old one only when the metadata log records it, so a round can be interrupted at any moment.
 """
 
 from __future__ import annotations
@@ -67,8 +67,8 @@ class _SegmentsGone(Exception):
 class _WhileLed(Pace):
     """Ends a round when its partition leaves this node.
 
-    Before `COPIES_LEVEL`, the next leader reuses the round's generation numbers. If the partition comes back, those
-    files hold live records.
+    Below the feature level `COPIES_LEVEL`, the next leader may use the same generation numbers. If the partition then
+    came back, a round that kept running could overwrite files that are in use.
     """
 
     def __init__(self, pace: Pace, partition: Partition) -> None:
@@ -83,7 +83,7 @@ class _WhileLed(Pace):
 
 
 class CompactionRounds:
-    """Each call may raise KafkaError, OSError, DamagedLog, and WorkStopped once `stop` was called."""
+    """Runs rounds for `Cleaner`. Each call may raise KafkaError, OSError, DamagedLog, or WorkStopped after `stop`."""
 
     def __init__(
         self, clock: Clock, image: ClusterImage, changes: HolderChanges, store: SegmentStore, metrics: Metrics
@@ -96,7 +96,7 @@ class CompactionRounds:
         self._background = Background("walrus-cleaner")
         self._pace = Pace()
         self._cleaned_offsets: dict[Partition, tuple[int, int]] = {}
-        """With the leader epoch in which it was reached."""
+        """By partition: the offset up to which it is compacted, and the leader epoch of that compaction."""
 
     async def stop(self) -> None:
         """Abandon the current round, and stop the thread."""
@@ -118,7 +118,9 @@ class CompactionRounds:
             cleaned_offset = await self._background.run(partial(read_cleaned_offset, self._store.files, folder, epoch))
             self._cleaned_offsets[partition] = cleaned_offset, epoch
         stable_offset = partition.last_stable_offset
-        if partition.config.is_stored:  # a restore aborts these, even if the open segment has committed them
+        # The object store lacks the open segment, so a restore aborts the transactions that reach into it. Their
+        # records must therefore not replace older values yet, even if they are committed.
+        if partition.config.is_stored:
             crossing = self._image.partition(partition.topic_id, partition.index).open.transactions
             stable_offset = min([stable_offset, *(each.first_offset for each in crossing)])
         sealed = [segment for segment in partition.chain.sealed if segment.end_offset <= stable_offset]
@@ -230,7 +232,7 @@ class CompactionRounds:
             self._changes.transfers.kept_generations(name)
 
     async def _record(self, partition: Partition, current: LocalSegment, new: SealedSegment, answers: Answers) -> None:
-        """Have the other wanted nodes copy a new generation, and record it. Raises KafkaError."""
+        """Have the other replicas copy a new generation, and then record it in the metadata log. Raises KafkaError."""
         image, changes = self._image, self._changes
         if partition.is_gone or find_sealed(image, name_of(current)) != current:
             raise StaleMove("the segment has changed")
@@ -246,7 +248,8 @@ class CompactionRounds:
         if partition.is_gone or find_sealed(image, name_of(current)) != current:
             raise StaleMove("the segment has changed")
         if len(holders) < self._needed(partition):
-            await changes.record(current, current.segment.holders)  # so that no node keeps the new log
+            # Raise the segment's version, so that all nodes discard their copies of the new generation.
+            await changes.record(current, current.segment.holders)
             raise NotEnoughReplicas(f"too few nodes have copied the compacted segment {new.id}: {refusals(answers)}")
         await changes.record(current, holders, answers, new)
 
@@ -255,7 +258,10 @@ class CompactionRounds:
         return min_insync(self._image, self._image.partition(partition.topic_id, partition.index), partition.config)
 
     async def _read(self, partition: Partition, segments: Sequence[SealedSegment], work: Callable[[], T]) -> T:
-        """Run work that reads these segments. Raises _SegmentsGone if it fails because one has changed or is mended."""
+        """Run `work` on the thread.
+
+        Raises _SegmentsGone if it fails because a segment has changed or is being repaired.
+        """
         try:
             return await self._background.run(work)
         except (FileNotFoundError, DamagedLog) as error:
@@ -282,7 +288,10 @@ class CompactionRounds:
 def _dated(
     files: Files, folder: PartitionFolder, sealed: Sequence[SealedSegment], cleaned_offset: int
 ) -> list[SealedSegment]:
-    """The segments. New ones without timestamps have their file's time instead. Raises OSError."""
+    """Return the segments, using the file's modification time for each uncompacted one that has no timestamps.
+
+    Raises OSError.
+    """
     return [
         replace(segment, max_timestamp=files.modified_ms(folder.file(segment.id, LOG, segment.generation)))
         if segment.max_timestamp < 0 < segment.size_bytes and segment.end_offset > cleaned_offset

@@ -1,15 +1,15 @@
-"""What this node does with the partitions that it leads. ``led_partitions`` opens them.
+"""Manages the partitions that this node leads. ``led_partitions`` opens and closes them.
 
-- ``leases`` says whether they may append. At startup, ``found_segments`` deals with a restored folder.
-- ``rollovers`` has a segment sealed, picks the next leader and records both. ``hand_overs`` takes batches to a leader.
-  The ``monitor``, ``requested_rollovers``, ``rebalancing`` and ``controlled_shutdown`` start them.
-  ``earlier_batches`` tells the new leader whether an unknown producer's batch has overtaken others.
-  ``moves`` remembers what this node has led, and which leader epochs only rotations have outdated.
-  ``segment_offers`` decides whether this node takes a next segment that another offers.
-- ``retention`` deletes old segments. ``epoch_ends`` tells consumers where a leader epoch ended.
-- ``remote_reads`` reads other nodes' segments, and ``peer_requests`` answers.
-  ``pending_reads`` keeps track of such reads, and lets a caller wait for one.
+A *rollover* seals a partition's open segment and opens the next, often with another node as the leader.
+
+- Startup: ``found_segments`` updates the metadata after a restore. ``leases`` tracks the right to append.
+- Rollovers: ``rollovers`` performs them, and ``segment_offers`` answers for the next leader. They are started by
+  ``monitor``, ``requested_rollovers``, ``rebalancing`` and ``controlled_shutdown``.
+- After a leader change: ``hand_overs`` forwards batches, ``earlier_batches`` keeps them in order, and ``moves`` helps
+  to serve clients with stale metadata. ``epoch_ends`` tells consumers where a leader epoch ended.
+- Sealed segments: ``retention`` deletes them. ``remote_reads`` and ``pending_reads`` fetch them from other nodes, where
+  ``peer_requests`` answers.
 - For operators: ``partition_sizes``, ``topic_traffic``, and the ``inspection`` of a segment's files.
 
-Copies and failovers are in `walrusmq.broker.replication` and `walrusmq.broker.repair`, which build on this package.
+Replication and repair are in `walrusmq.broker.replication` and `walrusmq.broker.repair`, which build on this package.
 """

@@ -11,7 +11,7 @@ from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.store import SegmentStore
 
 IN_USE_MS = 10_000
-"""A partition that has been idle this long stays. Its next producer waits until the node is back."""
+"""A partition that hasn't been written for this long isn't moved before a shutdown."""
 ROLLOVERS_AT_ONCE = 50
 ROLLOVERS_S = 0.25
 """The time limit for moving partitions. The rest stay."""
@@ -19,7 +19,7 @@ FORWARD_S = 0.25
 """How long this node still forwards requests. Meanwhile the new leader of a partition of ``__consumer_offsets`` copies
 the segments that it lacks."""
 REDIRECT_S = 0.05
-"""How long it then refuses them. Some clients learn of the new leader only from that error."""
+"""How long this node then answers NOT_LEADER_OR_FOLLOWER. Some clients refresh their metadata only on that error."""
 
 
 async def move_active_partitions(
@@ -50,7 +50,7 @@ async def redirect_clients(led: LedPartitions) -> None:
 
 
 def _may_move(partition: Partition) -> bool:
-    """Whether a partition moves. Compacted ones with one copy stay, except ``__consumer_offsets``."""
+    """Whether a partition can move. Unreplicated compacted or pinned topics can't, but internal topics can."""
     config = partition.config
     return partition.is_open and (
         config.rotates_leader or partition.log.segment.is_replicated or (config.is_reserved and config.rotates)

@@ -1,7 +1,8 @@
-"""Decides whether an unknown producer was forgotten by its partition, or has earlier batches still on their way.
+"""Keeps an idempotent producer's first batches in order across a leader change.
 
-After a leader change, both look the same: an unknown producer begins with a sequence number above 0. So every node
-notes the idempotent batches that it has passed on or turned away, and the new leader asks all of them.
+A new leader may get a batch with a sequence number above 0 from a producer that it doesn't know. Either the producer's
+state has expired, and the batch should be accepted, or its earlier batches are still on their way. To tell the cases
+apart, every node remembers the batches that it has forwarded or refused, and the new leader asks all nodes.
 """
 
 from __future__ import annotations
@@ -32,9 +33,12 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.partitions")
 
 MAX_NOTED = 20_000
-"""The limit on noted producers in all partitions. After dropping a note, a node is unsure until it would expire."""
+"""The limit on remembered producers in all partitions.
+
+After evicting an entry, this node answers that there may be earlier batches, until that entry would have expired.
+"""
 MAX_QUESTIONS = 256
-"""The limit on batches that are being asked about. Others are refused, and asked about when they are sent again."""
+"""The limit on batches that other nodes are being asked about. Producers have to retry any further batches."""
 ASK_AFTER_S = 0.02
 """The wait before other nodes are asked. It lets them read an earlier batch that is still in their sockets."""
 TIMEOUT_MS = 1_000
@@ -60,7 +64,7 @@ class EarlierBatches:
         self._clock = clock
         self._send_request = send_request
         self._noted: OrderedDict[Key, _Noted] = OrderedDict()
-        """The earliest batch of each producer, by when it was noted."""
+        """The lowest sequence number seen from each producer. The least recently updated entry comes first."""
         self._incomplete_until_s = 0.0
         self._questions: set[tuple[Partition, Key, int]] = set()
         self._tasks = Tasks(logger)
@@ -70,12 +74,15 @@ class EarlierBatches:
         await self._tasks.end()
 
     def remember(self, topic_id: bytes, index: int, batch: memoryview | None) -> None:
-        """Note a batch that this node has seen, and hasn't stored."""
+        """Remember a batch that this node has forwarded or refused."""
         if batch is not None and len(batch) >= HEADER_BYTES and (header := parse_header(batch)).has_sequence:
             self._remember((topic_id, index, header.producer_id, header.producer_epoch), header.base_sequence)
 
     def remember_refusals(self, partition: Partition) -> None:
-        """Note the batches that a partition has refused for now, since they will be sent to its next leader."""
+        """Remember the batches that a partition refused with a retriable error.
+
+        They will be resent to the next leader.
+        """
         for producer_id, epoch, base_sequence in partition.producers.refused(self._clock.now_ms()):
             self._remember((partition.topic_id, partition.index, producer_id, epoch), base_sequence)
 
@@ -118,9 +125,9 @@ class EarlierBatches:
             retry()
 
     async def _has_none(self, node_id: int, request: HandOverBatchesRequest) -> bool:
-        """Whether that node knows of no earlier batch. If the request fails, true only if its session has ended.
+        """Ask whether a node knows of no earlier batch. If it doesn't answer, assume so only if it was declared dead.
 
-        A node whose session has ended is asked too: it may still run, and have forwarded this very batch.
+        A node that was declared dead is asked too: it may still run, and have forwarded this very batch.
         """
         try:
             response: HandOverBatchesResponse = await self._send_request(node_id, request, TIMEOUT_MS)
@@ -129,10 +136,10 @@ class EarlierBatches:
         return not self._image.is_live(node_id) if response.error_code else response.has_none_earlier
 
     def _remember(self, key: Key, base_sequence: int) -> None:
-        """Remember the batch, unless an earlier one of the same producer is already noted.
+        """Remember the batch, unless an earlier batch of the same producer is already remembered.
 
-        A note lasts no longer than a partition remembers an idle producer. Otherwise the note of a batch that has
-        since been stored would block its producer, once the partition has forgotten that producer.
+        An entry expires no later than an idle producer's state. Otherwise a producer whose state has expired would be
+        blocked by the entry for a batch that was stored long ago.
         """
         now_s, noted = self._clock.monotonic(), self._noted
         known = noted.get(key)

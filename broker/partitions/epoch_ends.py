@@ -1,4 +1,4 @@
-"""Where a leader epoch ends, also if the metadata knows it by another number than its batches do.
+"""Finds where a leader epoch ends, for OffsetForLeaderEpoch, even if an upgrade has renumbered that epoch.
 
 In the first release, an epoch was one less than the id of its first segment. The second release gave some of those
 epochs higher numbers when it replayed the metadata log. But consumers commit the epochs that they find in the batches.
@@ -19,7 +19,7 @@ from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_lookups import end_offset_for_epoch
 
 READ_TIMEOUT_S = 0.2
-"""How long another node may take to send a batch. Without it, the later of the two possible ends counts."""
+"""The time limit for reading the batch that decides between two possible ends. After it, the later end is used."""
 
 
 async def end_of_epoch(partition: Partition, chain: PartitionImage, epoch: int) -> tuple[int, int] | None:

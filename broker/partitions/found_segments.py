@@ -1,8 +1,9 @@
 """At startup, brings the metadata of this node's partitions in line with its files, before any partition is opened.
 
 Segments may have been sealed or compacted after the metadata was saved: those are recorded. And after a restore,
-clients may have seen records that no file has. So each partition then continues after a gap, in a new leader epoch.
-A partition whose open segment is replicated is left to the failover.
+clients may have seen records that no file has. So each partition then continues after a gap, in a new leader epoch. A
+restore also raises the *floors*, which are the lowest leader epoch and producer id that the cluster may assign.
+Replicated partitions are skipped here, because a failover recovers them.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ from walrusmq.segments.store import SegmentStore
 logger = logging.getLogger("walrusmq.partitions")
 
 MAX_FAILURES = 20
-"""How often a proposal may fail, for example in an election."""
+"""How many times a metadata command is tried before giving up. It can fail during an election, for example."""
 PARTITIONS_AT_ONCE = 50
 """How many partitions are handled together, so that their commands share a sync of the metadata log."""
 SKIPPED_PRODUCER_IDS = 2**30
@@ -109,13 +110,14 @@ class StartupRepair:
         for topic, index, partition in self._image.partitions():
             opened = partition.open
             if store.has_files(topic.id, index) and (opened.is_replicated or opened.leader != me):
-                # A member keeps the open segment's first generation. So does a node that has copied it for a seal.
+                # Keep the open segment's own log (generation 0) if this node is one of its replicas, or may have copied
+                # it during a failover.
                 first = opened.id, int(me in opened.members or (opened.is_replicated and not store.is_restored))
                 firsts.append((store.own_folder(topic.name, topic.id, index), first))
         await store.background.run(partial(set_aside_later_logs, firsts))
 
     async def raise_floors_later(self, led: LedPartitions, rollovers: Rollovers) -> None:
-        """Wait for the feature level, and then begin the epochs that `run` couldn't. Raises KafkaError."""
+        """Wait until all nodes support floors. Then raise them, and begin new leader epochs. Raises KafkaError."""
         await self._proposer.log.wait_until(lambda: self._image.feature_level >= EXPLICIT_EPOCHS_LEVEL, None)
         await self._raise_floors()
         for some in batches(self._led_alone(), PARTITIONS_AT_ONCE):
@@ -195,7 +197,7 @@ class StartupRepair:
             await self._replace(topic, index, await run(partial(found.other_generation, sealed, segment)))
         count = len(compacted)
         while found.was_sealed(opened := self._image.partition(topic.id, index).open):
-            # the batches know their offsets and their epoch, which consumers may have committed
+            # Keep the offsets and the epoch that are in the batches, because consumers may have committed them.
             following = found.first_batch_after(opened.id)
             epoch = opened.leader_epoch if following is None else following.partition_leader_epoch
             end_offset = 0 if following is None or found.has_log(opened.id) else following.base_offset
@@ -233,7 +235,7 @@ class StartupRepair:
         await self._propose(command)
 
     async def _drop_gaps(self, topic: TopicImage, index: int) -> None:
-        """Take the segments that only span a gap out of the chain, or retention would move the log start past it."""
+        """Remove empty segments that just cover a gap, so that retention doesn't move the log start past the gap."""
         for segment in list(self._image.partition(topic.id, index).sealed):
             if not segment.size_bytes and segment.end_offset > segment.first_offset:
                 await self._replace(topic, index, segment, segment.generation + 1)
@@ -260,7 +262,10 @@ class StartupRepair:
         await self._propose(command)
 
     async def _propose(self, requested: Callable[[], Command | None]) -> None:
-        """Propose until it succeeds or isn't wanted: a failed proposal may have taken effect. Raises KafkaError."""
+        """Retry a command until it succeeds, or ``requested`` returns None. Raises KafkaError.
+
+        The command is rebuilt for each try, because a proposal that seemed to fail may have taken effect.
+        """
         failures = 0
         while (command := requested()) is not None:
             try:

@@ -12,6 +12,8 @@ So no record is stored twice. If a leader dies with batches in flight, their cli
 
 What a lane sends at once is a *flight*. The flights of one turn of the loop share a request, if they have the same
 leader and the same senders. The response waits for the slowest of them, which is why other senders' flights stay out.
+
+A *sender* is a client connection.
 """
 
 from __future__ import annotations
@@ -64,12 +66,12 @@ logger = logging.getLogger("walrusmq.partitions")
 MAX_PARTITIONS = 64
 MAX_BATCHES = 500
 MAX_BYTES = 1 << 22
-"""The limits of one request, not counting its first batch. It is encoded and appended in one turn of the loop."""
+"""The limits of one request, which is handled without yielding the event loop. A larger batch travels alone."""
 MAX_REQUESTS_PER_NODE = 192
 MAX_BYTES_PER_NODE = 1 << 24
-"""The limits on what is in flight to one node. It must keep reading that connection, since offers use it too."""
+"""The limits on what is in flight to one node. They keep its connection free for rollovers, which use it too."""
 MAX_HELD_BYTES = 1 << 25
-"""While all lanes together hold more, a sender that has batches in them must wait for their outcome."""
+"""While the lanes hold more bytes than this, a sender that has forwarded batches must wait for their outcome."""
 BATCH_OVERHEAD_BYTES = 1_500
 """What a batch takes in memory besides its records."""
 MAX_GAPS = 10_000
@@ -131,19 +133,22 @@ class _Request:
 
 @dataclass(slots=True, eq=False)
 class _Lane:
-    """One partition's batches without an outcome. In order, they are refused, in flight, or waiting."""
+    """One partition's batches that have no outcome yet. The oldest are in `refused`, then `flights`, then `waiting`."""
 
     key: Key
     waiting: deque[QueuedBatch] = field(default_factory=deque)
     flights: deque[_Flight] = field(default_factory=deque)
     refused: dict[int, list[tuple[QueuedBatch, KafkaError]]] = field(default_factory=dict)
-    """By sender: what the leader hasn't written. It is sent again once nothing is in flight."""
+    """By sender: the batches that the leader has refused. They are resent once nothing is in flight."""
     leader: int = -1
     leader_epoch: int = -1
     applied_index: int = 0
     """An index of the metadata log at which `leader` is known to lead the partition."""
     is_confirmed: bool = False
-    """Whether it has taken a request in that epoch, and has failed none since."""
+    """Whether `leader` has accepted a request in this epoch, and refused none since.
+
+    Only then are requests pipelined.
+    """
     is_connected: bool = True
     tries: int = 0
     timer: asyncio.Handle | None = None
@@ -173,13 +178,13 @@ class Forwarded:
     def __init__(self) -> None:
         self.counts: dict[Key, int] = {}
         self.checked_index = -1
-        """An entry of the metadata log as of which this node led none of their partitions."""
+        """The metadata index at which this node last checked that it leads none of these partitions."""
         self.settled = asyncio.Event()
-        """Set once each has its outcome."""
+        """Set once all of these batches have their outcome."""
 
 
 class HandOvers:
-    """Forwards batches to their leaders. Each batch gets one outcome, and a stored one is acknowledged by then."""
+    """Forwards batches to their leaders. Each gets one outcome, and success means that the leader acknowledged it."""
 
     def __init__(
         self,
@@ -190,9 +195,12 @@ class HandOvers:
     ) -> None:
         self.earlier = earlier
         self._is_failing_over = is_failing_over
-        """Whether a partition is about to get a new leader. An error would make its clients back off for longer."""
+        """Tells whether a partition is about to get a new leader.
+
+        Its batches then wait here, because an error would make clients back off for longer than the failover takes.
+        """
         self.forwarded: dict[int, Forwarded] = {}
-        """By sender."""
+        """The unfinished batches of each sender."""
         self.held_bytes = 0
         self.requests: Counter[int] = Counter()
         self.failures: Counter[int] = Counter()
@@ -240,7 +248,7 @@ class HandOvers:
         self._gaps.pop(key, None)
 
     def moved(self, key: Key) -> None:
-        """The image has a new segment for this partition, so its lane needn't wait out a pause."""
+        """Resume a paused lane at once, because its partition has a new segment, and perhaps a new leader."""
         lane = self._lanes.get(key)
         if lane is not None and lane.timer is not None:
             lane.timer.cancel()
@@ -262,7 +270,7 @@ class HandOvers:
         self._advance(lane)
 
     def _advance(self, lane: _Lane) -> None:
-        """Send what may go now."""
+        """Send as many of the lane's waiting batches as the rules and limits allow."""
         while lane.waiting and not lane.refused and lane.timer is None and self._may_send(lane):
             load = self._loads[lane.leader]
             if load.is_full:
@@ -275,7 +283,10 @@ class HandOvers:
             del self._lanes[lane.key]
 
     def _may_send(self, lane: _Lane) -> bool:
-        """Point the lane at the present leader, if it can have a request now. Without one, refuse what waits."""
+        """Update the lane's leader, and return whether a request may be sent now.
+
+        If the partition has no leader, and no failover is under way, the waiting batches are refused.
+        """
         topic = self._image.topics.get(lane.key[0])
         partition = None if topic is None or self._is_finished else topic.partitions[lane.key[1]]
         is_led = partition is not None and self._image.has_leader(partition)
@@ -408,6 +419,7 @@ class HandOvers:
             self.retries += len(refused)
             lane.tries += 1
         else:  # each of the others would take as long, and hold up its connection's other answers
+            # Fail all waiting batches. Retrying each in turn would delay the other responses on their connections.
             self.failures[lane.leader] += not lane.is_connected
             self._refuse_waiting(lane, NotLeaderOrFollower(str(refused[0][1])))
             lane.tries = 0

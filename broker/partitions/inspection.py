@@ -1,4 +1,4 @@
-"""Reads and checks the files of one segment without a node. It writes nothing and takes no lock."""
+"""Reads and checks one segment's files for ``walrusmq dump``. It needs no running node, and changes nothing."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def logs_behind_journal(path: Path) -> list[Path]:
 
 
 class Inspection:
-    """One segment. The totals and `problems` are complete once `scan` has ended. Everything may raise OSError."""
+    """Checks one segment. The totals and `problems` are complete once `scan` has ended. Any call may raise OSError."""
 
     def __init__(self, path: Path, fd: int) -> None:
         """``fd`` is the log at ``path``, open for reading."""
@@ -95,7 +95,10 @@ class Inspection:
         self._indexed = dict(zip(offsets.positions, offsets.relative_offsets, strict=True))
         self._times = dict(zip(times.relative_offsets, times.timestamps, strict=True))
         self.aborts, self._aborts_end = self._load_aborts()
-        """Those in the `.aborts` file. An open segment has one from its first checkpoint on."""
+        """The aborted transactions in the `.aborts` file.
+
+        An open segment has that file only from its first checkpoint on.
+        """
         self._base: int | None = None
         """The base offset of the indexes. Only the metadata stores it, but it can be derived from any entry."""
 

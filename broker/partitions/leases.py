@@ -1,4 +1,8 @@
-"""The lease on the segments that this node leads: its duration, and its metrics."""
+"""Tracks this node's *lease*: the time until which it may append to the partitions that it leads.
+
+Each heartbeat that the controller answers extends the lease. A node that is cut off therefore stops appending before
+another node takes over.
+"""
 
 from __future__ import annotations
 
@@ -16,10 +20,7 @@ logger = logging.getLogger("walrusmq.partitions")
 
 
 class Leases:
-    """A node holds the lease of a segment while its session is valid and the cluster image says that it leads there.
-
-    `LedPartitions` handles the second half: it opens and leaves partitions as the image says.
-    """
+    """Updates the store's `Lease`, logs when it expires, and counts granted and lost leases for the metrics."""
 
     def __init__(
         self, me: NodeIdentity, image: ClusterImage, lease: Lease, metrics: Metrics, lifecycle: Lifecycle

@@ -1,4 +1,8 @@
-"""The partitions that this node leads, as the image says: opened, changed and closed as commands are applied."""
+"""Opens, updates and closes the partitions that this node leads, as metadata commands are applied.
+
+The *image* is this node's view of the cluster metadata. A replicated segment is *fenced* once its leader's session has
+ended: it accepts no more records, and waits for a failover.
+"""
 
 from __future__ import annotations
 
@@ -66,7 +70,7 @@ Topic = dict[int, "Partition"]
 
 
 class LedPartitions:
-    """Two tables for the hot path, by topic name and by topic id, kept in sync with the image.
+    """The open partitions that this node leads. Produce and Fetch look them up in `by_name` and `by_id`.
 
     A partition without files is opened, and added to the tables, when it is first used (`get`). A topic of 10,000
     partitions is created in a moment, and those that nobody uses cost next to nothing.
@@ -120,7 +124,7 @@ class LedPartitions:
         self._replicate = replicate
         """Begins to stream a new open segment to its followers."""
         self.is_starting = False
-        """While set, no request of another node opens a partition: its metadata may not match its files yet."""
+        """While this is set, `get` opens no partition. See `defer_opening`."""
 
     @property
     def appends(self) -> AppendQueue:
@@ -157,7 +161,8 @@ class LedPartitions:
     def must_wait(self, sender: int) -> bool:
         """Whether the sender's next batches must wait for the outcome of its forwarded ones.
 
-        They could overtake those once a partition has come back to this node. And waiting bounds the lanes' memory.
+        If this node leads the partition again, new batches could overtake the forwarded ones. Senders also wait while
+        forwarded batches use too much memory.
         """
         forwarded = self.hand_overs.forwarded.get(sender)
         if forwarded is None:
@@ -322,7 +327,8 @@ class LedPartitions:
         if partitions:
             self.by_name.pop(partitions[0].topic, None)
         store = self._store
-        # an image that was replaced as a whole may be older: only a recorded deletion removes the files
+        # Delete files only if the metadata records a deletion. A topic may also be missing because the metadata was
+        # restored from an older backup.
         let_go = store.remove if topic_id in self._image.deleted_topics else store.set_aside
 
         def close(partition: Partition) -> None:
@@ -368,7 +374,7 @@ class LedPartitions:
         self.moves.handed_over(partition.topic_id, partition.index)
         self._leave(partition)
         waiting = self._store.appends.hand_over(partition)
-        # the next coordinator reads the log once, so nothing may be appended afterwards
+        # Batches of internal topics aren't forwarded: the new coordinator loads the log once, and would miss them.
         if partition.config.is_reserved:
             for each in waiting:
                 each.done(partition.gone())
@@ -376,12 +382,15 @@ class LedPartitions:
             self.hand_overs.begin(partition, waiting)
 
     def _leave(self, partition: Partition) -> None:
-        """Another node leads the partition from now on."""
+        """Close a partition that another node now leads."""
         self._forget(partition)
         self._store.release(partition.topic_id, partition.index)
 
     def _step_down(self, partition: Partition) -> None:
-        """The open segment is fenced. Its queue isn't handed over, since batches before it may be lost."""
+        """Close a partition whose open segment is fenced.
+
+        Its queued batches are refused instead of forwarded, because the failover may drop the batches before them.
+        """
         self._forget(partition)
         self._turn_away(partition, f"node {self._me.node_id} no longer leads {partition}")
         self._store.step_down(partition)
@@ -418,7 +427,7 @@ class LedPartitions:
             partition.notify()  # a reader may wait for a damaged copy to be mended
 
     def _follow_heir(self, partition: Partition, segment_id: int) -> None:
-        """If a segment has left the chain, the one before it may have taken over its aborts."""
+        """Update the segment before a removed one, which may have inherited its list of aborted transactions."""
         sealed = self._image.partition(partition.topic_id, partition.index).sealed
         place = bisect_left(sealed, segment_id, key=attrgetter("id"))
         known = place_of(partition.chain.sealed, sealed[place - 1].id) if place else None
@@ -460,7 +469,8 @@ class LedPartitions:
         if topic.name == SCHEMAS_TOPIC and self.is_reserved(topic.name):
             configs = {**configs, "cleanup.policy": "compact"}  # retention would delete schemas
             if self._settings.remote_storage_url and self._settings.remote_storage_seal_ms:
-                # the node that takes the snapshots seals it only if it runs the registry too
+                # Seal segments by age, so that new schemas reach the object store. The node that writes backups doesn't
+                # request that seal unless it runs the registry too.
                 configs = {"segment.ms": str(self._settings.remote_storage_seal_ms), **configs}
         own = self.is_reserved(topic.name), frozenset(configs.items())
         config = self._configs.get(own)

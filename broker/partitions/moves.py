@@ -1,4 +1,4 @@
-"""What this node knows of how partitions have moved, so that it can serve clients whose metadata is out of date."""
+"""Remembers recent leader changes, so that this node can still serve clients whose metadata is out of date."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ class Moves:
     def __init__(self) -> None:
         self._led: dict[bytes, set[int]] = {}
         self._intact_since: dict[bytes, dict[int, int]] = {}
-        """By topic id and partition: the leader epoch since which no rollover can have cut the log."""
+        """By partition: the leader epoch since which no failover or recovery can have truncated the log."""
         self.is_redirecting = False
         """Whether this node is about to stop, so that clients must find the leaders."""
 
     def rolled_over(self, topic_id: bytes, index: int, reason: int, rolled: RolledOver) -> None:
-        """Note a rollover on any node."""
+        """Record that a partition has opened a new segment, on any node."""
         since = self._intact_since.setdefault(topic_id, {})
         if reason in EPOCH_RAISING_REASONS:
             since[index] = rolled.open.leader_epoch
@@ -29,7 +29,7 @@ class Moves:
             since.setdefault(index, rolled.sealed.leader_epoch)
 
     def handed_over(self, topic_id: bytes, index: int) -> None:
-        """Note that this node has passed a partition to another one, in good order."""
+        """Record that this node has passed a partition to a new leader, without a failure."""
         self._led.setdefault(topic_id, set()).add(index)
 
     def has_led(self, topic_id: bytes, index: int) -> bool:
@@ -37,7 +37,7 @@ class Moves:
         return index in self._led.get(topic_id, ())
 
     def is_intact_since(self, topic_id: bytes, index: int, leader_epoch: int) -> bool:
-        """Whether the log has only grown since that epoch. A client that knows no later one has missed nothing."""
+        """Whether the log hasn't been truncated since that epoch, so that positions from that epoch are valid."""
         since = self._intact_since.get(topic_id, {}).get(index)
         return since is not None and leader_epoch >= since
 
@@ -46,7 +46,7 @@ class Moves:
         self.is_redirecting = True
 
     def fenced(self) -> None:
-        """This node's session has ended, so it no longer stands in for any leader."""
+        """Stop serving the partitions that were handed over, because this node's session has ended."""
         self._led.clear()
 
     def image_replaced(self, topic_ids: set[bytes]) -> None:
@@ -55,6 +55,6 @@ class Moves:
         self._led = {topic_id: indexes for topic_id, indexes in self._led.items() if topic_id in topic_ids}
 
     def forget(self, topic_id: bytes) -> None:
-        """The topic was deleted."""
+        """Forget a deleted topic."""
         self._led.pop(topic_id, None)
         self._intact_since.pop(topic_id, None)

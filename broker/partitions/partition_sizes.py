@@ -12,14 +12,14 @@ from walrusmq.segments.store import SegmentStore
 
 
 class Held(NamedTuple):
-    """What a node holds of a partition: the offsets from the log start on, and the bytes of all batches."""
+    """The size of a node's copies: the number of offsets from the log start on, and the bytes of all batches."""
 
     entries: int
     size_bytes: int
 
 
 def held_of(topic: TopicImage, index: int, store: SegmentStore) -> Held | None:
-    """What this node holds of a partition; None if it is neither a member nor a holder of any segment."""
+    """Measure this node's copies of a partition's segments. None if it is a replica of none of them."""
     partition = topic.partitions[index]
     here = [segment for segment in partition.sealed if store.holds(segment)]
     if not here and store.node_id not in partition.open.members:
@@ -36,7 +36,7 @@ def held_of(topic: TopicImage, index: int, store: SegmentStore) -> Held | None:
 
 
 async def holdings(image: ClusterImage, store: SegmentStore, slicer: TimeSlicer) -> Held:
-    """What this node holds of all partitions."""
+    """Sum `held_of` over all partitions."""
     entries = size_bytes = 0
     async for held in slicer.each(_each(image, store)):
         if held is not None:

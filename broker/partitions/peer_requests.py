@@ -1,4 +1,4 @@
-"""Serves other partition leaders: accepts their next segments, and reads the sealed ones that this node holds."""
+"""Handles other nodes' requests about partitions: to lead the next segment, to append, or to read a segment."""
 
 from __future__ import annotations
 
@@ -40,12 +40,12 @@ _Part = HandOverBatchesRequest | PartitionBatches
 
 
 class PeerRequests:
-    """Answers the leaders on other nodes. A batch that they hand over is answered only once it is acknowledged."""
+    """The handlers for OfferSegment, HandOverBatches, ReadSegment and FindTimestamp."""
 
     def __init__(
         self, parts: NodeParts, store: SegmentStore, led: LedPartitions, has_applied: Callable[[int], Awaitable[None]]
     ) -> None:
-        """``has_applied`` waits until this node has applied an entry of the metadata log, or lags too far behind."""
+        """``has_applied`` waits, for a limited time, until this node has applied a given entry of the metadata log."""
         self._parts = parts
         self._has_applied = has_applied
         self._image = parts.image
@@ -80,7 +80,8 @@ class PeerRequests:
     async def append_forwarded(self, request: HandOverBatchesRequest, peer: Peer) -> HandOverBatchesResponse:
         """Append the batches that another node forwards, in order. Each is answered once it is acknowledged.
 
-        The partitions that this node leads already get theirs before any wait, or the next request would overtake them.
+        Batches for partitions that this node already leads are appended before the first ``await``. Otherwise the next
+        request could overtake them.
         """
         parts: Sequence[_Part] = request.partitions or [request]
         taken = [self._append(part) if self._leads(part) else None for part in parts]
@@ -109,7 +110,7 @@ class PeerRequests:
         return partition is not None and partition.leader_epoch == part.leader_epoch
 
     def _append(self, part: _Part) -> list[asyncio.Future[BatchOutcome]] | KafkaError:
-        """The outcome of each batch, or why this node takes none."""
+        """Append one partition's batches. Returns a future for each, or the error that refuses them all."""
         partition = self._led.get(part.topic_id, part.partition)
         if partition is None or part.leader_epoch not in (NO_EPOCH, partition.leader_epoch):
             return self._led.why_not_led(part.topic_id, part.partition)
@@ -117,7 +118,8 @@ class PeerRequests:
         outcomes: list[asyncio.Future[BatchOutcome]] = []
         refused: dict[int, asyncio.Future[BatchOutcome]] = {}
         for each in part.batches:
-            if each.sender in refused:  # it would overtake the one that is sent again
+            # Refuse the sender's later batches too, so that they don't overtake the retry of the refused batch.
+            if each.sender in refused:
                 outcomes.append(refused[each.sender])
                 continue
             outcomes.append(outcome := loop.create_future())
@@ -151,7 +153,7 @@ class PeerRequests:
         return FindTimestampResponse() if found is None else FindTimestampResponse(timestamp=found[0], offset=found[1])
 
     def _held(self, request: ReadSegmentRequest | FindTimestampRequest) -> LocalSegment:
-        """Raises KafkaStorageError, UnknownTopicId, UnknownTopicOrPartition."""
+        """Find the requested segment here. Raises KafkaStorageError, UnknownTopicId, UnknownTopicOrPartition."""
         sealed = self._image.partition(request.topic_id, request.partition).sealed
         place = place_of(sealed, request.segment_id)
         if place is None or not self._store.holds(sealed[place]):
@@ -163,7 +165,7 @@ class PeerRequests:
 def append_handed_over(
     appends: AppendQueue, partition: Partition, sent: HandedOverBatch, outcome: asyncio.Future[BatchOutcome]
 ) -> QueuedBatch | None:
-    """Append a batch that no client waits for, and return it if it is queued.
+    """Append a batch that didn't come directly from a client. Returns its queue entry if it has to wait.
 
     ``outcome`` is set once it is acknowledged, or has failed.
     """

@@ -25,9 +25,9 @@ Key = TypeVar("Key", bound=Hashable)
 MAX_READS_PER_PARTITION = 16
 """The limit on a partition's unfinished reads. When one ends, its waiting fetches try again."""
 RETRY_S = 0.5
-"""How long an error is the answer before the read is tried again."""
+"""How long a failed read's error is returned to consumers, before the read is tried again."""
 LOOK_AGAIN_S = 0.1
-"""The longest wait for a partition's change. Watchers aren't told of everything, such as an index that was rebuilt."""
+"""How often a waiting read tries again. Some changes, such as a rebuilt index, don't notify the watchers."""
 
 
 class PendingReads(Generic[Key]):

@@ -1,4 +1,4 @@
-"""On the controller, moves partitions to nodes that have joined or returned and lead too few or not their own."""
+"""Evens out partition leadership after nodes join or return. `Balance` plans the moves, and this module makes them."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
 """Reads of sealed segments that other nodes hold, for the partitions that this node leads.
 
-A sequential consumer is served from memory: the next chunk is prefetched as soon as it takes the previous one.
-A stored segment is read from the object store if no live node holds it, or its holders fail.
+Leadership moves from segment to segment, so a leader often lacks older segments. It asks a *holder*, which is a node
+with a copy. Whenever a consumer receives a chunk, the next chunk is prefetched. An uploaded segment is read from the
+object store if no live node holds it, or its holders fail.
 """
 
 from __future__ import annotations
@@ -39,9 +40,9 @@ KEEP_S = 10.0
 """How long prefetched data waits. Its consumer may have left, or followed the partition to another node."""
 READ_TIMEOUT_MS = 5_000
 PATIENCE_S = 0.3
-"""How long a holder has before the next one is asked too."""
+"""How long to wait for one holder's answer before also asking the next."""
 END_OF_TIME = 2**63 - 1
-"""A search for this time reads nothing."""
+"""A timestamp that matches no record. It is used to ask only for a file's modification time."""
 
 Key = tuple[bytes, int, int, int, int]
 """Topic id, partition, segment, generation and offset."""
@@ -64,7 +65,7 @@ class RemoteReads:
     def __init__(self, call_peer: CallPeer, is_live: Callable[[int], bool] = lambda node_id: True) -> None:
         self._is_live = is_live
         self._slow: set[int] = set()
-        """The nodes that weren't the first to answer the last request that they got."""
+        """The nodes whose last request failed, or was answered sooner by another node. They are asked last."""
         self._call_peer = call_peer
         self._kept: OrderedDict[Key, _Kept] = OrderedDict()
         self._kept_bytes = 0
@@ -130,7 +131,10 @@ class RemoteReads:
     async def _search(
         self, partition: Partition, segment: SealedSegment, timestamp: int, start_offset: int
     ) -> FindTimestampResponse | None:
-        """None if the object store is to be asked."""
+        """Ask the segment's holders to find a timestamp.
+
+        Returns None if the caller should ask the object store instead.
+        """
         if self._is_only_stored(segment):
             return None
         request = FindTimestampRequest(

@@ -1,4 +1,8 @@
-"""Rollovers that an operator or the controller requests, for a partition on any node."""
+"""Rollovers that an operator or the controller requests, for a partition on any node.
+
+A *rollover* seals the open segment and opens the next, which is also how a partition changes its leader. The request is
+forwarded to the partition's present leader.
+"""
 
 from __future__ import annotations
 
@@ -83,7 +87,7 @@ class RequestedRollovers:
         await self._ask(self._image.partition(topic_id, index).open.leader, "leads the partition", request)
 
     async def elect_uncleanly(self, topic_id: bytes, index: int, closer: int) -> None:
-        """Ask a member to close a fenced segment with what the live members have. Raises KafkaError."""
+        """Ask the replica ``closer`` to finish a failover, even if that loses records. Raises KafkaError."""
         request = RollOverRequest(topic_id=topic_id, partition=index, reason=RolloverReason.LEADER_LOST)
         await self._ask(closer, "should take over", request)
 
@@ -110,7 +114,10 @@ class RequestedRollovers:
         return RollOverResponse()
 
     async def _close_here(self, topic_id: bytes, index: int) -> None:
-        """The permission to lose records covers one segment, and ends with the request."""
+        """Run an unclean election on this node.
+
+        Losing records is allowed only for this segment, during this request.
+        """
         segment_id = self._image.partition(topic_id, index).open.id
         failover, segment = self._failover(), ((topic_id, index), segment_id)
         until_s = asyncio.get_running_loop().time() + TIMEOUT_S

@@ -1,7 +1,7 @@
 """Retention: deletes a partition's oldest segments once they exceed ``retention.ms`` or ``retention.bytes``.
 
-It only proposes the new log start. Once that command is applied, ``segments/leader/partition.py`` removes the
-leader's files, and the ``inventory`` those on other nodes.
+It only proposes the new log start. Once that command is applied, `move_log_start` removes the leader's files, and
+`Inventory` removes the copies on other nodes.
 """
 
 from __future__ import annotations
@@ -29,17 +29,17 @@ class _FileTimes:
     """The ages of a partition's segments that have no timestamps, during one check."""
 
     def __init__(self, partition: Partition, now_ms: int, unreachable: set[tuple[int, ...]]) -> None:
-        """``unreachable`` has the holders that didn't answer in this check. They aren't waited for again."""
+        """``unreachable`` collects the sets of nodes that didn't answer in this check. They aren't asked again."""
         self.sealed = list(partition.chain.sealed)
         self._partition = partition
         self._now_ms = now_ms
         self._unreachable = unreachable
         self._known_id = 0
-        """The segments up to this one were written by `_known_ms`."""
+        """The segments up to this id were written no later than `_known_ms`."""
         self._known_ms = 0
 
     async def written_ms(self, segment: SealedSegment) -> int:
-        """When a segment was written, at the latest. Call it for the oldest first.
+        """Return the latest time at which a segment can have been written. Ask for segments from oldest to newest.
 
         If its file is lost or out of reach, the next file gives the time. An empty segment counts as infinitely old.
         """
@@ -107,7 +107,8 @@ class Retention:
             partition.log_start_offset,
             times.written_ms,
         )
-        if partition.is_gone or partition.config != config:  # while the files were asked
+        # The partition may have moved, or its limits may have changed, while the files' times were being fetched.
+        if partition.is_gone or partition.config != config:
             return
         if start is not None:
             await self._move_log_start(partition, start)

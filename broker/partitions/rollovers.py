@@ -1,7 +1,8 @@
-"""Rollovers: seal the open segment at an exact end, record it in the metadata log, and open the next.
+"""Performs *rollovers*: seals a partition's open segment, records that in the metadata log, and opens the next.
 
-``segments/leader/sealing.py`` does the work on the files. With several copies, ``replication/seals.py`` finds the nodes
-and records them.
+By default, the next segment is led by the next node in the *ring*, which is the nodes in the order of their ids. This
+is called *rotation*. ``segments/leader/sealing.py`` does the work on the files. For a replicated partition,
+``replication/seals.py`` chooses the replicas and records the rollover.
 """
 
 from __future__ import annotations
@@ -59,11 +60,11 @@ class Urgency(IntEnum):
     BUSY = 1
     IDLE = 2
     SPARE = 3
-    """Another node is probably closing it."""
+    """A failover that another node is probably already handling."""
 
 
 class ReplicatedSeals(Protocol):
-    """See `Seals`, which only a cluster loads."""
+    """The interface of `Seals`, which is in a higher layer, and is only imported in a cluster."""
 
     async def roll_over(
         self, partition: Partition, sealed: SealedSegment, reason: RolloverReason, leaders: Sequence[int],
@@ -95,7 +96,7 @@ class Rollovers:
         self._began_s: dict[tuple[Partition, int], float] = {}
         self._is_finishing = False
         self.slots = RankedSlots(CLOSES_AT_ONCE)
-        """Each try at closing a segment holds one, also in a failover."""
+        """Limits how many segments are being closed at once, by rollovers and failovers together."""
         self._warnings = LogBudget(WARNINGS_PER_S)
 
     def begin(self, partition: Partition, reason: str, next_leader: int | None = None) -> asyncio.Task[None]:
@@ -167,7 +168,7 @@ class Rollovers:
                 self._metrics.count_rollover(reason)
 
     async def _record(self, partition: Partition, sealed: SealedSegment, reason: str, requested: int | None) -> None:
-        """Choose the nodes anew, because they may have joined, left or restarted. Raises KafkaError."""
+        """Choose the next segment's nodes, and propose the rollover. Each retry chooses again. Raises KafkaError."""
         why, leaders = RolloverReason[reason.upper()], self._candidates(partition, reason, requested)
         known = self._image.partition(partition.topic_id, partition.index)
         if known.former_assigned and requested is None and reason in ROTATING:
@@ -215,7 +216,7 @@ class Rollovers:
         return next_in_ring(self._image, me) if reason in ROTATING and partition.rotates_leader else ()
 
     async def _next_leader(self, partition: Partition, sealed: SealedSegment, candidates: Sequence[int]) -> int:
-        """The first of these nodes that accepts the next segment, or else this one."""
+        """Offer the next segment to each candidate in turn. Returns the first that accepts, or else this node."""
         offer: OfferSegmentRequest | None = None
         for node_id in candidates:
             if node_id == self._me.node_id:
@@ -266,7 +267,7 @@ def rollover_command(
     me: NodeIdentity, topic_id: bytes, index: int, sealed: SealedSegment, still_open: Sequence[OpenTransaction],
     reason: RolloverReason, next_leader: int,
 ) -> RolloverSegment:  # fmt: skip
-    """Record that the open segment was sealed as ``sealed``; ``next_leader`` leads the next one."""
+    """Build the command that seals the open segment as ``sealed``, and opens the next on ``next_leader``."""
     return RolloverSegment(
         topic_id=topic_id,
         partition=index,

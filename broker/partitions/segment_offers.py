@@ -1,7 +1,7 @@
-"""Whether this node takes part in a partition's next segment, and whether it may lead it.
+"""Decides whether this node accepts an *offer*: a request to lead or follow a partition's next segment.
 
-An offer comes as OfferSegment if the partition has one copy, and as a step of CloseSegments if it has several. Both end
-here, so that they go by the same rules.
+An unreplicated partition sends its offer as OfferSegment, and a replicated one as a step of CloseSegments. Both
+handlers call `accept_offer`.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class Offer(NamedTuple):
     first_offset: int
     producers: bytes
     must_lead: bool
-    """Whether the node would be its only member. Otherwise it may follow."""
+    """Whether this node would be the segment's only replica, so that it can accept only as the leader."""
 
 
 async def accept_offer(parts: NodeParts, store: SegmentStore, offer: Offer) -> bool:

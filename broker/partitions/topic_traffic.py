@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from walrusmq.segments.leader.partition import Partition
 
 MAX_TOPICS = 250
-"""How many topics get their own series. A scrape writes them in one turn of the event loop."""
+"""How many topics get their own metric series. The limit keeps a scrape from holding up the event loop."""
 OTHER_TOPICS = "(other)"
 """The label for the sum of the rest. No topic can have this name."""
 
@@ -21,12 +21,12 @@ class Appends:
 
 
 class TopicTraffic:
-    """Follows the partitions that this node leads."""
+    """Counts the records and bytes appended to each topic, in the partitions that this node leads."""
 
     def __init__(self) -> None:
         self.by_topic: dict[str, Appends] = {}
         self._counted: dict[Partition, tuple[Appends, int, int]] = {}
-        """Where each partition is counted, and up to which offset and position."""
+        """By partition: its topic's counters, and the offset and position up to which they include it."""
 
     def opened(self, partition: Partition, max_topics: int) -> None:
         """Count what is appended from now on."""
@@ -43,10 +43,10 @@ class TopicTraffic:
             self._counted[partition] = traffic, partition.high_watermark, partition.high_position
 
     def closed(self, partition: Partition) -> None:
-        """The open segment has ended."""
+        """Count the rest of the partition's open segment, and stop tracking it."""
         self.count(partition)
         del self._counted[partition]
 
     def forget(self, topic: str) -> None:
-        """The topic was deleted."""
+        """Drop the counters of a deleted topic."""
         self.by_topic.pop(topic, None)

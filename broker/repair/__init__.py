@@ -1,8 +1,9 @@
-"""Keeps the copies of sealed segments whole, and on the nodes that should hold them. ``assembly`` builds the parts.
+"""Keeps the copies of sealed segments intact, and on the right nodes. ``assembly`` builds the parts.
 
-- On a partition's leader: the ``reconciler`` has segments copied and moved through ``holder_changes``.
-- On each holder: the ``inventory``, the ``scrubber`` and ``read_errors`` find damage, and ``mending`` deals with it.
-- Moving bytes: ``transfers`` completes this node's copy, within the ``repair_room``. ``copy_reads`` reads the files
-  of another node's copy.
-- ``before_copies`` has what only a cluster needs that is being upgraded from a release without copies.
+A *holder* is a node that the metadata lists as having a copy of a segment.
+
+- On a partition's leader, ``reconciler`` decides which holders to add or drop, and ``holder_changes`` does it.
+- On each holder, ``inventory``, ``scrubber`` and ``read_errors`` find damage, and ``mending`` handles it.
+- ``transfers`` copies a segment to this node through ``copy_reads``, if ``repair_room`` finds enough disk space.
+- ``before_copies`` supports a rolling upgrade from a release without replication.
 """

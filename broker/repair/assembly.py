@@ -1,4 +1,4 @@
-"""Builds the parts that look after sealed segments. Only a node of a cluster, or one that compacts, loads them."""
+"""Builds the components that repair and move sealed segments. A single node imports them only when needed."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 
 class RepairServices:
-    """Owns the parts that look after sealed segments, and passes them what the image applies. It starts once."""
+    """Owns the repair components, and passes each applied metadata command to them. It can't be restarted."""
 
     def __init__(
         self, parts: NodeParts, store: SegmentStore, call_peer: CallPeer,
@@ -50,7 +50,7 @@ class RepairServices:
         return {HoldSegmentRequest: self.transfers.answer, CopySegmentRequest: self._before_copies.store_pushed}
 
     def start(self) -> None:
-        """Start once the node has registered, and has put its files in order. A second call does nothing."""
+        """Start repairs, after the node has registered and recovered its partitions. A second call does nothing."""
         if self._was_started:
             return
         self._was_started = self.is_running = self.transfers.is_serving = True
@@ -59,7 +59,7 @@ class RepairServices:
         self.check_all()
 
     def check_all(self) -> None:
-        """Compare all files and all segments' holders with the image."""
+        """Compare all local files with the metadata, and check that each segment is on the right nodes."""
         self.inventory.catch_up()
         self.reconciler.catch_up()
 

@@ -1,7 +1,7 @@
-"""What only a cluster below `COPIES_LEVEL` needs: one that is being upgraded from a release without copies.
+"""Moves segments during a rolling upgrade from a release without replication (feature level below `COPIES_LEVEL`).
 
-There each segment has one holder. A node of such a release *pushes* a segment with CopySegment, where later ones ask
-the new holder to pull it. Its controller also sends EmptyNode, which has no handler here, and so is refused.
+In such a cluster, each segment is on one node. An old node *pushes* a segment with CopySegment, whereas a new node asks
+the target to pull it. An old controller may also send EmptyNode, which this release refuses.
 """
 
 from __future__ import annotations
@@ -35,13 +35,14 @@ class BeforeCopies:
         self._transfers = transfers
         self._call_peer = call_peer
         self._can_transfer: dict[int, tuple[int, bool]] = {}
-        """By node, with its incarnation."""
+        """By node id: the incarnation (process start) that was probed, and the result."""
 
     async def can_transfer(self, node_id: int) -> bool:
         """Whether a live node knows HoldSegment and ReadCopy. Raises RequestTimedOut.
 
-        An earlier release would close the connection at those. Its registration looks like that of a newer node with
-        ``feature.level.max``, so such a node gets an empty CopySegment: only a newer one accepts that.
+        An old node would close the connection on these requests. The feature level doesn't identify an old node,
+        because ``feature.level.max`` can lower it. So the node is probed with an empty CopySegment, which only new
+        nodes accept.
         """
         node = self._parts.image.nodes[node_id]
         if node.highest_feature_level >= COPIES_LEVEL:
@@ -58,7 +59,10 @@ class BeforeCopies:
         return self._can_transfer[node_id][1]
 
     async def store_pushed(self, request: CopySegmentRequest, peer: Peer) -> CopySegmentResponse:
-        """Store a part of a segment that another node sends. Its indexes aren't needed. Raises KafkaError."""
+        """Store a part of a segment that an old node pushes.
+
+        Index files are ignored, and rebuilt. Raises KafkaError.
+        """
         if not any(request.topic_id):  # the question of `can_transfer`
             return CopySegmentResponse()
         transfers, name = self._transfers, SegmentName(request.topic_id, request.partition, request.segment_id)

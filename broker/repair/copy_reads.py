@@ -1,6 +1,7 @@
 """Reads the files of another node's copy of a segment, and answers such reads.
 
-Every copy is a prefix of the same log, so any node's bytes continue any other's. The reader verifies them.
+Every copy is a prefix of the same log, so a partial copy can be completed from any node. Repair and failovers both do
+that.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ class LogName(NamedTuple):
 
 
 class CopyReads:
-    """Both ends of ReadCopy. It neither verifies nor changes the bytes: that is left to the reader."""
+    """Sends and answers ReadCopy requests. The caller must verify the bytes that it receives."""
 
     def __init__(self, store: SegmentStore, call_peer: CallPeer) -> None:
         self._store = store
@@ -44,7 +45,7 @@ class CopyReads:
         await self._ask(node_id, ReadCopyRequest(**log._asdict(), file=LOG, end=1, is_doubted=True))
 
     async def written_ms(self, node_id: int, log: LogName) -> int:
-        """The time of a log on that node. Raises KafkaError, TransportError."""
+        """Fetch the modification time of a log on that node. Raises KafkaError, TransportError."""
         return (await self._ask(node_id, ReadCopyRequest(**log._asdict(), file=LOG, end=0))).written_ms
 
     async def _ask(self, node_id: int, request: ReadCopyRequest) -> ReadCopyResponse:

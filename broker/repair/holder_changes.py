@@ -1,6 +1,7 @@
-"""The two steps that change a sealed segment's holders or its generation: nodes confirm a copy, and a command says so.
+"""Changes a sealed segment's *holders* (the nodes with a copy) or its *generation* (the version of its log file).
 
-Repair, moves, compaction and salvage all take them.
+Repair, moves and compaction all use the same two steps. First, `HolderChanges.ask` has nodes copy the segment and
+confirm that. Then `HolderChanges.record` writes the result to the metadata log.
 """
 
 from __future__ import annotations
@@ -28,11 +29,11 @@ if TYPE_CHECKING:
     from walrusmq.segments.segment import SealedSegment
 
 Answers = dict[int, "Confirmation | KafkaError"]
-"""By node."""
+"""Each node's confirmation or refusal, by node id."""
 
 
 class HolderChanges:
-    """Asks nodes to hold a sealed segment, and records who does.
+    """Asks nodes to copy a sealed segment, and records the new holders.
 
     ``current`` is always the segment as the caller found it. If it has changed since, the command is refused.
     """
@@ -48,7 +49,7 @@ class HolderChanges:
         self.transfers = transfers
 
     def own_confirmation(self) -> Answers:
-        """For a log that this node has synced and keeps."""
+        """Return this node's own confirmation, for a log that it writes and syncs itself."""
         return {self._me.node_id: Confirmation(node_id=self._me.node_id, incarnation=self._me.incarnation)}
 
     async def ask(
@@ -86,7 +87,7 @@ class HolderChanges:
         return RequestTimedOut("it has stopped")
 
     async def begin_generation(self, current: LocalSegment) -> tuple[LocalSegment, int]:
-        """The segment as it is now, and the number for a new log, which is kept until it changes. Raises KafkaError.
+        """Reserve a generation number for a new log. Returns the updated segment and that number. Raises KafkaError.
 
         The number is the index in the metadata log, so that two leaders never use one name for different bytes.
         """
@@ -107,10 +108,10 @@ class HolderChanges:
         self, current: LocalSegment, holders: Iterable[int], answers: Mapping[int, Confirmation | KafkaError] = {},
         new: SealedSegment | None = None, *, stored_key: str | None = None,
     ) -> None:  # fmt: skip
-        """Record the segment's holders. Without any, it leaves the chain, unless it is stored.
+        """Record the segment's holders. With no holders, the segment is removed, unless it is in the object store.
 
         Raises StaleMove or StaleCompaction if the segment has changed, and other KafkaErrors. The command may still
-        take effect after those.
+        take effect after any of the other errors.
         """
         segment, holders = new or current.segment, list(holders)
         confirmed = [answer for each in holders if isinstance(answer := answers.get(each), Confirmation)]

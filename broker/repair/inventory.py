@@ -1,7 +1,8 @@
-"""Compares this node's files of sealed segments with the image: at the start, and whenever a command concerns one.
+"""Compares this node's files of sealed segments with the cluster metadata (the *image*).
 
-A copy that is longer than its seal is cut, and one that is no longer needed is removed. Damage goes to ``mending``.
-While the node runs, the open segment's files and later ones are never touched.
+All segments are checked at startup, and each again when a metadata command changes it. A log that is longer than its
+sealed size is truncated, an obsolete log is removed, and a damaged log is passed to ``mending``. Compaction rewrites
+logs, so a segment may have files of several *generations*.
 """
 
 from __future__ import annotations
@@ -51,12 +52,12 @@ SEGMENTS_AT_ONCE = 50
 """How many segments are checked at once, so that their commands share entries of the metadata log."""
 FIRST_RETRY_S = 0.25
 LAST_RETRY_S = 30.0
-"""The pause before another look at a segment that had to wait for something. It doubles each time."""
+"""The first and the longest pause before an unfinished check of a segment is repeated. It doubles each time."""
 URGENT, USUAL = 0, 1
 
 
 class _Findings:
-    """What is known about a segment whose files aren't in order yet."""
+    """The state of a segment whose files don't match the metadata yet."""
 
     __slots__ = ("backoff", "damage", "may_be_unknown", "timer", "unneeded_since_s")
 
@@ -65,7 +66,10 @@ class _Findings:
         """For each generation that may have a log here: since when it has been unneeded, or None while it is needed."""
         self.damage: dict[int, str] = {}
         self.may_be_unknown = False
-        """Whether restored metadata lacks the segment. Then it may be too old to know it, so the log is set aside."""
+        """Whether the metadata may lack this segment only because it was restored from an older backup.
+
+        The log is then set aside instead of deleted.
+        """
         self.timer: asyncio.TimerHandle | None = None
         self.backoff = Backoff(FIRST_RETRY_S, LAST_RETRY_S)
 
@@ -91,7 +95,7 @@ class Inventory:
         self._listings: WorkQueue[None] = WorkQueue(self._list_all, 1, logger, "listing the segments' files")
         self._findings: dict[SegmentName, _Findings] = {}
         self._mismatched: set[SegmentName] = set()
-        """The held segments whose files a listing found wrong, until they have been looked at."""
+        """The segments whose files didn't match the metadata in a directory listing, until they are checked."""
         self._state: object = None
         self._is_first_listing = True
 
@@ -106,7 +110,7 @@ class Inventory:
 
     @property
     def is_checking(self) -> bool:
-        """Whether the image may still name this node for files that it has lost."""
+        """Whether checks are still running, so that the metadata may list this node for copies that it has lost."""
         return bool(len(self._listings) or self._mismatched)
 
     def catch_up(self) -> None:
@@ -115,7 +119,7 @@ class Inventory:
         self._listings.add(None)
 
     def _relevant_state(self) -> object:
-        """What may change the verdict on any file, or the holders of any segment."""
+        """Return the cluster-wide facts that affect all segments. When they change, all files are checked again."""
         return self._image.feature_level, len(self._image.removed_nodes), self._is_leaving()
 
     def _is_leaving(self) -> bool:
@@ -192,7 +196,7 @@ class Inventory:
         self._is_first_listing = False
 
     async def _list(self, topic_id: bytes, index: int) -> None:
-        """Find the segments of a partition whose files aren't just those that the image names."""
+        """List a partition's files, and queue a check for each segment whose files differ from the metadata."""
         topic = self._image.topics.get(topic_id)
         if topic is None:
             return
@@ -232,7 +236,8 @@ class Inventory:
         except (KafkaError, OSError) as error:
             if findings.backoff.is_at_longest:
                 self._mending.log(logging.WARNING, "a segment's files can't be put in order yet: %s", error)
-            if len(self._image.live_nodes) < len(self._image.nodes):  # it may wait for a dead node, and /readyz mustn't
+            # The repair may be waiting for a dead node. That must not keep this node from becoming ready.
+            if len(self._image.live_nodes) < len(self._image.nodes):
                 self._mismatched.discard(name)
             wait_s = 0.0
         if wait_s is None and not findings.unneeded_since_s and not findings.damage:
@@ -242,7 +247,10 @@ class Inventory:
         findings.timer = asyncio.get_running_loop().call_later(wait_s, self._checks.add, name, USUAL)
 
     async def _put_in_order(self, name: SegmentName, findings: _Findings) -> float | None:
-        """Returns how long it is until a file is removed, if that is known. Raises KafkaError, OSError."""
+        """Truncate, repair or remove a segment's files as needed. Raises KafkaError, OSError.
+
+        Returns the seconds until a delayed removal is due, 0 if the check must be repeated, and otherwise None.
+        """
         transfers, since_s = self._transfers, findings.unneeded_since_s
         since_s.update(dict.fromkeys(transfers.known_generations(name) - since_s.keys()))
         topic, current = self._image.topics.get(name.topic_id), find_sealed(self._image, name)
@@ -287,7 +295,7 @@ class Inventory:
     async def _check_held(
         self, held: LocalSegment, folder: PartitionFolder, findings: _Findings, size: int, others: dict[int, int]
     ) -> bool:
-        """Whether the log that the image names here is whole. If not, have it mended."""
+        """Return whether a log that this node should have is complete. If it isn't, start its repair."""
         segment, name = held.segment, SegmentName(held.topic_id, held.index, held.segment.id)
         if size < segment.size_bytes and self._image.feature_level < COPIES_LEVEL:
             findings.unneeded_since_s.clear()
@@ -309,7 +317,10 @@ class Inventory:
         self, topic: TopicImage, name: SegmentName, current: LocalSegment | None, generation: int, size: int,
         findings: _Findings,
     ) -> float | None:  # fmt: skip
-        """Remove a log that the image doesn't name here, once that is safe, and a running backup has had its time."""
+        """Remove a log that the metadata doesn't list for this node, unless a repair may need it.
+
+        The removal waits for ``file.delete.delay.ms``. Until then, this returns the seconds that are left.
+        """
         folder, config = self._store.folder_of(topic.name, topic.id, name.partition), self._log_config(topic)
         partition, log = topic.partitions[name.partition], (name.segment_id, generation)
         work = partial(folder.remove_log, *log)
@@ -341,7 +352,7 @@ class Inventory:
         return None
 
     async def _is_needed(self, current: LocalSegment, generation: int, size: int) -> bool:
-        """Whether a repair may need a log that the image doesn't name here. Raises KafkaError, OSError."""
+        """Whether a repair may need this log, although the metadata doesn't list it. Raises KafkaError, OSError."""
         image, segment = self._image, current.segment
         if self._store.holds(segment) or not segment.size_bytes:
             return False
@@ -355,7 +366,7 @@ class Inventory:
         return is_current and shortage(image, image.partition(current.topic_id, current.index), segment) is not None
 
     async def _is_last_copy(self, current: LocalSegment) -> bool:
-        """Whether neither a node nor the object store can stand in for a stored segment's file. Raises KafkaError."""
+        """Whether an uploaded segment has no other live holder, and no intact object either. Raises KafkaError."""
         segment, stored = current.segment, self._transfers.stored
         if not segment.stored_key or self._store.holds(segment) or await self._mending.is_held_elsewhere(current):
             return False

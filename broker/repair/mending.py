@@ -1,8 +1,9 @@
-"""What a holder does when its copy of a sealed segment is missing, short or damaged.
+"""Handles a missing, truncated or damaged copy of a sealed segment on this node.
 
-If another holder has the segment, this one drops itself, and the reconciler has its copy completed. The last holder
-asks all live nodes and the object store for the missing batches. What none of them has is lost, and it salvages the
-rest.
+A *holder* is a node that the metadata lists as having a copy. If another holder has the segment, this node removes
+itself from that list, and `Reconciler` then has the segment copied again. If this node is the last holder, it asks all
+live nodes and the object store for the missing batches. If that fails too, it *salvages* the segment: the intact
+batches become a new log, and the others are lost.
 """
 
 from __future__ import annotations
@@ -49,12 +50,12 @@ class Mending:
         self._transfers = changes.transfers
         self._copy_reads = copy_reads
         self._lost: dict[SegmentName, SealedSegment] = {}
-        """The segments of which nothing is left anywhere. They stay in the chain, since a file may come back."""
+        """The segments that have no copy left. They stay in the metadata, because an operator may restore the file."""
         self._not_adopted: set[LogName] = set()
         self._minute = self._lines = 0
 
     def log(self, level: int, text: str, *values: object) -> None:
-        """Log a line about one of possibly very many segments."""
+        """Log a line, unless `MAX_LINES_PER_MINUTE` has been reached."""
         if (minute := int(self._parts.clock.monotonic() // 60)) != self._minute:
             self._minute, self._lines = minute, 0
         self._lines += 1

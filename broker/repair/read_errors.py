@@ -1,7 +1,8 @@
-"""Treats a read error like a bad checksum: as damage in one place, whichever reader has met it.
+"""Starts a repair when the disk can't read a segment's file, as it would for a bad checksum.
 
-An open segment is sealed first. The holder of a sealed one gives its copy up, so that readers get another, and then
-has it mended. Writing a bad sector makes the disk replace it. An index is removed, and rebuilt from the log.
+- A replicated open segment is sealed, because only sealed segments can be repaired.
+- A sealed log is repaired from another copy. Rewriting a bad sector makes the disk remap it.
+- An index file is removed, and later rebuilt from the log.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ class ReadErrors:
         self._lines = LogBudget(1)
 
     def found(self, path: str, reason: str) -> None:
-        """A read of this file has failed. That may be said many times."""
+        """Handle a failed read of a file. It is safe to call this repeatedly for the same file."""
         if not self._mend(path, reason) and (more := self._lines.admit(self._parts.clock.monotonic())) is not None:
             logger.error("%s can't be read: %s. Check the disk%s", path, reason, more)
 

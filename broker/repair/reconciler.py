@@ -1,6 +1,7 @@
-"""Repairs and moves the sealed segments of the partitions that this node leads, until the wanted nodes hold them.
+"""Keeps each sealed segment on the right nodes, for the partitions that this node leads.
 
-It works from the image alone, so a partition needn't be open. The segments with the fewest live holders go first.
+It compares a segment's *holders* (the nodes with a copy) with the result of `wanted_holders`, and adds or drops copies.
+It needs only the cluster metadata, so a partition needn't be open. Segments with the fewest live copies go first.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.repair")
 
 SCANS_AT_ONCE = 2
-"""Several scans run at once, so that a partition which has just arrived doesn't wait for a scan of all others."""
+"""Scans run in parallel, so that a partition that has just moved here doesn't wait for a scan of all partitions."""
 SMALL_AT_ONCE = 32
 LARGE_AT_ONCE = 4
 """Small segments have their own queue, so that they share syncs and commands, and never wait for large ones."""
@@ -56,7 +57,7 @@ Scope = tuple[bytes, int] | bytes | None
 
 
 class Reconciler:
-    """Makes each sealed segment's holders the wanted ones. A node becomes a holder only once it confirms a copy."""
+    """Finds the segments whose holders should change, and changes them. A new holder must first confirm its copy."""
 
     def __init__(self, parts: NodeParts, changes: HolderChanges, log_config: Callable[[TopicImage], LogConfig]) -> None:
         self._parts = parts
@@ -70,7 +71,7 @@ class Reconciler:
             for at_once in (SMALL_AT_ONCE, LARGE_AT_ONCE)
         ]
         self._nodes: object = None
-        """What was last seen of the nodes."""
+        """The state of the nodes at the last full scan. Any change starts another scan."""
         self._dead_since_s: dict[int, float] = {}
         self._given_up: set[int] = set()
         self._give_up_timer: asyncio.TimerHandle | None = None
@@ -130,7 +131,7 @@ class Reconciler:
             self._give_up()
 
     def _give_up(self) -> None:
-        """Note which nodes have been dead for ``repair.delay.ms``, as far as this node has seen."""
+        """Find the nodes that have been dead for ``repair.delay.ms``, and start a scan that replaces their copies."""
         loop = asyncio.get_running_loop()
         now_s, delay_s = self._parts.awake.monotonic(), self._parts.settings.repair_delay_ms / 1000
         dead = [node.id for node in self._image.nodes.values() if not node.is_live]
@@ -260,7 +261,7 @@ class Reconciler:
             if now_s > self._failed_s + 2 * self._backoff.next_s:
                 self._backoff.reset()
             self._failed_s, pause_s = now_s, self._backoff.advance_s()
-            # nodes that have just started or stopped refuse, and that passes
+            # The first failures aren't worth a warning, because nodes refuse copies briefly while they start or stop.
             level = logging.WARNING if pause_s >= 1 else logging.DEBUG
             logger.log(level, "%s; retrying in %.0f s", self.problem, pause_s)
             self._tasks.run(self._retry(pause_s), "retrying repairs")

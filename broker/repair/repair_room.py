@@ -1,4 +1,4 @@
-"""Keeps repair from filling the disks that are left when a node dies."""
+"""Stops repair from filling the remaining nodes' disks when it replaces the copies of a dead node."""
 
 from __future__ import annotations
 
@@ -38,7 +38,10 @@ class RepairRoom:
         self._counted_s = -math.inf
 
     async def check(self, copy: LocalSegment, space: DiskSpace) -> None:
-        """Raise NotLeaderOrFollower unless this node may take the copy, which would leave it ``space``."""
+        """Raise NotLeaderOrFollower if the copy doesn't fit.
+
+        ``space`` describes the disk as it would be after copying.
+        """
         if space.is_full:
             raise NotLeaderOrFollower(str(space))
         if space.has_room_for_repair(space.total_bytes) or not self._can_wait(copy):

@@ -1,6 +1,6 @@
-"""Slowly verifies every batch of the sealed segments that this node holds, to find rot while it can be mended.
+"""Slowly verifies all sealed segments on this node, to find disk corruption while other copies are still intact.
 
-A single node can't mend it, but reports it while a backup may still have the records.
+A single node has no other copy to repair from. It reports the damage early, while a backup may still have the records.
 """
 
 from __future__ import annotations
@@ -24,7 +24,10 @@ T = TypeVar("T")
 SPREAD = 2_654_435_761
 """A large prime, so that consecutive starts of a node begin their passes far apart."""
 PAUSE_BYTES = 1 << 30
-"""Before each pass, it pauses as long as it would take to read this much. So a small store isn't read all the time."""
+"""Before each pass, the scrubber pauses for as long as reading this much would take.
+
+Otherwise it would reread a small amount of data all the time.
+"""
 MIN_READ_BYTES = 1 << 16
 """The least that one read is charged against ``scrub.bytes.per.second``."""
 MIN_PAUSE_S = 0.1
@@ -34,7 +37,7 @@ class Scrubber:
     """Verifies this node's sealed segments one after the other, at ``scrub.bytes.per.second``."""
 
     def __init__(self, parts: NodeParts, store: SegmentStore, transfers: Callable[[], Transfers]) -> None:
-        """``transfers`` is first called after the first pause, so that a single node starts without loading them."""
+        """``transfers`` is a function, so that the repair code isn't imported until the first pass."""
         self._parts = parts
         self._store = store
         self._transfers = transfers
@@ -42,7 +45,7 @@ class Scrubber:
         self._tasks = Tasks(logger)
 
     def start(self) -> None:
-        """Begin with a pause."""
+        """Start scrubbing in the background. The first pass begins after a pause."""
         self._tasks.every(lambda: MIN_PAUSE_S, self._scrub_all, "scrubbing")
 
     async def stop(self) -> None:

@@ -1,7 +1,8 @@
-"""Gets this node whole copies of sealed segments: it verifies what it has, and pulls the rest from other holders.
+"""Copies sealed segments to this node. It verifies the bytes that are already here, and fetches the rest.
 
-A copy only counts once the metadata names this node. Until then it is *kept* for that command, which is refused once
-the segment has changed or this node has restarted.
+A *holder* is a node that the metadata lists as having a copy. A new copy isn't listed yet, so `Inventory` would remove
+it. It is therefore marked as *kept* until the segment's metadata changes. The mark can stay in memory, because the
+command that lists this node is refused if the node has restarted.
 """
 
 from __future__ import annotations
@@ -49,11 +50,11 @@ THREADS = 8
 """Several threads work on files, so that small segments share the disk's syncs, and don't wait for large ones."""
 MAX_SMALL_PULLS = 32
 MAX_LARGE_PULLS = 4
-"""How many segments are pulled at once. A large one has more than one part."""
+"""How many segments are fetched at once. A segment is large if it exceeds `PART_BYTES`."""
 ANSWER_S = 2.0
 """How long a request waits for the metadata, and then for its transfer."""
 ASK_TIMEOUT_MS = 2 * ANSWER_S * 1000 + 3000
-"""How long the node that asks waits: for both of those, and for the network."""
+"""The requesting node's timeout. It covers both waits of `ANSWER_S`, and the network."""
 
 
 class StoredLogs(Protocol):
@@ -84,12 +85,12 @@ class Transfer:
     held: LocalSegment
     done_bytes: int = 0
     source: int = -1
-    """The node that is being read; -1 until one is, or `STORE`."""
+    """The node that the bytes come from, or `STORE` for the object store. It is -1 until the first bytes arrive."""
 
 
 @dataclass(slots=True)
 class _Kept:
-    """A log that stays as long as the metadata has the segment as ``current``, or its ``work`` goes on."""
+    """Protects a log from removal while the segment's metadata equals ``current``, or ``work`` is running."""
 
     current: SealedSegment
     work: asyncio.Task[None] | None = None
@@ -131,7 +132,7 @@ class Transfers:
         self.in_progress: dict[LogName, Transfer] = {}
         self.stored: StoredLogs | None = None
         self.is_serving = False
-        """Whether other nodes' requests are taken: not until the start has put the files in order."""
+        """Whether this node accepts requests to copy segments. False during startup recovery, and after `stop`."""
 
     async def stop(self) -> None:
         """Abandon the transfers. What they have written is used the next time."""
@@ -157,7 +158,7 @@ class Transfers:
         self._kept.get(name, {}).pop(generation, None)
 
     def kept_generations(self, name: SegmentName) -> set[int]:
-        """The logs of a segment that must stay, although the metadata may not name them."""
+        """Return the generations (versions) of a segment's log that are still kept, and forget the outdated marks."""
         current = find_sealed(self._image, name)
         kept = {
             generation: each
@@ -169,7 +170,7 @@ class Transfers:
         return set(kept)
 
     def known_generations(self, name: SegmentName) -> set[int]:
-        """The logs of a segment that were kept when `kept_generations` was last asked, or since."""
+        """Like `kept_generations`, but include the outdated marks, and forget none."""
         return set(self._kept.get(name, ()))
 
     def kept_segments(self) -> list[SegmentName]:
@@ -181,7 +182,10 @@ class Transfers:
         return await self.hold(request, peer.node_id)
 
     async def hold(self, request: HoldSegmentRequest, asker: int) -> HoldSegmentResponse:
-        """Begin or continue the work that a partition's leader asks for. Raises KafkaError."""
+        """Copy or verify a segment for its partition's leader, which repeats the request until `is_held` is true.
+
+        Raises KafkaError.
+        """
         name = SegmentName(request.topic_id, request.partition, request.segment_id)
         current = await self.caught_up(name, request.applied_index)
         segment = current.segment
@@ -209,8 +213,8 @@ class Transfers:
     async def complete(self, current: LocalSegment, sources: Sequence[int]) -> None:
         """Make this node's copy whole, and keep it.
 
-        Raises CorruptMessage if no source has some part intact, ReplicaNotAvailable if one that may is out of reach,
-        and other KafkaErrors.
+        Raises CorruptMessage if a batch is damaged or missing in all sources, ReplicaNotAvailable if a source that may
+        have it is unreachable, and other KafkaErrors.
         """
         kept = self._keep(current, current.segment.generation)
         if kept.work is not None:  # let an earlier transfer end, and then try with these sources
@@ -228,7 +232,10 @@ class Transfers:
         return False
 
     async def caught_up(self, name: SegmentName, applied_index: int) -> LocalSegment:
-        """The segment, once this node knows as much as the one that asks. Raises NotLeaderOrFollower, StaleMove."""
+        """Wait until the metadata has reached ``applied_index``, and return the segment.
+
+        Raises NotLeaderOrFollower, StaleMove.
+        """
         image = self._image
         if self.is_serving:
             await self._parts.proposer.log.wait_until(lambda: image.applied_index >= applied_index, ANSWER_S)
@@ -240,7 +247,7 @@ class Transfers:
         return current
 
     def _sources(self, segment: SealedSegment) -> list[int]:
-        """The live holders. They take turns, segment by segment."""
+        """Return the live holders, in an order that differs by segment to spread the load."""
         live = live_holders(self._image, segment)
         turn = (segment.id + self._parts.me.node_id) % len(live) if live else 0
         return live[turn:] + live[:turn]
@@ -281,7 +288,7 @@ class Transfers:
         return True
 
     async def _size_of(self, held: LocalSegment) -> int:
-        """Raises KafkaStorageError."""
+        """Return the size of the local log, or 0 if it is missing. Raises KafkaStorageError."""
         path = self.folder_of(held).log_of(held.segment)
         try:
             return await self.run(name_of(held), partial(self._store.files.size_of, path)) or 0
@@ -325,7 +332,11 @@ class Transfers:
         self._parts.metrics.repaired_segments += 1
 
     async def set_aside_surplus(self, name: SegmentName) -> None:
-        """Before a log is cut or removed: keep what it has beyond a seal that no witness confirmed. Raises OSError."""
+        """Save a log's batches beyond its sealed end, before the log is truncated or removed. Raises OSError.
+
+        This applies only after a failover in which all answering replicas had restarted. Their disks may have lost
+        acknowledged records, which this copy still has.
+        """
         topic = self._image.topics.get(name.topic_id)
         if topic is None or name.segment_id > topic.partitions[name.partition].unwitnessed_id:
             return
@@ -356,7 +367,10 @@ class Transfers:
         return copy
 
     def register_folder(self, held: LocalSegment) -> None:
-        """A write may have made the partition's folder, even after its topic was deleted."""
+        """Tell the store that a transfer may have created the partition's folder.
+
+        Remove it if the topic was deleted.
+        """
         self._store.register_folder(held.topic_id, held.index)
         if held.topic_id in self._image.deleted_topics:
             self._store.remove(held.topic_id, held.index)
@@ -405,7 +419,10 @@ class Transfers:
         raise kind(f"no node can send the batch at byte {begin} ({'; '.join(problems) or 'no other is live'})")
 
     async def _pull_from(self, source: int, held: LocalSegment, copy: LogCopy) -> str | None:
-        """Returns what is wrong with the source's copy, if anything. Raises KafkaError, TransportError, OSError."""
+        """Fetch at least one batch from a source.
+
+        Returns a description of any damage in the source's copy. Raises KafkaError, TransportError, OSError.
+        """
         begin, log, end = copy.position, LogName(*held.key), held.segment.size_bytes
         while copy.position == begin:
             if source == STORE:

@@ -1,9 +1,12 @@
-"""Keeps the copies of open segments, and ends a segment whose leader is lost. ``assembly`` builds the parts.
+"""Replicates open segments, and fails over when a leader is lost. ``assembly`` builds the parts.
 
-- While the leader lives: its ``stream`` sends each batch to the ``followers``, and keeps their ``progress``.
-  ``member_changes`` starts a rollover when other members are wanted. ``rejoins`` says when a node that has failed
-  is tried again.
-- When the leader is lost: the ``failover`` asks the members, and ``failover_end`` picks the segment's end.
-  ``warm_up`` has compiled their messages.
-- Either way, ``seals`` records the end and the next members. The other nodes do their part through ``close_requests``.
+An open segment's replicas are its *members*. They never change: instead, the segment is sealed, and the next one opens
+with other members.
+
+- Replication: ``stream`` sends the leader's batches, ``progress`` tracks them, and ``followers`` stores them.
+- Membership: ``member_changes`` seals a segment that needs other members. ``rejoins`` says when a failed node may be a
+  member again.
+- Failover: ``failover`` asks the members how much they have, and ``failover_end`` picks the segment's end. ``warm_up``
+  compiles the codecs for those requests in advance.
+- Sealing: ``seals`` records the end and the next members, after asking them through ``close_requests``.
 """

@@ -1,4 +1,4 @@
-"""Builds the parts for open segments with several members, and tells them what the image applies.
+"""Builds the components for replication and failover, and passes each applied metadata command to them.
 
 A single node never imports this.
 """
@@ -78,7 +78,7 @@ class ReplicationServices:
         return {CloseSegmentsRequest: self.close_handler.answer_all}
 
     def start(self) -> None:
-        """Follow the image, once the node has registered and has opened its partitions."""
+        """Start reacting to metadata changes. Call this after the node has registered and opened its partitions."""
         if not self._has_opened.is_set():
             self._has_opened.set()
             self._parts.image.subscribe(self._follow)
@@ -135,7 +135,8 @@ class ReplicationServices:
             if command.node_id == self._parts.me.node_id:
                 self._rejoins.forgive()
             elif command.loss == Loss.ANY and any(self._parts.image.nodes[command.node_id].losses):
-                # A node whose syncs fail registers again and again, so it must rest. A new node has no earlier loss.
+                # A node whose syncs keep failing reports one loss after another, so avoid it as a follower for a while.
+                # This doesn't affect a new node, which has no recorded losses.
                 self._rest(command.node_id)
         self.failover.check_soon()
         self._member_changes.check_soon()
@@ -153,5 +154,6 @@ class ReplicationServices:
         self._rejoins.failed(node_id, self._parts.clock.monotonic())
 
     def report_failed_sync(self) -> None:
+        """Tell the cluster, in the background, that this node may have lost records."""
         if not self._tasks:
             self._tasks.run(self._cluster.report_loss(), "reporting a failed sync")

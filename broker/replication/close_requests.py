@@ -1,7 +1,11 @@
-"""Both ends of the CloseSegments request, which a leader's seal and a failover send to the segment's members.
+"""Sends and answers CloseSegments, the request with which a replicated segment is sealed.
 
-There are three questions. DESCRIBE: where does your copy end? HOLD: complete it to this size, and sync it.
-OFFER: will you be a member of the next segment?
+The sender is called the *closer*. It is the segment's leader, or in a failover another *member* (replica). A segment is
+*fenced* once its leader's session has ended. A request carries *questions*, each for one step of one segment:
+
+- DESCRIBE: report the size of your copy.
+- HOLD: complete your copy to this size, and sync it.
+- OFFER: agree to be a member of the next segment.
 """
 
 from __future__ import annotations
@@ -49,11 +53,11 @@ logger = logging.getLogger("walrusmq.replication")
 BORROW_S = 1.0
 """How long another member has to send its producer state."""
 MAX_QUESTIONS = 500
-"""The most that this node answers in one request."""
+"""The limit on questions in a request that this node receives."""
 LONGEST_MS = 60_000
 """The limit on the wait for an answer."""
 MAX_SENT_QUESTIONS = 50
-"""The most that this node sends in one request. Each may carry the state of thousands of producers."""
+"""The limit on questions in a request that this node sends. Each may carry the state of thousands of producers."""
 TRAVEL_MS = 100
 """The allowance for the network, on top of ``replica.lag.time.max.ms``."""
 REPORTS = 4
@@ -90,7 +94,10 @@ class CloseHandler:
         return await self.answer_in_time(request, peer.node_id)
 
     async def answer_in_time(self, request: CloseSegmentsRequest, closer: int) -> CloseSegmentsResponse:
-        """Answer what can be done in time. Longer work goes on, and a repeated question joins it. Raises KafkaError."""
+        """Answer the questions that finish within the request's timeout. Raises KafkaError.
+
+        Unfinished work continues in the background. When the closer repeats the question, it waits for that same work.
+        """
         if not 0 < len(request.questions) <= MAX_QUESTIONS:
             raise InvalidRequest(f"a request has 1 to {MAX_QUESTIONS} questions, not {len(request.questions)}")
         loop, image = asyncio.get_running_loop(), self._image
@@ -186,7 +193,7 @@ class CloseHandler:
         return None
 
     async def complete(self, follower: FollowerLog, question: Question, source: int) -> None:
-        """Pull what the copy lacks of ``size_bytes`` from a node that has it. Raises KafkaError, TransportError."""
+        """Fetch the missing bytes of this node's copy from the node ``source``. Raises KafkaError, TransportError."""
         name = LogName(question.topic_id, question.partition, question.segment_id)
         while follower.log.position < question.size_bytes:
             await self._pulls.outcome(name, partial(self._pull, follower, name, question.size_bytes, source))

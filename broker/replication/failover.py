@@ -1,8 +1,16 @@
-"""Closes the replicated segments that have lost their leader, so that their partitions go on with a new one.
+"""Gives a partition a new leader after the old one has failed, by sealing its open segment and opening the next.
 
-The fence is in the metadata log: it is the end of the leader's incarnation. The first live member asks all members
-where their copies end, completes its own, and seals it. If nothing happens, the next one tries too, which is safe.
-``failover_end.py`` has the rule that picks the end.
+A segment's replicas are its *members*. When the metadata log records that the leader has died or restarted, the segment
+is *fenced*: members acknowledge no more batches. One live member, the *closer*, then takes these steps:
+
+1. It asks the members for the sizes of their copies. Each applies the fence before it answers, so the old leader can't
+   get anything acknowledged beyond that size.
+2. It picks the segment's end, by the rule in ``failover_end.py``.
+3. It completes its own copy. Only then does it know the producer state and the open transactions at that end.
+4. `Seals` has enough nodes store the whole segment, and records the seal and the next leader.
+
+If the closer makes no progress, the next member tries too. That is safe, because the metadata log accepts only one seal
+for each segment.
 """
 
 from __future__ import annotations
@@ -50,9 +58,9 @@ from walrusmq.segments.store import SegmentStore
 logger = logging.getLogger("walrusmq.rollovers")
 
 NEXT_CLOSER_S = 1.0
-"""How long a member waits for each member ahead of it in line. The wait restarts when any failover finishes."""
+"""How long a member waits for each closer that ranks before it. The wait restarts when any failover finishes."""
 OTHER_MEMBERS_S = 0.2
-"""How long the other live members have to answer once a witness has. They may have more records."""
+"""How long to wait for more answers once a member that hasn't restarted has answered. Others may have more records."""
 LONGEST_RETRY_S = 2.0
 BUSY_S = 10.0
 """A partition that was written this recently probably has a producer that waits."""
@@ -69,7 +77,14 @@ class Failover:
         self, parts: NodeParts, store: SegmentStore, led: LedPartitions, requests: CloseRequests, handler: CloseHandler,
         seals: Seals, slots: RankedSlots, *, is_copy: Callable[[], bool],
     ) -> None:  # fmt: skip
-        """``is_copy`` says whether this node has started from a copy of its data folder."""
+        """Create the failover, which does nothing until `check_soon` is called.
+
+        - ``store`` has this node's copies, and ``led`` the topics' settings.
+        - ``requests`` asks the members, and ``handler`` stops and completes the local copy.
+        - ``seals`` records the result.
+        - ``slots`` limits how many segments are closed at once.
+        - ``is_copy`` says whether this node has started from a copy of its data folder.
+        """
         self._is_copy = is_copy
         self._has_reported_copies = False
         self._parts = parts
@@ -81,6 +96,7 @@ class Failover:
         self._seals = seals
         self._tasks = Tasks(logger)
         self._closing: set[tuple[PartitionKey, int]] = set()
+        """The segments that have a running `_keep_closing` task, as (partition, segment id). Each has exactly one."""
         self.unclean: set[tuple[PartitionKey, int]] = set()
         """The segments for which an operator is waiting for an unclean election."""
         self._slots = slots
@@ -89,10 +105,15 @@ class Failover:
         self._closed = 0
         """When the present failovers began, and how many of them this node has finished."""
         self._changed = asyncio.Event()
+        """Wakes the tasks that wait to retry.
+
+        It is replaced instead of cleared, so that a task also notices a change that happened during its last attempt.
+        """
         self._checks: WorkQueue[None] = WorkQueue(
             self._start_closing, 1, logger, "looking for partitions without a leader"
         )
         self._progress_s = 0.0
+        """When any node last finished a failover, on the clock that ignores pauses of this process."""
 
     async def stop(self) -> None:
         """Cancel the work in progress. Other members finish it."""
@@ -100,13 +121,13 @@ class Failover:
         await self._tasks.end()
 
     def check_soon(self) -> None:
-        """Nodes or settings have changed: look for fenced segments, and retry those that wait."""
+        """Search for fenced segments, and retry waiting failovers. Call this when nodes or settings have changed."""
         self._changed.set()
         self._changed = asyncio.Event()
         self._checks.add(None)
 
     def restart_wait(self) -> None:
-        """Some node has closed a fenced segment. Restart the wait for the members ahead in line, which may be busy."""
+        """Give the closers that rank before this node more time, because some node has just finished a failover."""
         self._progress_s = self._parts.awake.monotonic()
 
     async def _start_closing(self, _: None) -> None:
@@ -130,6 +151,10 @@ class Failover:
         return Urgency.BUSY if follower is not None and perf_counter() - follower.written_s < BUSY_S else Urgency.IDLE
 
     def _fenced(self, key: PartitionKey, segment_id: int) -> PartitionImage | None:
+        """Return the partition if this segment still isn't sealed.
+
+        A fence is permanent, so it needs no second check.
+        """
         topic = self._image.topics.get(key[0])
         partition = None if topic is None else topic.partitions[key[1]]
         return partition if partition is not None and partition.open.id == segment_id else None
@@ -165,7 +190,7 @@ class Failover:
             )
 
     def _closer_rank(self, key: PartitionKey, partition: PartitionImage) -> int | None:
-        """How many members try to close the segment before this one. None if this one shouldn't try."""
+        """Return how many members try to close the segment before this node, or None if this node shouldn't try."""
         order = closers(self._image, members_of(self._image, partition), int.from_bytes(key[0][:4]) + key[1])
         me = self._parts.me.node_id
         return order.index(me) if me in order and not self._parts.lifecycle.is_stopping else None
@@ -176,11 +201,12 @@ class Failover:
         return max(since_s, self._progress_s) + place * NEXT_CLOSER_S - self._parts.awake.monotonic()
 
     async def _try_closing(self, key: PartitionKey, segment_id: int, since_s: float) -> str:
-        """Returns what went wrong, if that is worth saying."""
+        """Make one attempt, if it is this node's turn. Returns a problem to log, or an empty string."""
         partition = self._fenced(key, segment_id)
         if partition is None or not self._image.is_live(self._parts.me.node_id):
             return ""
-        if self._until_my_turn_s(key, partition, since_s) > 0:  # the member before it has got going meanwhile
+        # Another closer may have made progress while this task waited for a slot.
+        if self._until_my_turn_s(key, partition, since_s) > 0:
             return ""
         try:
             await self._close(key, partition)
@@ -195,6 +221,8 @@ class Failover:
     async def _close(self, key: PartitionKey, partition: PartitionImage) -> None:
         image, me, now_ms = self._image, self._parts.me.node_id, self._parts.clock.now_ms
         topic = image.topics[key[0]]
+        # Capture the nodes' incarnations (process starts) before asking. If a node restarts after it has answered, it
+        # may lose records, and the metadata log then refuses this seal.
         config, confirmed, members = self._led.log_config(topic), confirmations(image), members_of(image, partition)
         question = Question(step=Step.DESCRIBE, topic_id=key[0], partition=key[1], segment_id=partition.open.id)
         sizes, unable = await self._describe(question, members, [each for each in members.all if each in confirmed])
@@ -211,11 +239,13 @@ class Failover:
         size_bytes, snapshot = log.position, follower.producers.snapshot(now_ms())
         still_open = log.transactions.still_open()
         sealed = await self._store.resources.file_thread(log.folder).run(partial(metadata_of, self._store.files, log))
+        # Another closer may have extended this copy meanwhile. The producer snapshot would then not match its end.
         if log.position != size_bytes:
             raise ReplicaNotAvailable("another node is closing its segment")
         sealed = replace(sealed, end_offset=max(sealed.end_offset, partition.log_start_offset))
         next_first_offset = sealed.end_offset
         if end.may_lack_records:
+            # Skip ahead, so that no offset that a client may have seen is given to another record.
             next_first_offset = offset_beyond(sealed.end_offset, now_ms())
         leaders = sorted(
             dict.fromkeys([me, *sizes, *next_in_ring(image, me)]), key=lambda each: each not in partition.assigned
@@ -234,7 +264,10 @@ class Failover:
             _report(name, end, sealed.end_offset, next_first_offset)
 
     def _report_copies(self, name: str, next_first_offset: int) -> None:
-        """All nodes were moved or restored. That is the operator's own doing, so one warning is enough."""
+        """Log the gap after all nodes were moved or restored.
+
+        The operator expects it, so only the first gap is a warning.
+        """
         if not self._has_reported_copies:
             self._has_reported_copies = True
             logger.warning(

@@ -34,14 +34,14 @@ class Members(NamedTuple):
 
     all: Collection[int]
     registered: Collection[int]
-    """The others were removed, and are never waited for."""
+    """The members that are still in the cluster. A removed node is never waited for."""
     witnesses: Collection[int]
     intact: Collection[int]
-    """Those that know of no loss, except of what they hadn't synced."""
+    """The members that know of no loss, except possibly of unsynced records."""
     trusted: Collection[int] = ()
-    """Those that know of no loss of anything that they acknowledged."""
+    """The members that know of no loss of any record that they acknowledged."""
     running: Collection[int] = ()
-    """Those that are live. A node is live from its registration on, before it has scanned its logs."""
+    """The live members. A node is live from its registration on, even before it has scanned its logs."""
 
 
 class End(NamedTuple):
@@ -83,7 +83,7 @@ def safe_end(
     members: Members, sizes: Mapping[int, int], min_insync: int, *, unable: Container[int] = (),
     allows_unclean: bool = False,
 ) -> End | None:  # fmt: skip
-    """The end, by the sizes that members have answered so far. None if those don't tell yet.
+    """Pick the segment's end from the sizes that members have reported. Returns None if more answers are needed.
 
     The ``unable`` members have answered that they can't read their copies, so there is no use in waiting for them.
     """

@@ -1,7 +1,8 @@
-"""The follower's end of the stream: it stores the leaders' batches, and acknowledges them.
+"""The follower's side of replication: stores the batches that leaders send, and acknowledges them.
 
-It takes bytes only for a segment that its image shows as open and unfenced, and only in the incarnation in which it
-became a member. Once it has applied the fence it acknowledges nothing more, so a failover can rely on its answer.
+A leader sends *frames* (StreamBatches requests), each with *chunks* of batches for several segments. A follower accepts
+a chunk only if the segment is open, and the follower hasn't restarted since it opened. When the leader's session ends,
+the segment is *fenced*. The follower then acknowledges nothing more, so a failover can rely on the size of its copy.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ logger = logging.getLogger("walrusmq.replication")
 CATCH_UP_S = 5.0
 """How long frames wait for this node to start, or to learn of their segments."""
 MAX_BACKLOG = 32
-"""The limit on one leader's waiting frames. A leader has fewer in flight, unless it has given up on them."""
+"""The limit on one leader's waiting frames. It exceeds `MAX_FRAMES`, so only abandoned frames can reach it."""
 
 Answer = Callable[[StreamBatchesResponse], None]
 
@@ -98,9 +99,9 @@ class Followers:
         backlog.append((request, answer))
 
     def _is_ready_for(self, request: StreamBatchesRequest) -> bool:
-        """A follower may take batches while its metadata lags, if it knows their segments.
+        """Whether a frame can be stored now. This node's metadata may lag, as long as it knows the frame's segments.
 
-        A failover still asks it for its log's end, which includes those batches.
+        Missing a fence that way is safe: the size that this node later reports to the failover includes these batches.
         """
         if not self._has_opened.is_set():
             return False
@@ -168,7 +169,7 @@ class Followers:
         return topic.partitions[key[1]] if topic is not None and 0 <= key[1] < len(topic.partitions) else None
 
     def node_changed(self, node_id: int) -> None:
-        """An incarnation has ended. If it led a segment, that is the fence."""
+        """Stop the copies that may no longer be written, after a leader or this node has died or restarted."""
         for key, follower in self._store.followed:
             if node_id in (self._me.node_id, follower.log.segment.leader) and not follower.is_stopped:
                 partition = self._partition(key)

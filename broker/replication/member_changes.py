@@ -1,4 +1,8 @@
-"""Rolls over each open segment of this leader whose members aren't the wanted ones. Members change in no other way."""
+"""Changes the replicas of the partitions that this node leads, after a failure, a join or a reassignment.
+
+An open segment's replicas (its *members*) are fixed. So each change is a *rollover*: the segment is sealed, and the
+next one opens with the new members.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +36,10 @@ Change = tuple[str, int | None]
 def wanted_change(
     image: ClusterImage, partition: PartitionImage, config: LogConfig, unproven: Set[int]
 ) -> Change | None:
-    """Why an unfenced segment should be sealed now, if at all. No rollover starts just to add ``unproven`` nodes."""
+    """Return the reason to seal an open segment now, or None.
+
+    The ``unproven`` nodes have recently started or failed. No rollover starts just to add one of them.
+    """
     segment, leader = partition.open, partition.open.leader
     if segment.is_replicated and len(image.current_members(partition)) < len(segment.members):
         return "replica_lost", None
@@ -101,7 +108,7 @@ class MemberChanges:
         self.check_soon()
 
     def opened(self, topic_id: bytes, index: int) -> None:
-        """This node leads a new segment, whose members may be fewer than it should have."""
+        """Schedule a check if a segment that has just opened here lacks some of its wanted members."""
         partition = self._image.partition(topic_id, index)
         if wanted_change(self._image, partition, self._led.log_config(self._image.topics[topic_id]), frozenset()):
             self.check_later()

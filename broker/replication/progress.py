@@ -1,4 +1,7 @@
-"""What a leader has for one follower: batches that wait, frames in flight, and how long the follower takes. No I/O."""
+"""A leader's send queue for one follower. It does no I/O.
+
+A *run* is consecutive batches of one segment. A *frame* is the runs that are sent in one request.
+"""
 
 from __future__ import annotations
 
@@ -11,12 +14,12 @@ Segment = TypeVar("Segment")
 Mark = TypeVar("Mark")
 
 MAX_FRAMES = 8
-"""With this many unanswered, batches wait, and so share the next frame."""
+"""The limit on unanswered frames. At the limit, new batches wait, and are then sent together."""
 FRAME_BYTES = 1 << 20
 RUN_BYTES = 1 << 18
 """Frames and runs end at these sizes, since the follower handles each in one go. A larger batch travels alone."""
 MAX_UNACKNOWLEDGED_BYTES = 32 << 20
-"""Beyond this, the follower's partitions hold back further batches."""
+"""If a follower is further behind than this, appends to the partitions that it follows must wait."""
 
 
 @dataclass(slots=True)
@@ -71,11 +74,11 @@ class FollowerProgress(Generic[Segment, Mark]):
 
     @property
     def may_send(self) -> bool:
-        """Whether `next_frame` has one."""
+        """Whether batches are waiting, and another frame may be in flight."""
         return bool(self._unsent) and len(self._in_flight) < MAX_FRAMES
 
     def next_frame(self, now_s: float) -> Frame[Segment, Mark]:
-        """The oldest batches, which count as sent from now on."""
+        """Pack the oldest waiting batches into a frame, and count it as in flight."""
         frame: Frame[Segment, Mark] = Frame([], 0, now_s)
         unsent, last_unsent = self._unsent, self._last_unsent
         while unsent and (not frame.runs or frame.size_bytes + unsent[0].size_bytes <= FRAME_BYTES):
@@ -88,7 +91,7 @@ class FollowerProgress(Generic[Segment, Mark]):
         return frame
 
     def answered(self, frame: Frame[Segment, Mark]) -> bool:
-        """Take a frame out of flight. Returns False if it was given up."""
+        """Record that the follower has answered a frame. Returns False if `give_up` has already dropped that frame."""
         if frame not in self._in_flight:
             return False
         del self._in_flight[frame]
@@ -100,7 +103,10 @@ class FollowerProgress(Generic[Segment, Mark]):
         return next((now_s - frame.sent_s for frame in self._in_flight), 0.0)
 
     def excuse(self, now_s: float, is_pending: Callable[[Segment, Mark], bool]) -> None:
-        """Don't count a frame as late while the leader hasn't synced it either: the two may share slow storage."""
+        """Reset the lag of the frames that the leader hasn't synced either.
+
+        Both nodes may use the same slow storage.
+        """
         for frame in self._in_flight:
             if any(is_pending(run.segment, run.end) for run in frame.runs):
                 frame.sent_s = now_s

@@ -1,4 +1,4 @@
-"""Decides when a node that has started or failed may become a member of open segments again. No I/O."""
+"""Decides when a node that has just started or failed may be chosen as a follower again. It does no I/O."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ class Rejoins:
         self._started_s: dict[int, float] = {}
         self._rests_until_s: dict[int, float] = {}
         self._failures: dict[int, tuple[int, float]] = {}
-        """How often each has failed, and when the last rest ended."""
+        """By node: how often it has failed, and when its last rest ends."""
 
     def started(self, node_id: int, now_s: float) -> None:
-        """A node has registered. What its previous incarnation did doesn't count."""
+        """Record that a node has registered, and forget its earlier failures."""
         self._started_s[node_id] = now_s
         self._rests_until_s.pop(node_id, None)
         self._failures.pop(node_id, None)
@@ -37,7 +37,7 @@ class Rejoins:
         self._failures.clear()
 
     def failed(self, node_id: int, now_s: float) -> None:
-        """A node has lagged, or has refused bytes or a segment. Failures during its rest count as one."""
+        """Record that a follower has lagged or refused a request. Further failures during its rest are ignored."""
         if now_s < self._rests_until_s.get(node_id, now_s):
             return
         proven_s = self._started_s.get(node_id, -math.inf) + self._rejoin_s()
@@ -54,6 +54,6 @@ class Rejoins:
         return {node_id for node_id, until_s in self._rests_until_s.items() if now_s < until_s}
 
     def unproven(self, now_s: float) -> set[int]:
-        """The nodes that are resting or have just started. No segment is sealed early for their sake."""
+        """The nodes that are resting or have just started. No segment is sealed early just to add them as followers."""
         started = {node_id for node_id, since_s in self._started_s.items() if now_s < since_s + self._rejoin_s()}
         return self.resting(now_s) | started

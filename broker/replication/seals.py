@@ -1,4 +1,6 @@
-"""Records the seal of a segment that has, or should have, several members: for its leader and for a failover alike.
+"""Seals a segment of a replicated partition, and chooses the replicas (*members*) of the next segment.
+
+A leader and a failover both use these steps:
 
 1. Gather holders: enough nodes confirm that they have the whole segment on their disks.
 2. Offer the next segment. Those that accept are its members.
@@ -43,7 +45,7 @@ REASSIGNING = frozenset({RolloverReason.MANUAL, RolloverReason.REBALANCE})
 
 @dataclass(slots=True)
 class Seal:
-    """One try at sealing a segment, of which this node has all bytes."""
+    """The state of one attempt to seal a segment. This node has the complete segment."""
 
     topic_id: bytes
     index: int
@@ -55,20 +57,20 @@ class Seal:
     still_open: Sequence[OpenTransaction]
     reason: RolloverReason
     confirmed: Mapping[int, Confirmation]
-    """The live nodes, before any was asked anything."""
+    """The live nodes and their incarnations (process starts), as they were before this attempt sent any request."""
     members: Sequence[int]
     """The members that have all or nearly all of the segment. They are the first to be asked to hold it."""
     leaders: Sequence[int]
-    """Who may lead the next segment, best first. This node is the last resort."""
+    """The candidates to lead the next segment, best first. If none accepts, this node leads it."""
     rotates: bool = False
-    """Whether the next members are those after the next leader in the ring, wherever the partition is assigned."""
+    """Whether the next followers are the nodes that come after the next leader by id, instead of the assigned nodes."""
     relies_on: Sequence[int] = ()
-    """The nodes whose answers gave the end."""
+    """In a failover, the nodes whose answers determined the segment's end."""
     failed: dict[int, str] = field(default_factory=dict)
-    """The nodes that were of no use in this try, and why."""
+    """The nodes that have refused or timed out in this attempt, with the reason."""
 
     def question(self, step: Step) -> Question:
-        """What another node is asked for that step."""
+        """Build the part of a CloseSegments request that asks a node to perform this step."""
         return Question(
             step=step, topic_id=self.topic_id, partition=self.index, segment_id=self.sealed.id,
             size_bytes=self.sealed.size_bytes, next_first_offset=self.next_first_offset,
@@ -137,7 +139,7 @@ class Seals:
         await propose_rollover(self._parts.proposer, command, led)
 
     async def _gather_holders(self, seal: Seal, needed: int) -> list[int]:
-        """Ask the members. If too few can confirm, other nodes copy the segment, one after the other."""
+        """Return the nodes that confirm a complete copy. If too few members do, other nodes copy the segment."""
         me = self._me.node_id
         holders = [me] if seal.reason is not RolloverReason.LEADER_LOST or not seal.sealed.size_bytes else []
         if not seal.sealed.size_bytes:
@@ -153,7 +155,10 @@ class Seals:
         return holders
 
     async def _offer(self, seal: Seal, partition: PartitionImage, needed: int) -> tuple[list[int], bool]:
-        """The next members, leader first, and whether they sync. Whoever refuses is replaced."""
+        """Offer the next segment until enough nodes accept.
+
+        Returns them, leader first, and whether they sync each batch.
+        """
         me, answers = self._me.node_id, dict[int, Answer]()
         stays = seal.reason is not RolloverReason.LEADER_LOST
         while True:
@@ -191,11 +196,14 @@ class Seals:
         return members if len(members) >= needed else wanted_members(image, leader, needed, members, unable)
 
     def _resting(self, seal: Seal) -> set[int]:
-        """The nodes to avoid as next members. One that has kept up with this segment isn't among them."""
+        """Return the nodes to avoid as next members: they failed recently, and haven't kept up with this segment."""
         return self._rejoins.resting(self._parts.clock.monotonic()) - set(seal.members)
 
     def _next_assigned(self, seal: Seal, partition: PartitionImage, members: list[int]) -> list[int]:
-        """Absent nodes stay assigned until the partition has enough others."""
+        """Return the partition's new assignment, or an empty list to keep the present one.
+
+        A node that is down stays assigned, unless there are enough other members to replace it.
+        """
         count, leader = possible_copies(self._image, partition.copies), members[0]
         if seal.rotates:
             nodes = [*members, *partition.assigned]
@@ -206,7 +214,7 @@ class Seals:
         return list(dict.fromkeys(nodes))[:count]
 
     async def _ask(self, seal: Seal, step: Step, node_ids: Iterable[int]) -> dict[int, Answer]:
-        """The answers of those that have done it."""
+        """Ask nodes to perform a step, and return the successful answers. Failures are added to `seal.failed`."""
         asked, question = list(node_ids), seal.question(step)
         answers = await asyncio.gather(*(self._requests.ask(node_id, question) for node_id in asked))
         for node_id, answer in zip(asked, answers, strict=True):

@@ -1,8 +1,8 @@
-"""The leader's end of the stream: it sends each follower the batches of all their replicated segments.
+"""The leader's side of replication: pushes the batches of all replicated segments to their followers.
 
-The batches of one turn of the event loop share a frame. A follower is lost for a segment if it refuses bytes, if its
-connection is down while bytes wait, or if it lags behind the leader's own disk by ``replica.lag.time.max.ms``. It still
-counts for the high watermark, which therefore stands still until the segment is sealed.
+The batches from one turn of the event loop go to a follower in one request, called a *frame*. A follower is *lost* for
+a segment if it refuses batches, is disconnected, or lags by ``replica.lag.time.max.ms``. A lost follower still counts
+for the high watermark. So nothing more is acknowledged until the segment is sealed, and the next opens without it.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class ReplicatedSegment:
         self._stream.send_soon()
 
     def acknowledged(self, node_id: int, end: Mark) -> None:
-        """A follower has stored the log up to here."""
+        """Record that a follower has stored the log up to ``end``, and advance the high watermark if possible."""
         acknowledged = self._acknowledged
         if self._followers and node_id not in self.lost and end > acknowledged[node_id]:
             acknowledged[node_id] = end
@@ -122,7 +122,7 @@ class Follower:
         self.node_id = node_id
         self.progress: FollowerProgress[ReplicatedSegment, Mark] = FollowerProgress()
         self.held: dict[ReplicatedSegment, None] = {}
-        """The segments whose partitions take no batches until it has caught up."""
+        """The segments whose appends are paused until this follower has caught up."""
         self.unconnected_s: float | None = None
         """Since when bytes have waited for a connection."""
 
@@ -151,13 +151,17 @@ class Stream:
         self._timer: asyncio.TimerHandle | None = None
         self._warnings = LogBudget(WARNINGS_PER_S)
         self._awake = AwakeClock(self._loop.time, 2 * CHECK_S)
-        """It is finer than the node's, because the limit on the lag may be as short as `SHORTEST_LAG_MS`."""
+        """A clock that ignores pauses of this process.
+
+        It detects shorter pauses than the node's clock of the same kind, because the lag limit may be as low as
+        `SHORTEST_LAG_MS`.
+        """
         self._awake_s = self._awake.monotonic()
         """The time of the last check, or at which bytes began to wait."""
 
     @property
     def max_lag_ms(self) -> int:
-        """How long a follower may take."""
+        """How long a follower may take to acknowledge a frame."""
         return max(SHORTEST_LAG_MS, self._settings.replica_lag_time_max_ms)
 
     def backlogs(self) -> dict[int, tuple[int, float]]:
@@ -182,12 +186,12 @@ class Stream:
             self._timer.cancel()
 
     def node_ended(self, node_id: int) -> None:
-        """Stop waiting for a node whose incarnation has ended."""
+        """Stop waiting for a follower that has died or restarted."""
         if (follower := self._followers.get(node_id)) is not None:
             self._give_up(follower, "it has stopped or restarted")
 
     def send_soon(self) -> None:
-        """Send what has gathered at the end of this turn."""
+        """Send the queued batches in the next turn of the event loop, so that more can join them."""
         if not self._is_due:
             self._is_due = True
             self._loop.call_soon(self._send_all)

@@ -1,6 +1,6 @@
-"""Compiles the codecs that a failover needs, before one begins.
+"""Compiles the encoders and decoders of a failover's messages at startup.
 
-A codec is compiled when it is first used. A failover uses these in turn on each node, while producers wait.
+A codec is normally compiled on first use. During a failover, that would delay each step while producers wait.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from walrusmq.protocol.messages.internal.probe_node import ProbeNodeRequest, Pro
 from walrusmq.runtime.time_slicer import Steps
 
 MESSAGES = (ProbeNodeRequest, ProbeNodeResponse, CloseSegmentsRequest, CloseSegmentsResponse)
-"""Each has only version 0."""
+"""The messages that nodes exchange in a failover. Each has only version 0."""
 COMMANDS = (EndSession, RolloverSegment, CommandBatch)
 
 

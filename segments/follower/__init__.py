@@ -1,4 +1,5 @@
 """This node's copies of open segments that other nodes lead.
 
-``follower_logs`` has a ``follower_log`` for each. ``offers`` has the segments that it will lead or follow next.
+``follower_log`` writes one copy, and ``follower_logs`` creates and recovers them. ``offers`` remembers the segments
+that this node has agreed to lead or follow next.
 """

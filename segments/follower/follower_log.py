@@ -1,6 +1,7 @@
-"""This node's copy of an open segment that it doesn't lead: the leader's bytes, at the leader's positions.
+"""A follower's copy of an open segment. The file is byte for byte a prefix of the leader's log.
 
-It keeps indexes, transactions and producer state as it goes, so that it can seal the segment if the leader is lost.
+The follower also maintains the indexes, transactions and producer state, so that it can seal the segment if the leader
+fails.
 """
 
 from __future__ import annotations
@@ -35,13 +36,14 @@ logger = logging.getLogger("walrusmq.segments")
 
 
 class GotBadBytes(KafkaStorageError):
-    """The bytes for a copy weren't the intact batches that continue it."""
+    """The received bytes are damaged, or don't continue the follower's log."""
 
 
 class FollowerLog:
     """Writes the leader's batches at the leader's positions, and says when they may be acknowledged.
 
-    A failed sync is final. The sender limits how much waits for a thread. `FollowerLogs` makes it.
+    After a failed sync, it accepts no more batches. Its write queue needs no limit, because the leader limits its
+    unacknowledged bytes. `FollowerLogs` creates it.
     """
 
     __slots__ = (
@@ -62,14 +64,14 @@ class FollowerLog:
         self.producers = producers
         self.config = config
         self.received_position = log.position
-        """Where the next bytes go, once those that wait for a thread are written."""
+        """The end of all received bytes. It is ahead of `log.position` while writes are queued."""
         self.is_stopped = False
-        """Whether it acknowledges nothing more to the leader."""
+        """Whether the segment is being sealed, so that nothing more may be acknowledged to the leader."""
         self.failure: KafkaError | None = None
-        """Why it takes no bytes. After a failed write, `retry` clears it."""
+        """The error for which appends are ignored, or None. After a failed write, `retry` clears it."""
         self.on_failed_sync = on_failed_sync
         self.written_s = 0.0
-        """When it last took bytes, by `perf_counter`."""
+        """When the last batches arrived, by `perf_counter`."""
         self._place = LogPlace.of_open(log.segment, log.segment.first_offset + MAX_RELATIVE_OFFSET + 1, 0)
         self._is_closed = False
         self._queued: deque[bytes] = deque()
@@ -103,12 +105,12 @@ class FollowerLog:
 
     @property
     def is_stored(self) -> bool:
-        """Whether everything that was taken may be acknowledged to the leader."""
+        """Whether all received batches are written, and synced if the segment requires that."""
         log = self.log
         return (log.synced_position if log.segment.is_synced else log.position) == self.received_position
 
     def when_stored(self, callback: Acknowledged) -> None:
-        """Call back once `is_stored` holds for what was taken so far, or with the reason why it never will."""
+        """Call back once the batches received so far may be acknowledged, or with the error that prevents it."""
         assert not self.is_stopped, "a fenced follower acknowledges nothing"
         self._stored.add(self.received_position, callback)
 
@@ -125,7 +127,7 @@ class FollowerLog:
             await done
 
     def retry(self) -> None:
-        """Take bytes again after a failed write. A failed sync is final."""
+        """Accept batches again after a failed write. This does nothing after a failed sync."""
         if self.log.sync_error is None and not self._queued and not self._is_closed:
             self.failure, self.received_position = None, self.log.position
 
@@ -159,7 +161,7 @@ class FollowerLog:
         self._resources.commit.request(self.log, self._sync_ended)
 
     def close(self) -> None:
-        """The segment was sealed or deleted, or the node stops."""
+        """Release the log, because the segment was sealed or deleted, or the node is shutting down."""
         self.stop()
         self.on_failed_sync = None
         self._resources.commit.forget(self.log)

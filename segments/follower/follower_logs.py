@@ -1,4 +1,8 @@
-"""All copies of open segments that this node doesn't lead: begun, found after a restart, and ended by the seal."""
+"""Creates, recovers and closes this node's copies of the open segments that other nodes lead.
+
+A segment's replicas are its *members*. A failover relies on their copies. So a member that finds its copy damaged
+reports a possible loss to the cluster before it truncates the file.
+"""
 
 from __future__ import annotations
 
@@ -27,16 +31,16 @@ logger = logging.getLogger("walrusmq.segments")
 
 
 class StoredCopy(NamedTuple):
-    """What the store knows about a copy that isn't open."""
+    """The facts that the store provides for opening or recovering a copy."""
 
     folder: PartitionFolder
     point: RecoveryPoint | None
-    """Its exact end, from an offer or from a clean stop."""
+    """The log's exact end, if a clean shutdown saved it, or if the segment is new (see ``offers``)."""
     held: Sequence[SealedSegment]
     """The sealed segments that are here, from which the producer state can be rebuilt."""
     has_lost_power: bool
     synced_bytes: int
-    """How much of the log was synced, by the journal and the clean marker."""
+    """How much of the log is known to have been synced, from the journal and the last clean shutdown."""
     had_folder: bool
     is_offered: bool = False
 
@@ -143,7 +147,8 @@ class FollowerLogs:
                 await thread.run(stored.folder.make_again)
                 is_doubted = await thread.run(scan.scan_prefix)
                 is_doubted |= stored.point is not None and stored.point.is_about(segment)
-                if is_doubted and is_member:  # first, because the cut removes the evidence
+                # Report before truncating. Otherwise a crash in between would leave no evidence of the loss.
+                if is_doubted and is_member:
                     await self._report(log)
                 self._check_open(key, segment)
                 await thread.run(partial(scan.cut_to_prefix, is_kept=is_doubted))
@@ -159,12 +164,16 @@ class FollowerLogs:
 
     async def _report(self, log: OpenLog) -> None:
         logger.error("%s (%s) is damaged or missing: other copies replace it", log.file.path, log.folder.topic)
-        if not self._has_reported:  # one report covers all that the last run has left, and each disturbs the cluster
+        # One report covers all logs from before this start. Each report makes the node register again.
+        if not self._has_reported:
             await self._callbacks.report_loss()
             self._has_reported = True
 
     def verify(self, key: PartitionKey, log: OpenLog) -> None:
-        """Compare a log with what this node remembers of it. If it is damaged, only its intact prefix counts."""
+        """Scan a log in the background.
+
+        If it is damaged, report a loss, and close a follower's copy so that it is recovered from disk.
+        """
         self._recoveries.task((key, log.segment.id, "verify"), partial(self._verify, key, log))
 
     async def _verify(self, key: PartitionKey, log: OpenLog) -> None:
@@ -177,7 +186,8 @@ class FollowerLogs:
             await self._callbacks.report_loss()
             if (follower := self._logs.get(key)) is not None and follower.log is log:
                 await follower.written()
-                await resources.commit.sync_file(log)  # no replay may write to it once it is cut
+                # Sync the file itself, so that no journal replay writes to it after it has been truncated.
+                await resources.commit.sync_file(log)
                 await resources.file_thread(log.folder).run(partial(log.folder.remove_file, segment.id, CHECKPOINT))
             if follower is not None and follower.log is log and self._logs.get(key) is follower:
                 self.end(key)
@@ -189,7 +199,7 @@ class FollowerLogs:
             raise KafkaStorageError(f"segment {segment.id} isn't open any more")
 
     def end(self, key: PartitionKey) -> None:
-        """The open segment was sealed or deleted, or the node stops."""
+        """Close a partition's copy, because its segment was sealed or deleted, or the node is shutting down."""
         self._recovering.pop(key, None)
         follower = self._logs.pop(key, None)
         if follower is None:
@@ -202,7 +212,7 @@ class FollowerLogs:
             self._resources.file_thread(folder).start(f"syncing the name of {folder.path}", folder.sync_name)
 
     def tidy_up(self, folder: PartitionFolder, segment_id: int) -> None:
-        """Remove what only the open segment needed, and all of its files if it stayed empty."""
+        """Remove a sealed segment's checkpoint. If its log is empty, remove all of its files."""
 
         def remove() -> None:
             folder.remove_file(segment_id, CHECKPOINT)

@@ -1,4 +1,8 @@
-"""The segments that this node has agreed to lead or follow next, with the producer state at which they begin."""
+"""The segments that this node has agreed to lead or follow next, with the producer state at which they begin.
+
+Before a node seals a segment, it sends an *offer* to the replicas of the next segment. The offer carries the sequence
+numbers of idempotent producers, so that duplicates are still detected after the leader has changed.
+"""
 
 from __future__ import annotations
 
@@ -13,13 +17,13 @@ from walrusmq.segments.resources import StoreResources
 from walrusmq.segments.segment import NO_TIMESTAMP, OpenSegment, PartitionKey
 
 MAX_OFFERS = 16
-"""The limit on offers for one segment. Each node that tries to close the previous one may find another end."""
+"""The limit on offers for one segment. In a failover, several nodes may offer it with different first offsets."""
 
 
 class Offers:
     """Stores accepted offers until their segments open.
 
-    An offer is an empty log's exact end, so opening the log needs no recovery.
+    An offer is kept as the `RecoveryPoint` of an empty log, so opening the log needs no recovery.
     """
 
     def __init__(self, resources: StoreResources) -> None:
@@ -30,7 +34,7 @@ class Offers:
     async def accept(
         self, key: PartitionKey, folder: PartitionFolder, segment_id: int, first_offset: int, producers: bytes
     ) -> None:
-        """Store an offer. One without producers makes no folder. Raises OSError, struct.error."""
+        """Store an offer. If it has no producers, no folder is created. Raises OSError, struct.error."""
         snapshot = decode_snapshot(producers)
         offer = RecoveryPoint(segment_id, first_offset, first_offset, 0, NO_TIMESTAMP, -1, producers)
         if snapshot and self._offers.get(key, [])[-1:] == [offer]:
@@ -52,7 +56,7 @@ class Offers:
         return any(each.segment_id == segment_id for each in self._offers.get(key, ()))
 
     def open(self, key: PartitionKey, folder: PartitionFolder, segment: OpenSegment) -> RecoveryPoint | None:
-        """Take the offer for a segment that has been recorded, if there was one."""
+        """Remove and return the offer that matches a newly opened segment, if there is one."""
         offers = self._offers.get(key, [])
         chosen = next((each for each in offers if each.is_about(segment)), None)
         if offers and offers[0].segment_id <= segment.id:
@@ -64,7 +68,7 @@ class Offers:
         return chosen
 
     def forget(self, key: PartitionKey) -> None:
-        """The partition was deleted."""
+        """Drop the offers for a deleted partition."""
         self._offers.pop(key, None)
 
     def _write(self, folder: PartitionFolder, segment_id: int, first_offset: int, snapshot: Snapshot) -> None:

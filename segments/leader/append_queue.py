@@ -1,12 +1,16 @@
 """The entry point for appends. A batch is appended at once, or waits in its partition's queue.
 
-A batch waits while a thread checks or unpacks it, while the partition's segment is being sealed or gets its file, and
-while the disk or a follower is slow. Later batches for the partition queue up behind it, with three exceptions.
-Unpacking delays only the same sender's batches, so that other clients don't pay for it. After a leader change, a batch
-that has overtaken its producer's earlier ones steps aside until the previous leader has handed them over. And a batch
-that opens a transaction is *parked*, with its producer's later ones, until the coordinator has given it a ticket.
+A batch waits while a thread checks or unpacks (decompresses) it, while the segment is being sealed or its file is being
+created, and while the disk or a follower is slow. Later batches for the partition queue up behind it, with three
+exceptions:
 
-Repeated Produce requests skip this module while `Partition.takes_directly` says that nothing has to wait.
+- Unpacking delays only the batches of the same *sender* (client connection).
+- After a leader change, a batch may arrive before the previous leader has forwarded its producer's earlier batches.
+  Such an *early* batch waits for them outside the main queue.
+- A batch that opens a transaction needs the coordinator's permission, called a *ticket*. Until that arrives, the batch
+  and its producer's later batches are *parked* outside the main queue.
+
+The fast path of Produce bypasses this module while `Partition.takes_directly` is true.
 """
 
 from __future__ import annotations
@@ -59,9 +63,9 @@ ROOM_FOR_NEWCOMERS = 2
 MAX_EARLY_S = 0.1
 """How long a batch waits for its producer's earlier ones. After that, the producer has to retry."""
 MAX_TICKETS = 3
-"""How many tickets a batch may try. One that was issued for an earlier batch may be too old for it."""
+"""How many tickets are requested for one batch. The first may belong to its producer's previous transaction."""
 MAX_THREADS = 4
-"""Threads that unpack batches. Each may hold a batch and what it unpacks to."""
+"""The limit on threads that unpack batches. Each keeps one batch in memory, both compressed and decompressed."""
 
 AskAboutEarlier = Callable[[Partition, memoryview, Callable[[], None]], None]
 """Asks all nodes whether an unknown producer has sent batches before the given one, and calls back if it hasn't."""
@@ -70,7 +74,14 @@ _new_tuple = tuple.__new__
 
 
 class AppendQueue:
-    """Appends each batch of a store's partitions, now or later. The memory of waiting batches is limited."""
+    """Appends batches to a store's partitions, now or later. Each queued batch gets exactly one outcome.
+
+    - `now_ms` returns the wall-clock time.
+    - `slow_writes` writes batches on a thread.
+    - `slicer` limits how long a queue may hold the event loop.
+    - `ask_about_earlier` finds out whether an unknown producer's batch is really early.
+    - `tickets` returns the source of tickets.
+    """
 
     def __init__(
         self,
@@ -86,15 +97,18 @@ class AppendQueue:
         self._slow_writes = slow_writes
         self._threads = FairThreads("walrus-codecs", min(MAX_THREADS, os.cpu_count() or 1))
         self._queues: dict[Partition, PartitionQueue] = {}
+        """The partitions that have queued batches, or that refuse appends. Other queues are removed."""
         self._waiting_of: Counter[int] = Counter()
         """The number of queued batches per sender."""
         self._settled: asyncio.Future[None] | None = None
+        """Created by `stop`, and completed when the last queued batch has its outcome."""
         self.waiting_bytes = 0
         self.waiting_batches = 0
+        """Like `waiting_bytes`, the sum over all queues. `_wait` adds each batch once, and `_release` subtracts it."""
         self._max_waiting_bytes = MAX_WAITING_BYTES
         self._ask_about_earlier = ask_about_earlier
         self.tickets = tickets
-        """Without it, a batch that needs a ticket is refused."""
+        """None after `stop`, or without a node. A batch that needs a ticket is then refused."""
 
     def limit_memory(self, max_bytes: int) -> None:
         """Lower the limit for all partitions, so that waiting batches fit into about this much memory."""
@@ -119,6 +133,7 @@ class AppendQueue:
             return self._wait(partition, batch, done, sender, origin)
         try:
             return _new_tuple(Appended, partition.append_fields(batch, self._now_ms(), sender, origin))
+        # A batch with bad timestamps is queued, so that a thread can find the records at fault for the response.
         except InvalidTimestamp as error:
             return self._wait(partition, batch, done, sender, origin, refusal=error)
         except EarlierBatchesPending:
@@ -131,7 +146,11 @@ class AppendQueue:
         return self._wait(partition, batch, done, sender, origin)
 
     def with_known_ticket(self, partition: Partition, batch: memoryview, origin: Origin) -> Origin | None:
-        """After NeedsTicket: the origin with its first ticket, if that takes no waiting and overtakes no batch."""
+        """Handle NeedsTicket without queueing, if possible: return `origin` with a ticket added.
+
+        Returns None if the coordinator has to be waited for, or if the batch would overtake a parked batch of its
+        producer.
+        """
         if origin.ticket is not None or self.tickets is None or partition.config.is_reserved:
             return None
         header, queue = parse_header(batch), self._queues.get(partition)
@@ -155,6 +174,7 @@ class AppendQueue:
         queue = self._queues.pop(partition, None)
         if queue is None:
             return []
+        # Early and parked batches have already been at the front of the queue, so they are the oldest.
         waiting = list(chain(*queue.early.values(), *queue.parked.values(), queue.ready, *queue.unpacking.values()))
         queue.ready.clear()
         queue.parked.clear()
@@ -213,6 +233,7 @@ class AppendQueue:
         origin: Origin | None,
         refusal: InvalidTimestamp | None = None,
     ) -> QueuedBatch:
+        """Queue a batch, or raise if the queue is full or refuses appends. `refusal` replaces the usual error."""
         queue = self._queues.get(partition) or PartitionQueue(partition)
         if queue.refusal is not None or self._is_full(queue, size_of(batch, origin), sender):
             if refusal is not None:
@@ -221,9 +242,11 @@ class AppendQueue:
             new_error = queue.refusal or too_much
             partition.refuse(batch, new_error(), self._now_ms())
             raise new_error()  # an error in a variable would form a cycle with its traceback, and keep the request
+        # Later batches must go through the queue too, or they would overtake this one.
         self._queues[partition] = queue
         partition.queue_appends()
         if len(batch) <= MAX_INLINE_BYTES or batch.readonly:
+            # The caller may reuse its buffer, and the append needs a writable header.
             batch = memoryview(bytearray(batch))
         waiting = QueuedBatch(batch, done, sender, origin)
         queue.waiting_bytes += waiting.size
@@ -253,7 +276,7 @@ class AppendQueue:
             batches.append(waiting)
 
     def _unpack(self, queue: PartitionQueue, sender: int) -> None:
-        """Start unpacking the sender's next batch that needs it. Those before it are ready."""
+        """Mark the sender's batches as ready, up to the first that needs unpacking. Start unpacking that batch."""
         batches = queue.unpacking[sender]
         while batches:
             waiting = batches[0]
@@ -381,7 +404,8 @@ class AppendQueue:
         else:
             # Refuse only the first batch. Later ones may belong to the producer's next transaction, so they ask for
             # their own ticket.
-            if isinstance(answer, TransactionAbortable):  # they must not be appended in its place
+            # Record the gap in the sequence numbers, so that the producer's later batches are refused too.
+            if isinstance(answer, TransactionAbortable):
                 gap = OutOfOrderSequenceNumber("its partition wasn't in the transaction")
                 queue.partition.refuse(parked[0].batch, gap, self._now_ms())
             is_fenced = isinstance(answer, InvalidProducerEpoch)
@@ -392,7 +416,7 @@ class AppendQueue:
         self._soon(queue)
 
     def _step_aside(self, queue: PartitionQueue, waiting: QueuedBatch) -> None:
-        """Hold a batch back until another one of its producer is appended, or its time is up."""
+        """Hold an early batch back until another batch of its producer is appended, or `MAX_EARLY_S` has passed."""
         partition, producer_id = queue.partition, parse_header(waiting.batch).producer_id
         queue.early.setdefault(producer_id, []).append(waiting)
         if waiting.timer is None:
@@ -409,7 +433,7 @@ class AppendQueue:
         self._retry_early(queue, waiting)
 
     def _retry_early(self, queue: PartitionQueue, waiting: QueuedBatch) -> None:
-        """Requeue the batches of this one's producer that have stepped aside."""
+        """Requeue the early batches that have the same producer as `waiting`."""
         queue.ready += queue.early.pop(parse_header(waiting.batch).producer_id, ())
         self._soon(queue)
 
@@ -460,7 +484,7 @@ class AppendQueue:
         self._soon(queue)
 
     def _report(self, queue: PartitionQueue, waiting: QueuedBatch, outcome: Appended | KafkaError) -> None:
-        """Dequeue a batch, and report its outcome."""
+        """Dequeue a batch, and then report its outcome. In this order, a callback that appends sees the freed room."""
         self._release(queue, waiting)
         if queue.early and isinstance(outcome, Appended):
             self._retry_early(queue, waiting)

@@ -34,7 +34,7 @@ def move_log_start(partition: Partition, offset: int) -> list[SealedSegment]:
 
 
 def switch_generation(partition: Partition, segment_id: int, segment: SealedSegment | None) -> None:
-    """Switch reads to a sealed segment's new generation. None means that nothing is left of it."""
+    """Read a sealed segment from its new, compacted file. A `segment` of None removes it from the chain."""
     place = place_of(partition.chain.sealed, segment_id)
     if place is None:
         return
@@ -50,7 +50,7 @@ def switch_generation(partition: Partition, segment_id: int, segment: SealedSegm
 
 
 def switch_holders(partition: Partition, segment: SealedSegment) -> None:
-    """Switch reads to a sealed segment's new holders. The inventory removes a copy that isn't needed."""
+    """Update which nodes have copies of a sealed segment. `Inventory` removes the local copy if it is obsolete."""
     place = place_of(partition.chain.sealed, segment.id)
     if place is not None:
         partition.chain.replace(place, segment)

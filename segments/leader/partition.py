@@ -1,9 +1,19 @@
-"""One partition on the node that leads it: its chain of sealed segments and the open one.
+"""One partition on the node that leads it: its state, its appends and their acknowledgements.
 
-An append has three steps: `validate` checks the batch and gives it its offsets, the batch is written, and
-`finish_append` makes it part of the log. Only the first step and the disk can refuse a batch. A batch counts once it
-is synced as its topic asks, and all followers have it: that moves the high watermark, and answers the producer.
-All calls are made on the event loop's thread, and most are synchronous.
+A partition is a *chain* of sealed (immutable) segments, followed by one open segment. A *rollover* seals the open
+segment and opens the next, possibly on another node. The open segment's replicas, including the leader, are its
+*members*. The leader may append only while it has a valid *lease* from the controller.
+
+An append has three steps:
+
+1. `validate` checks the batch and assigns its offsets.
+2. The batch is written behind the log's end, where no reader looks.
+3. `finish_append` moves the log's end, records the producer's sequence number, and sends the batch to the followers.
+
+Only the first two steps can fail, so a refused batch never becomes part of the log. The high watermark passes a batch
+once all members have it, and have synced it if the topic requires that.
+
+Everything here runs on the event loop. Reads are in ``partition_reads``.
 """
 
 from __future__ import annotations
@@ -68,7 +78,7 @@ logger = logging.getLogger("walrusmq.segments")
 
 
 SLOW_WRITE_S = 0.05
-"""A write that held the event loop for longer is counted: heartbeats and other clients waited for it."""
+"""A write that takes longer than this counts as slow, and moves later writes to a thread. See ``slow_writes``."""
 
 _new_tuple = tuple.__new__
 """Makes an `Appended` at half the cost of its own constructor."""
@@ -80,12 +90,15 @@ class SegmentStopped(NotLeaderOrFollower):
 
 @final
 class Appended(NamedTuple):
-    """What an append did. A duplicate has the offsets of its original and is acknowledged when that one is."""
+    """The result of an append. A duplicate batch gets the original's offsets, and is acknowledged with the original."""
 
     base_offset: int
     end_offset: int
     log_append_time_ms: int
-    """-1 if the producer's timestamps are kept; for a duplicate the original's largest timestamp, as in Kafka."""
+    """The broker's timestamp, or -1 if the producer's timestamps are kept.
+
+    For a duplicate, it is the original's largest timestamp, as in Kafka.
+    """
     acknowledged: bool
     """Whether it is already as durable as the topic requires. If not, see `Partition.when_acknowledged`."""
 
@@ -118,23 +131,29 @@ class Followers(Protocol):
     """The other members of a replicated segment, as its leader sees them."""
 
     copied: Mark
-    """How far all of them have acknowledged the log. They call `raise_high_watermark` when it moves."""
+    """How far all followers have acknowledged the log. `Partition.raise_high_watermark` is called when it advances."""
 
     def send(self, batch: memoryview) -> None:
-        """Send them the batch that has just become the log's last."""
+        """Send the followers the batch that was just appended."""
 
     def report_failed_sync(self) -> None:
-        """Have the segment fenced. They may have acknowledged batches that the leader has lost."""
+        """Start a failover, because the followers may have batches that the leader's disk has lost."""
 
     def close(self) -> None:
-        """The segment was sealed or fenced."""
+        """Stop replicating, because the segment was sealed or has lost its leader."""
 
 
 class Partition:
-    """Appends, acknowledges, reads and removes a partition's records, in that order below.
+    """Appends batches to the open segment, and decides when they are acknowledged and visible to consumers.
 
-    The high watermark never passes the log's end, and consumers see nothing at or above it. A segment that has stopped
-    never takes another append. `SegmentStore.open_partition` makes it.
+    These invariants always hold:
+
+    - ``log.segment.first_offset <= high_watermark <= log.end_offset``.
+    - A segment that has stopped never accepts another append.
+    - Other modules read the fields, but change them only through methods. The exception is ``chain_changes``, which
+      advances `log_start_offset`.
+
+    `SegmentStore.open_partition` creates it. The constructor's arguments are described at the fields of the same names.
     """
 
     __slots__ = (
@@ -198,61 +217,82 @@ class Partition:
         cannot_load: bool,
     ) -> None:
         self.resources = resources
+        """The files, threads and lease that all partitions of this node use."""
         self.topic = topic
         self.topic_id = topic_id
         self.index = index
+        """The partition's number within its topic."""
         self._config = config
         self.chain = chain
+        """The sealed segments. All of them end at or before the open segment's first offset."""
         self.log = log
+        """The open segment's log. Each rollover replaces it, so a callback must check that its log is still current."""
         self.producers = producers
+        """The sequence numbers of idempotent producers at the log's end, including unacknowledged batches."""
         self.log_start_offset = log_start_offset
+        """The first offset that consumers may read. It never decreases."""
         self.leader_epoch = log.segment.leader_epoch
+        """The open segment's epoch, which is written into each batch. It never decreases."""
         self.high_watermark = log.end_offset
-        """Consumers see nothing at or above it."""
+        """Consumers see only the offsets below it. It decreases only when a failed sync rewinds an unreplicated log."""
         self.high_position = log.position
-        """The high watermark's position in the open log, if it is in that log."""
+        """The byte position of the high watermark in the open log. The two always change together."""
         self.high_timestamp = log.indexes.max_timestamp
-        """The open log's largest timestamp below the high watermark, while that is behind its end."""
+        """The open log's largest timestamp below the high watermark.
+
+        It is valid only while the high watermark is behind the log's end.
+        """
         self.unloaded = unloaded
-        """The open segment's state from a clean shutdown, until its first use loads the rest."""
+        """The state saved by a clean shutdown, or sent by the previous leader.
+
+        While it is set, `producers` and the log's indexes are empty. `load` fills them on first use, which keeps
+        startup fast.
+        """
         self.cannot_load = cannot_load
-        """Whether the files of `unloaded` are missing or unreadable, so that the segment takes no records."""
+        """Whether the open segment's files were found missing or unreadable, so that it couldn't be loaded."""
         self.unreadable: UnreadableRanges | None = None
-        """The offsets that consumers skip."""
+        """The offsets of malformed batches, which consumers skip. Usually None."""
         self.read_ends = ReadEnds()
+        """Caches the positions in the open log at which recent reads ended."""
         self.fresh_offsets = FreshOffsets()
+        """Tracks which records were written so recently that a read needn't verify them."""
         self._watchers: dict[Callable[[Any], None], None] = {}
         self.state = OPEN
         self.takes_directly = False
-        """Whether a producer's batch may go to `append_fields` at once.
+        """Whether a batch may bypass `AppendQueue`, and go straight to `append_fields`.
 
-        `AppendQueue` sets it when an append wasn't blocked. Whatever could block the next one calls `queue_appends`.
+        If it is true, the segment is open, and no queued batch must go first. Anything that could make the next append
+        wait must call `queue_appends`. False is always safe, and only slower.
         """
         self._why_gone: type[KafkaError] = UnknownTopicOrPartition
         self.followers: Followers | None = None
-        """Set for each replicated segment, before its first append."""
+        """The open segment's followers. None if the segment has a single member, or the partition is gone."""
         self.is_held = False
         """Whether batches must wait, because a follower is far behind. See `hold`."""
         self.may_have_moved = False
-        """Whether this node has proposed another leader for the next segment. That one may be appending already."""
+        """Whether this node has proposed another leader for the next segment.
+
+        The new leader may already be appending, so this node's end offsets may be stale.
+        """
         self.acknowledgements = Acknowledgements()
+        """The callbacks that wait for this node's own sync."""
         self._for_followers = Acknowledgements()
+        """The callbacks that wait for the high watermark of a replicated segment."""
         self._syncs_each = False
         self._lease = resources.lease
         self.on_full = on_full
-        """Called when a rollover is urgent.
+        """Called with the reason when a rollover can't wait for the periodic check.
 
-        Each append that finds the segment at twice a threshold passes that threshold's name, until the segment is
-        stopped. A failed sync passes `recovery`.
+        That happens when the segment reaches twice a configured limit, or when its file fails or is damaged.
         """
         self.recovery = recovery
         """The result of recovery at startup, or None for a partition that had no files."""
         self.sealed: SealedSegment | None = None
-        """The metadata of the open segment once `seal` (in `sealing`) has found it."""
+        """The stopped segment's final metadata. It is set from `finish_seal` until `open_next`."""
         self.next_producers: Snapshot | None = None
-        """The producer state at the next segment's first offset, if `seal` couldn't write it."""
+        """The producer state at the next segment's first offset, if sealing couldn't write it to disk."""
         self.share_groups = 0
-        """How many share groups have sessions on it."""
+        """How many share groups are reading this partition."""
         self.config = config
 
     def __str__(self) -> str:
@@ -260,7 +300,10 @@ class Partition:
 
     @property
     def rotates_leader(self) -> bool:
-        """Whether the next segment opens on another node. Share consumers would lose the records that they hold."""
+        """Whether the next segment opens on another node.
+
+        It doesn't while share groups read the partition, because their consumers would lose their acquired records.
+        """
         return self._config.rotates_leader and not self.share_groups
 
     def add_share_group(self) -> None:
@@ -295,11 +338,12 @@ class Partition:
     def append(
         self, batch: memoryview, now_ms: int, sender: int = UNKNOWN_SENDER, origin: Origin | None = None
     ) -> Appended:
-        """Write one batch, as a producer sent it, at the end; its base offset and epoch are patched in place.
+        """Append a producer's batch. Its base offset and leader epoch are set in the caller's buffer.
 
-        `sender` names the client's connection (see `sender_id`), to share producer state fairly. Raises SegmentStopped
-        while the segment is being sealed, KafkaStorageError when the disk refuses, and the errors of `check_batch`,
-        `check_ticket` and the topic's limits. Whatever is raised, nothing was written.
+        `sender` names the client's connection (see `sender_id`), so that one client can't evict the producers of
+        others. `origin` describes the request's transaction, if it has one. Raises SegmentStopped while the segment is
+        being sealed, KafkaStorageError when the disk refuses, and the errors of `check_batch`, `check_ticket` and the
+        topic's limits. Whatever is raised, nothing was written.
         """
         if not self.is_open:
             raise self._stopped()
@@ -326,8 +370,8 @@ class Partition:
     ) -> ValidatedBatch | Appended:
         """Check a batch and patch its header for the end of the log. For a duplicate, return the original's offsets.
 
-        `is_checked` says that the batch has already passed `check_batch`. No other batch may be placed until
-        `finish_append` or `write_failed` is called. Raises as `append` does.
+        `is_checked` says that the batch has already passed `check_batch`. Don't validate another batch until
+        `finish_append` or `write_failed` is called, or both would get the same offsets. Raises as `append` does.
         """
         if self._lease.valid_until_s != ENDLESS and not self._lease.is_valid:
             raise self._without_lease(batch, now_ms)
@@ -371,7 +415,11 @@ class Partition:
     def _check_transactional(
         self, producer_id: int, epoch: int, sequence: int, last_sequence: int, origin: Origin | None, now_ms: int
     ) -> ProducerBatch | None:
-        """Like `Producers.check`. The ticket comes before the sequence number, since earlier batches may be parked."""
+        """Like `Producers.check`, but also require the coordinator's permission (a ticket) to open a transaction.
+
+        The ticket is checked first. The producer's earlier batches may still be waiting for a ticket, and this batch
+        must then join them instead of failing as out of order.
+        """
         if origin is None:
             raise TransactionalIdAuthorizationFailed("a transactional batch needs a request with a transactional id")
         if producer_id < 0 or epoch < 0:
@@ -396,7 +444,11 @@ class Partition:
         return original
 
     def _validate_marker(self, batch: memoryview, now_ms: int) -> ValidatedBatch | Appended:
-        """A late marker isn't written. It has base offset -1, and is acknowledged when its producer's last one is."""
+        """Like `validate`, for a commit or abort marker.
+
+        If the transaction has already ended here, nothing is written. The result then has base offset -1, and is
+        acknowledged together with the producer's last marker.
+        """
         self.load()
         marker, header = read_marker(batch), parse_header(batch)
         if is_late(self.producers, marker):
@@ -424,10 +476,12 @@ class Partition:
                 self._track_transaction(batch, producer_id, epoch, produced, now_ms, sender)
             else:
                 self.producers.record(producer_id, epoch, produced, now_ms, sender)
+        # The producer state is updated first, because a checkpoint that begins here takes a snapshot of it.
         thresholds = self.thresholds
         if end_offset >= thresholds.offset or log.position >= thresholds.position or now_ms >= thresholds.ms:
             self._passed_threshold(now_ms)
         if self.followers is not None:
+            # Send without waiting for the local sync, so that all members sync in parallel.
             self.followers.send(batch)
             if not self._syncs_each:
                 sync_later(self.resources.commit, log, self._config, self._synced)
@@ -474,7 +528,10 @@ class Partition:
                 self.producers.refuse(header.producer_id, header.producer_epoch, header.base_sequence, error, now_ms)
 
     def rollover_due(self, now_ms: int) -> str | None:
-        """`entries`, `bytes` or `age`: the threshold that the open segment has reached, if any."""
+        """Name the limit that the open segment has reached: "entries", "bytes" or "age".
+
+        None if it has reached none.
+        """
         return self.thresholds.due(self.log, now_ms)
 
     def finish_seal(self, sealed: SealedSegment, unwritten_producers: Snapshot | None) -> None:
@@ -491,7 +548,10 @@ class Partition:
         self.may_have_moved = False
 
     def open_next(self, segment: OpenSegment, sealed: SealedSegment | None) -> None:
-        """The rollover was recorded: `segment` takes the appends from now on. None: the empty one left the chain."""
+        """Continue in the next segment, after the metadata log has recorded the rollover.
+
+        `sealed` describes the previous segment. It is None if that segment was empty, and so isn't kept in the chain.
+        """
         log = self.log
         assert segment.first_offset == log.end_offset == self.high_watermark, "the next segment continues the last"
         assert segment.leader_epoch >= self.leader_epoch, "the leader epoch never goes back"
@@ -523,6 +583,7 @@ class Partition:
 
     def leave(self, why: type[KafkaError] = UnknownTopicOrPartition, *, is_deleted: bool = False) -> None:
         """Notify waiters and watchers that the partition was removed, has a new leader, or is shutting down."""
+        # Change the state first: the callbacks below must find the partition gone.
         self._why_gone = why
         self._enter(DELETED if is_deleted else GONE)
         self.resources.commit.forget(self.log)
@@ -553,6 +614,7 @@ class Partition:
             raise
 
     def mark_open_log_suspect(self) -> None:
+        """Seal the open segment because it seems damaged. Only sealed segments can be repaired."""
         if self.is_open:
             self._ask_for_rollover("recovery")
 
@@ -574,7 +636,7 @@ class Partition:
         self._ask_for_rollover(reason)
 
     def _first_written(self, now_ms: int) -> None:
-        """The first batch of the open segment was written, or the first after the disk had refused one."""
+        """Handle the first successful write to the segment, or the first after a failed write."""
         self.resources.refused_writes.discard(self)
         if self.log.started_ms < 0:
             self.log.started_ms = now_ms
@@ -591,7 +653,7 @@ class Partition:
 
     @property
     def is_gone(self) -> bool:
-        """Whether this node has stopped serving it, for good."""
+        """Whether this node has stopped leading the partition. If it leads again later, it uses a new object."""
         return self.state is GONE or self.state is DELETED
 
     def queue_appends(self) -> None:
@@ -623,11 +685,17 @@ class Partition:
 
     @property
     def may_be_deposed(self) -> bool:
-        """Whether another member may have taken over. This node's ends and groups would then be out of date."""
+        """Whether a follower may have become the leader, because this node's lease has expired.
+
+        This node's end offsets and coordinator state may then be stale.
+        """
         return self.followers is not None and not self.resources.lease.is_valid
 
     def when_acknowledged(self, end_offset: int, callback: Acknowledged) -> None:
-        """Like `when_synced`. In a replicated segment, wait until all members have acknowledged that much."""
+        """Call back once the records below `end_offset` may be acknowledged, or with the error that prevents it.
+
+        A replicated segment waits for all members. Any other segment waits for the local sync.
+        """
         if self.followers is None:
             self.when_synced(end_offset, callback, is_answer=True)
         elif end_offset <= self.high_watermark:
@@ -638,7 +706,7 @@ class Partition:
     def when_durable(self, end_offset: int, callback: Acknowledged) -> None:
         """Like `when_acknowledged`, but a segment with one member is synced first, unless `fsync` is `never`.
 
-        For markers and transaction state: a power loss that takes one of them would tear a transaction apart.
+        Markers and transaction state need this, because losing them in a power loss would break atomicity.
         """
         if self.followers is None and not self.is_gone:
             if self._config.effective_durability is Durability.NEVER and end_offset <= self.high_watermark:
@@ -654,7 +722,7 @@ class Partition:
         self.followers = followers
 
     def raise_high_watermark(self) -> None:
-        """In a replicated segment: move it to the lowest end that all members have acknowledged."""
+        """Advance a replicated segment's high watermark to the offset that all members have acknowledged."""
         assert self.followers is not None
         log, lowest = self.log, self.followers.copied
         if self._syncs_each and log.synced_offset < lowest[0]:
@@ -670,12 +738,15 @@ class Partition:
                 self.notify()
 
     def was_sealed(self, sealed: SealedSegment) -> None:
-        """The seal of a replicated segment is recorded: enough nodes hold all of it, though a member may not."""
+        """Acknowledge all of a replicated segment, because the metadata log has recorded its seal.
+
+        A seal requires complete copies on enough nodes, so a failed follower no longer holds back the high watermark.
+        """
         if self.followers is not None and (sealed.id, sealed.end_offset) == (self.log.segment.id, self.log.end_offset):
             self._acknowledge((sealed.end_offset, sealed.size_bytes, sealed.max_timestamp))
 
     def give_up_waiting(self, error: KafkaError) -> None:
-        """Answer the producers of the batches that not all members have. Those stay, and may become visible."""
+        """Fail the requests that wait for followers. Their batches stay in the log, and may still become visible."""
         self._for_followers.fail(error)
 
     def _end_stream(self) -> None:
@@ -688,6 +759,8 @@ class Partition:
         """Call `callback` on the loop once the log is on disk up to `end_offset`. Callbacks run in order.
 
         It gets None, or the error that says why durability can't be confirmed (see `unacknowledged`).
+
+        `is_answer` says that a producer's response waits for the callback.
         """
         if self.is_gone:
             callback(self.unacknowledged())
@@ -717,7 +790,10 @@ class Partition:
         return NotEnoughReplicasAfterAppend(f"{cause}: what was appended may be lost")
 
     def _synced(self, sync: LogSync) -> None:
-        """On the loop: the commit thread is done with a sync of one of our logs."""
+        """Handle a finished sync.
+
+        The high watermark moves before producers are answered, so that a producer can read its own records.
+        """
         log = self.log
         if sync.log is not log or self.is_gone:
             return
@@ -760,7 +836,8 @@ class Partition:
             log.synced_offset,
             log.end_offset,
         )
-        # nobody resends a batch that was acknowledged before its sync, so later ones mustn't wait for it
+        # Expect retries only of the lost batches that weren't acknowledged. Producers never resend the others, so their
+        # later batches must not wait for them. This comes before the seal rebuilds the producer state.
         unanswered = log.synced_offset + 1 if self._syncs_each else self.acknowledgements.first_unanswered_end
         if unanswered is not None:
             self.producers.refuse_lost(unanswered - 1, self.unacknowledged(), self.resources.clock.now_ms())
@@ -781,12 +858,18 @@ class Partition:
 
     @property
     def last_stable_offset(self) -> int:
-        """read_committed consumers see nothing at or above it, because a transaction that begins there is open."""
+        """The first offset of the oldest open transaction, or else the high watermark.
+
+        read_committed consumers see only the offsets below it.
+        """
         stable = self.log.transactions.first_unstable(self.high_watermark)
         return stable if stable == self.high_watermark else max(stable, self.log_start_offset)
 
     def verify_next_read(self) -> None:
-        """Have the next read verified even if its records are fresh, because lasting state is built from it."""
+        """Verify the next read even if its records were just written.
+
+        Coordinators do this when they load their state.
+        """
         self.fresh_offsets = FreshOffsets()
 
     def skip_unreadable(self, start: int, end: int) -> None:
@@ -795,7 +878,7 @@ class Partition:
         self.unreadable.add(start, end)
 
     def mark_suspect(self, offset: int) -> None:
-        """The log is damaged at this offset: have it repaired. Other nodes check the segments that they hold."""
+        """Start the repair of the segment that contains this damaged offset, if this node has a copy of it."""
         if offset >= self.log.segment.first_offset:
             self.mark_open_log_suspect()
         elif (place := self.chain.at_offset(offset)) >= 0 and self.chain.holds(self.chain.sealed[place]):
@@ -823,7 +906,10 @@ class Partition:
             raise FencedLeaderEpoch(text) if current_leader_epoch < self.leader_epoch else UnknownLeaderEpoch(text)
 
     def load(self) -> None:
-        """Load what a clean stop left of the open segment. Raises KafkaStorageError."""
+        """Load the open segment's indexes and producer state, if they are still `unloaded`.
+
+        Raises KafkaStorageError.
+        """
         if self.unloaded is not None:
             try:
                 self._load(self.unloaded)

@@ -19,7 +19,7 @@ from walrusmq.segments.segment import NO_TIMESTAMP, SealedSegment
 
 
 async def offset_for_timestamp(partition: Partition, timestamp: int) -> tuple[int, int] | None:
-    """(timestamp, offset) of the first record that consumers see with that time (ms) or a later one.
+    """Find the first visible record at or after a time (ms). Returns its timestamp and offset, or None.
 
     Raises KafkaStorageError if a log can't be read now.
     """
@@ -43,7 +43,7 @@ async def offset_for_timestamp(partition: Partition, timestamp: int) -> tuple[in
 
 
 async def offset_of_max_timestamp(partition: Partition) -> tuple[int, int] | None:
-    """(timestamp, offset) of the first record with the largest timestamp (KIP-734), or None.
+    """Find the first record with the largest timestamp (KIP-734). Returns its timestamp and offset, or None.
 
     Raises KafkaStorageError if a log can't be read now.
     """
@@ -58,9 +58,9 @@ async def offset_of_max_timestamp(partition: Partition) -> tuple[int, int] | Non
 
 
 def end_offset_for_epoch(partition: Partition, epoch: int) -> tuple[int, int] | None:
-    """(the largest known epoch up to `epoch`, its end offset), for OffsetForLeaderEpoch.
+    """Return the largest known epoch up to `epoch`, and its end offset, for OffsetForLeaderEpoch.
 
-    An epoch below all known ones ends where they begin. Returns None for a future or negative epoch.
+    An epoch that is older than all segments ends at the start of the log. Returns None for a future or negative epoch.
     """
     if not 0 <= epoch <= partition.leader_epoch:
         return None
@@ -95,7 +95,7 @@ def open_written_ms(partition: Partition) -> int | None:
 def is_open_past(partition: Partition, timestamp: int) -> bool:
     """Whether the open segment has records, and all of them are older than `timestamp` (ms).
 
-    Without timestamps, they are as old as their file. Raises OSError.
+    For records without timestamps, the file's modification time counts. Raises OSError.
     """
     log = partition.log
     if log.end_offset == log.segment.first_offset:

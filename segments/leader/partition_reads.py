@@ -44,7 +44,7 @@ def read_records(partition: Partition, offset: int, max_bytes: int, minimum_one:
     OffsetOutOfRange, KafkaStorageError, and NotLeaderOrFollower for an offset past the end while another node may
     have appended it.
 
-    The batches are intact. A read may be shorter than it could be, to limit the work of `verification`.
+    Batches are verified unless they were just written. A read may end early, to limit the time spent on verifying.
     """
     if partition.unreadable is not None:
         offset = partition.unreadable.past(offset)
@@ -70,7 +70,10 @@ def read_records(partition: Partition, offset: int, max_bytes: int, minimum_one:
 
 
 def may_have_uncommitted(partition: Partition, offset: int, stable_offset: int) -> bool:
-    """Whether `read_committed` is needed at this offset. If not, `read_records` gives the same, and is quicker."""
+    """Whether a read from this offset may include open or aborted transactions.
+
+    If not, the faster `read_records` can replace `read_committed`.
+    """
     log = partition.log
     return (
         stable_offset < partition.high_watermark

@@ -1,8 +1,8 @@
 """Prepares a producer's batch for appending, if its topic needs more than a header check.
 
 Records are recompressed with the topic's codec, and checked for keys if the log is compacted. All of it takes time in
-proportion to the batch, so it is done on a thread (see `append_queue`). The checks, their order and their codes are
-Kafka's (4.4). As in Kafka, the header gets the largest timestamp of its records, whatever it claimed.
+proportion to the batch, so it is done on a thread (see `append_queue`). The checks, their order and their error codes
+match Kafka 4.4. As in Kafka, the header's maximum timestamp is recomputed from the records.
 """
 
 from __future__ import annotations
@@ -36,11 +36,14 @@ class RecordsRefused(KafkaError):
     def __init__(self, text: str, faults: dict[int, str]) -> None:
         super().__init__(text)
         self.faults = faults
-        """What is wrong with a record, by its place in the batch: the first MAX_REPORTED_FAULTS of them."""
+        """The error message of each invalid record, by its index in the batch.
+
+        At most `MAX_REPORTED_FAULTS` are kept.
+        """
 
 
 class RecordsWithoutKey(RecordsRefused, InvalidRecord):
-    """A compacted log keeps the last value of each key, and some records have none."""
+    """Some records have no key, which a compacted topic requires."""
 
 
 class RecordsOutOfTime(RecordsRefused, InvalidTimestamp):
@@ -48,7 +51,7 @@ class RecordsOutOfTime(RecordsRefused, InvalidTimestamp):
 
 
 def needs_preparation(batch: memoryview, config: LogConfig) -> bool:
-    """Whether a batch needs preparing. One that is too short doesn't, because the append refuses it."""
+    """Whether a batch's records must be checked for keys, or recompressed, before it is appended."""
     if config.is_reserved:
         return False  # the node's own batches need no preparation
     if config.needs_keys:
@@ -65,7 +68,10 @@ def is_out_of_time(batch: memoryview, config: LogConfig, now_ms: int) -> bool:
 
 
 def time_to_check(batch: memoryview, config: LogConfig, now_ms: int, clients_now_ms: Callable[[], int] | None) -> int:
-    """The time to check a batch's timestamps against: the node's, unless they only fit the clients' clock."""
+    """Return the time to check a batch's timestamps against.
+
+    That is `now_ms`, except under the test kit: timestamps may then match the clients' frozen clock instead.
+    """
     if clients_now_ms is None or not is_out_of_time(batch, config, now_ms):
         return now_ms
     other_ms = clients_now_ms()
@@ -80,7 +86,7 @@ def checked(batch: memoryview, config: LogConfig) -> memoryview:
 
 
 def prepared(batch: memoryview, config: LogConfig, now_ms: int) -> memoryview:
-    """The batch to append: `batch` itself, which must be writable, or another one.
+    """Check a batch's records, and return the batch or a recompressed copy. `batch` must be writable.
 
     Raises MessageTooLarge, what `check_batch` raises, CodecMissing, InvalidRecord, RecordsWithoutKey, RecordsOutOfTime.
     """

@@ -1,4 +1,7 @@
-"""The batches that wait in a partition's queue, and what each of them waits for. ``append_queue`` moves them on."""
+"""The data structures of ``append_queue``: a waiting batch, and one partition's queue.
+
+A *sender* is a client connection. A *ticket* is the coordinator's permission to open a transaction in a partition.
+"""
 
 from __future__ import annotations
 
@@ -12,14 +15,14 @@ from walrusmq.segments.leader.partition import Appended, Partition
 from walrusmq.segments.leader.tickets import Origin, Ticket
 
 Done = Callable[["Appended | KafkaError"], None]
-"""Gets what `AppendQueue.append` would have returned or raised."""
+"""A callback that gets the outcome of a queued append: its offsets, or an error."""
 
 
 class TicketSource(Protocol):
     """Where a leader gets tickets."""
 
     def known(self, partition: Partition, origin: Origin, producer_id: int, epoch: int) -> Ticket | None:
-        """The ticket, if this node is the coordinator and needn't wait."""
+        """Return a ticket if this node is the coordinator, and can issue one without waiting."""
 
     def request(
         self,
@@ -54,16 +57,19 @@ class QueuedBatch:
         self.size = size_of(batch, origin)
         self.origin = origin
         self.tickets = 0
-        """How many tickets this node has got for it."""
+        """How many tickets this node has obtained for the batch."""
         self.done = done
         self.sender = sender
         self.is_checked = False
         """Whether a thread has verified its header and checksum."""
         self.is_withdrawn = False
         self.is_from_peer = False
-        """Whether another node has forwarded it. Only that node keeps its order, so it is never handed over."""
+        """Whether another node forwarded the batch.
+
+        It is never forwarded again, because only that node can keep it in order with the sender's other batches.
+        """
         self.timer: asyncio.TimerHandle | None = None
-        """Limits its wait for earlier batches, and then sets `is_overdue`."""
+        """Ends the wait for the producer's earlier batches, by setting `is_overdue`."""
         self.is_overdue = False
 
     def withdraw(self) -> None:
@@ -72,7 +78,7 @@ class QueuedBatch:
 
 
 class HandedOver(NamedTuple):
-    """A batch that waited, for the partition's next leader to append."""
+    """A batch that was still queued when the leader changed, and is forwarded to the new leader."""
 
     batch: memoryview
     sender: int
@@ -86,7 +92,10 @@ def size_of(batch: memoryview, origin: Origin | None) -> int:
 
 
 class PartitionQueue:
-    """One partition's queue."""
+    """One partition's queue.
+
+    Each batch is in exactly one of `ready`, `unpacking`, `early` and `parked`, unless a thread is writing it.
+    """
 
     __slots__ = (
         "early",
@@ -106,7 +115,7 @@ class PartitionQueue:
     def __init__(self, partition: Partition) -> None:
         self.partition = partition
         self.ready: deque[QueuedBatch] = deque()
-        """In the order in which they will be appended."""
+        """The batches that can be appended, in order."""
         self.unpacking: dict[int, deque[QueuedBatch]] = {}
         """By sender. The first batch is being unpacked, and the others wait for it."""
         self.early: dict[int, list[QueuedBatch]] = {}
@@ -119,22 +128,26 @@ class PartitionQueue:
         self.is_writing = False
         """Whether a thread is checking or writing the first batch, or creating its file."""
         self.is_due = False
-        """Whether it is scheduled on the event loop."""
+        """Whether a call to process this queue is already scheduled on the event loop."""
         self.is_handed_over = False
         """Whether its batches were handed over to the next leader."""
         self.refusal: Callable[[], KafkaError] | None = None
-        """Why no segment can be opened now.
+        """While no segment can be opened, this creates the error for each batch.
 
-        Each batch gets a new error, because a raised error keeps its batch alive.
+        One shared error would leak memory, because its traceback keeps the batches alive.
         """
 
     @property
     def is_blocking(self) -> bool:
-        """Whether new batches must queue up. Parked ones delay only their own producer's, which need a ticket too."""
+        """Whether new batches must be queued.
+
+        Parked batches don't count: they delay only their own producer, whose next batch needs a ticket too, and is
+        parked behind them.
+        """
         return self.waiting_batches > self.parked_batches or self.refusal is not None or self.is_writing
 
     def park(self, producer_id: int, waiting: QueuedBatch) -> bool:
-        """Set a batch aside until its producer has a ticket. Returns whether it is the first, which has to ask."""
+        """Hold a batch until its producer has a ticket. Returns True if the caller must request that ticket."""
         parked = self.parked.setdefault(producer_id, [])
         parked.append(waiting)
         self.parked_batches += 1

@@ -1,7 +1,7 @@
-"""Seals an open segment: determines its exact metadata, and writes its companion files on the file thread.
+"""Seals an open segment, which makes it immutable. `Rollovers` then records the result in the metadata log.
 
-None of these files is essential, because they can be rebuilt from the logs. So a full disk doesn't stop a segment from
-being sealed.
+Sealing syncs the log, determines its final metadata, and writes its indexes and the producer state. Those files can be
+rebuilt from the logs, so a full disk doesn't prevent a seal.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class SegmentGone(Exception):
 
 
 async def seal(partition: Partition) -> SealedSegment:
-    """After `Partition.stop`: the open segment's exact metadata, once all of it is synced (unless `fsync` is `never`).
+    """Sync the stopped segment (unless `fsync` is `never`), and return its final metadata.
 
     If a sync has failed, the segment ends where it was last synced. Raises SegmentGone.
     """
@@ -59,7 +59,8 @@ async def _seal(partition: Partition) -> SealedSegment:
         partition.producers.restore(decode_snapshot(partition.unloaded.producers))
     if ever_syncs(partition.config, log.segment) or partition.acknowledgements:
         await _wait_for_sync(partition)
-    elif log.synced_offset < log.end_offset:  # nobody waits, but a clean stop must find no unsynced log in the chain
+    # Sync in the background, because a clean shutdown assumes that all sealed logs are on disk.
+    elif log.synced_offset < log.end_offset:
         log.has_final_end = True
         resources.commit.request(log, lambda sync: None)
     if not log.has_final_end:
@@ -136,9 +137,9 @@ def _cut(files: Files, path: str, size: int) -> None:
 
 
 def finish(files: Files, log: OpenLog, blocks: IndexBlocks | None, producers: Snapshot) -> tuple[SealedSegment, bool]:
-    """The metadata of a log that has stopped at its end. Its indexes and the next segment's first files are written.
+    """Write a stopped log's indexes, and the producer state for the next segment.
 
-    If that fails, False is returned along with the metadata.
+    Returns the segment's metadata, and whether those files were written.
     """
     segment, sealed = log.segment, metadata_of(files, log)
     try:
@@ -155,7 +156,7 @@ def finish(files: Files, log: OpenLog, blocks: IndexBlocks | None, producers: Sn
 
 
 def metadata_of(files: Files, log: OpenLog) -> SealedSegment:
-    """On a thread: the metadata of a log that has stopped at its end."""
+    """Build the final metadata of a log that gets no more appends. It reads the file, so call it on a thread."""
     segment = log.segment
     return SealedSegment(
         id=segment.id,
@@ -173,7 +174,7 @@ def metadata_of(files: Files, log: OpenLog) -> SealedSegment:
 
 
 def max_timestamp_offset(files: Files, log: OpenLog) -> int:
-    """The exact offset, or an earlier one if the log can't be read."""
+    """Find the batch with the largest timestamp. If the log can't be read, return the segment's first offset."""
     if not log.position:
         return NO_TIMESTAMP  # nothing was written, so there is no file
     try:

@@ -26,9 +26,9 @@ from walrusmq.segments.log.handles import OpenFile
 logger = logging.getLogger("walrusmq.segments")
 
 MAX_INLINE_BYTES = 1 << 22
-"""Threads always check and write larger batches. How long that takes says nothing about the disk."""
+"""Larger batches are always checked and written on a thread. Their writes never count as slow."""
 CALM_S = 10.0
-"""The loop takes over the writes again after this long without a slow one."""
+"""Writes return to the event loop after this long without a slow write."""
 
 
 @dataclass(slots=True)
@@ -69,7 +69,7 @@ class SlowWrites:
         self._last_slow_s = 0.0
 
     def report_slow(self, partition: object, seconds: float) -> None:
-        """A write took longer than `SLOW_WRITE_S`, on the loop or on the thread."""
+        """Count a write that took longer than `SLOW_WRITE_S`, and move the following writes to the thread."""
         self._counters.slow_writes += 1
         if not self._is_slow:
             self._is_slow = True
@@ -101,7 +101,10 @@ class SlowWrites:
         *,
         is_checked: bool,
     ) -> Appended | None:
-        """Like `Partition.append` if the batch is refused or needs no write. Otherwise `done` gets the outcome."""
+        """Start writing a batch on the thread, and return None. `done` gets the outcome later.
+
+        A duplicate returns its offsets at once, and an invalid batch raises, as in `Partition.append`.
+        """
         validated = partition.validate(batch, now_ms, origin, is_checked)
         if type(validated) is Appended:
             return validated

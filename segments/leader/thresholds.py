@@ -1,7 +1,7 @@
-"""When an open segment is due for a rollover: by entries (max.segment.entries), segment.bytes or its age (segment.ms).
+"""Decides when an open segment is sealed: by ``max.segment.entries``, ``segment.bytes`` or ``segment.ms``.
 
-The monitor checks each threshold, and every append checks twice the threshold. So a segment never gets much larger than
-that.
+`Monitor` checks these limits periodically. In between, each append checks whether the segment has reached twice a
+limit, so that a fast producer can't make it much larger than that.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ AT_ONCE = 0
 
 
 class Thresholds:
-    """The limits that each append checks.
+    """The end offset, file position and time at which an append has extra work to do.
 
-    `offset` and `ms` are twice the configured values. So is `position`, unless the next checkpoint is due first. `ms`
-    is AT_ONCE while the segment has no batch, and after a write that failed, because the next write then has extra work
-    to do.
+    They normally lie at twice the configured limits. `position` is lower if a checkpoint is due first. `ms` is
+    `AT_ONCE` in an empty segment and after a failed write, so that the next append starts the segment's age or clears
+    the error.
     """
 
     __slots__ = (
@@ -46,11 +46,11 @@ class Thresholds:
         self.checkpointed(log.checkpoint_position)
 
     def started(self, log: OpenLog) -> None:
-        """The segment has its first batch: its age counts from now on."""
+        """Start counting the segment's age, now that it has its first batch."""
         self.ms = log.started_ms + 2 * self._config.segment_ms
 
     def checkpointed(self, position: int) -> None:
-        """The next checkpoint is due an interval after `position`."""
+        """Schedule the next checkpoint for `CHECKPOINT_INTERVAL_BYTES` after `position`."""
         self._checkpoint_position = position + CHECKPOINT_INTERVAL_BYTES
         self.position = min(self._full_position, self._checkpoint_position)
 

@@ -1,8 +1,9 @@
 """Decides whether a transactional batch or a marker may be appended. It has no I/O.
 
-A transaction opens in a partition only with a *ticket*, by which its coordinator confirms that it will send a marker.
-Tickets and markers have the transaction's number. So a batch lands before its marker or never, and a late marker can't
-end the next transaction.
+A transaction opens in a partition only with a *ticket*, by which its coordinator confirms that it will send a marker. A
+*marker* is the control batch that commits or aborts a transaction. The coordinator numbers each producer's
+transactions, and tickets and markers carry that number. So a batch can't be appended after its transaction's marker,
+and a late marker can't end the next transaction.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ TICKET_MS = 30_000
 
 
 class Ticket(NamedTuple):
-    """The coordinator has stored that this transaction includes the partition."""
+    """The coordinator's confirmation that it has durably added a partition to a transaction."""
 
     producer_id: int
     epoch: int
@@ -27,7 +28,7 @@ class Ticket(NamedTuple):
 
 
 class Origin(NamedTuple):
-    """What a request with a transactional id says about its batches. Other requests have no origin."""
+    """The transaction details of the request that a batch came in. Non-transactional requests have no origin."""
 
     transactional_id: str
     adds_partition: bool

@@ -1,4 +1,4 @@
-"""Batches that no client can read: consumers skip them.
+"""Finds batches whose records no client can decode, and makes consumers skip them.
 
 Appends check only a batch's header and checksum, so malformed records may get stored. librdkafka consumers stop there,
 sometimes without an error, and fetch the same offset again and again. That triggers a check of the batch. If its
@@ -34,7 +34,7 @@ MAX_CHECK_S = 0.1
 
 
 class Unreadable(NamedTuple):
-    """Offsets that can't be read, from `start` up to `end`, and what is wrong with the first of them."""
+    """A range of offsets that can't be decoded, and the error of its first batch."""
 
     start: int
     end: int

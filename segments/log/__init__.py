@@ -1,11 +1,12 @@
-"""The files of one segment. Nothing here uses a `Partition`.
+"""The files of one segment. Its *log* holds the record batches. Nothing here uses a `Partition`.
 
-- The log: ``open_log`` is written, ``sealed_log`` is only read, and ``log_walk`` finds batches in either.
-  The ``scanner`` verifies them, with the ``gaps`` of a compacted log, and ``verification`` applies it to reads.
-- Beside it: ``indexes`` in ``index_files``, and ``producers`` as ``producer_snapshots`` in ``producer_files``. The
-  producer state detects duplicate batches and gaps. ``transactions`` knows the open and the aborted ones, and
-  ``abort_files`` stores the latter.
-- After a crash, the ``journal_files`` are replayed, and ``recovery`` scans from the last ``checkpoint``.
-  Any ``damage`` is ``set_aside``, and the list of ``expected_files`` shows what is missing.
-- ``partition_folder`` names the files, ``handles`` keeps them open, and ``small_files`` are written whole.
+- Logs: ``open_log`` appends, ``sealed_log`` reads an immutable log, and ``log_walk`` finds a batch in either.
+- Integrity: ``scanner`` verifies batches, ``verification`` applies it to reads, and ``gaps`` lists the offsets that
+  compaction has removed.
+- Indexes: ``indexes`` has them in memory, and ``index_files`` on disk.
+- Idempotence: ``producers`` tracks sequence numbers, which ``producer_snapshots`` and ``producer_files`` store.
+- Transactions: ``transactions`` tracks them, and ``abort_files`` stores the aborted ones.
+- Crashes: ``journal_files`` replays the journal, and ``recovery`` scans a log from its last ``checkpoint``. ``damage``
+  finds bad bytes, ``set_aside`` keeps them, and ``expected_files`` detects missing files.
+- Files: ``partition_folder`` names them, ``handles`` keeps them open, and ``small_files`` adds checksums.
 """

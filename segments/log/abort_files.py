@@ -1,7 +1,7 @@
-"""A log's `.aborts` file: the aborted transactions whose markers are in it, up to some position.
+"""A log's `.aborts` file, which lists the aborted transactions whose abort markers are in that log.
 
-The metadata or the checkpoint says whether there are any, so a missing file never means "none". It is then rebuilt from
-the log.
+read_committed consumers need the list to skip aborted records. The segment's metadata or checkpoint has the number of
+aborts, so a missing file is noticed, and rebuilt from the log.
 """
 
 from __future__ import annotations
@@ -45,7 +45,10 @@ def decode_aborts(data: bytes) -> tuple[Aborts, int] | None:
 
 
 def read_aborts(files: Files, path: str, position: int, end_offset: int) -> Aborts | None:
-    """The aborts before that boundary. None if the file is missing, invalid or older. Raises OSError."""
+    """Read the aborts before the batch at `position` and `end_offset`.
+
+    Returns None if the file is missing or invalid, or doesn't cover the log that far. Raises OSError.
+    """
     aborts, covered = decode_aborts(read_whole(files, path) or b"") or (None, 0)
     if aborts is None or covered < position:
         return None
@@ -53,7 +56,10 @@ def read_aborts(files: Files, path: str, position: int, end_offset: int) -> Abor
 
 
 def find_aborts(read: Read, position: int, place: LogPlace, crossing: Iterable[Abort]) -> Aborts:
-    """The aborts before `position`, from the log and those that began before it. Raises DamagedLog, OSError."""
+    """Rebuild the aborts by scanning the log up to `position`.
+
+    `crossing` lists the aborted transactions that began in an earlier segment. Raises DamagedLog, OSError.
+    """
     finder = AbortFinder(crossing)
     for at, header in scan_log(read, 0, position, place.first_offset, place):
         finder.observe(header, marker_at(read, at, header))

@@ -1,8 +1,8 @@
-"""Trusted points: positions in an open segment's log up to which crash recovery needn't scan.
+"""Recovery points: positions in an open segment's log up to which crash recovery needn't scan.
 
-The segment's `.checkpoint` holds one, written periodically once the log is synced that far. A clean shutdown writes
-those of all partitions to one file, the clean marker. The next start removes that file before it writes anything, and
-doesn't scan the partitions listed in it.
+A segment's `.checkpoint` file holds its latest point, and is written periodically. A clean shutdown writes the points
+of all partitions to one file, the *clean marker*, so that the next start scans nothing. That start removes the marker
+before it appends anything.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _PARTITION = Struct(f"<{TOPIC_ID_BYTES}sI")
 
 @dataclass(frozen=True, slots=True)
 class RecoveryPoint:
-    """A batch boundary of an open segment, and what a scan from the start would have found out up to there.
+    """A position between two batches of an open segment, and the state of the log at that position.
 
     `producers` is an encoded snapshot of the producers at that point. Times are in ms; -1 stands for none.
     """
@@ -42,7 +42,7 @@ class RecoveryPoint:
     started_ms: int
     producers: bytes
     transactions: bytes = b""
-    """See `Transactions.encode`. At position 0, the metadata has them instead."""
+    """The result of `Transactions.encode`. At position 0, the segment's metadata is used instead."""
 
     def is_about(self, segment: OpenSegment) -> bool:
         return (self.segment_id, self.first_offset) == (segment.id, segment.first_offset)
@@ -104,7 +104,7 @@ def consume_marker(files: Files, folder: str) -> Points:
 
 
 def read_marker(files: Files, folder: str) -> Points:
-    """The ends in the marker of the last shutdown, if there is one. Raises OSError."""
+    """Read where each log ended at the last shutdown. Empty if that shutdown wasn't clean. Raises OSError."""
     data = read_whole(files, f"{folder}/{MARKER_FILE}")
     payload = unwrap(_MARKER_KIND, _VERSION, data) if data else None
     points: Points = {}

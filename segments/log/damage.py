@@ -27,7 +27,7 @@ COPY_BYTES = 1 << 20
 SECTOR_BYTES = 512
 """The least that a disk writes or loses as a whole."""
 MAX_FALSE_BATCHES = 1000
-"""A search gives up after this many false matches, because a client could plant many."""
+"""The search for an intact batch gives up after this many false matches. Record values can imitate batch headers."""
 MAX_NAMED_RANGES = 20
 """How many ranges of missing offsets one message lists."""
 
@@ -85,7 +85,7 @@ def _scan_past_damage(
 ) -> Iterator[tuple[int, BatchHeader]]:
     """Yield the intact batches from `position` on, and add the ranges between them to `skipped`."""
     while position < end:
-        # the damage has left a gap, which the place doesn't know
+        # Skipped damage leaves a gap in the offsets, so the first batch after it may have any later offset.
         after_damage = place._replace(gaps=None, max_last_gap_offset=sys.maxsize) if skipped else place
         try:
             _, first = next(scan_log(read, position, end, next_offset, after_damage))
@@ -143,13 +143,17 @@ def next_whole_batch(read: Read, position: int, end: int, next_offset: int, plac
 def _candidates(
     read: Read, position: int, end: int, next_offset: int, place: LogPlace
 ) -> Iterator[tuple[int, BatchHeader]]:
-    """Possible batch starts from `position` on, found by their epoch and magic. The first batch's epoch counts too."""
+    """Yield possible batch starts from `position` on, by searching for the bytes of the leader epoch and the magic.
+
+    Both the segment's epoch and the epoch of the log's first batch are searched for.
+    """
     epochs = [] if place.leader_epoch is None else [place.leader_epoch]
     if (first := header_at(read, 0, end)) is not None:
         epochs.append(first.partition_leader_epoch)
     patterns = {re.escape(_EPOCH_AND_MAGIC.pack(epoch, CURRENT_MAGIC)) for epoch in epochs}
     yield from _matches(read, position, end, next_offset, place, b"|".join(sorted(patterns)))
-    # If the segment was renumbered, only its first header told the epoch of its batches, and that may be the damage.
+    # An upgrade or a restore may have changed the segment's epoch. If the first header is damaged too, the epoch in the
+    # batches is unknown, so try every plausible value.
     if place.max_other_epoch > 0 and next_offset == place.first_offset:
         for at, header in _matches(read, position, end, next_offset, place, _SMALL_EPOCH_AND_MAGIC):
             if header.partition_leader_epoch <= place.max_other_epoch and header.partition_leader_epoch not in epochs:

@@ -1,8 +1,8 @@
-"""The files and folders that the next start must find. Without this list, a removed one looks as if it never existed.
+"""Lists the files and folders that the next start must find, so that it notices if one was deleted.
 
-It is a text file beside the topics folder. Each line has a name below that folder, and how many of its bytes were
-synced. A line is added only after that sync, and isn't synced itself: the list may lag, but never overstates. So losing
-it is safe. A clean stop removes it, because the clean marker says more.
+The list is a text file beside the topics folder. Each line has a path below that folder, and how many of its bytes were
+synced. A line is added only after that sync, so the list may be incomplete, but never causes a false alarm. A clean
+shutdown removes the list, because it records the exact end of every log instead.
 """
 
 from __future__ import annotations
@@ -20,42 +20,42 @@ logger = logging.getLogger("walrusmq.segments")
 
 EXPECTED_FILE = "segments.expected"
 MAX_DELETED = 1000
-"""The list is written anew once so many of its partitions have been deleted."""
+"""The list is rewritten once this many of its partitions have been deleted."""
 _LINE = re.compile(rb"^([-./\w]{1,100}) (\d{1,18})\n", re.MULTILINE)
 
 
 class ExpectedFiles:
-    """Changed by the start, then by the commit thread, and then by the stop."""
+    """Maintains the list. Startup, the commit thread and shutdown write it one after the other, so it needs no lock."""
 
     def __init__(self, files: Files) -> None:
         self._files = files
         self._topics_folder = self._path = ""
         self._sizes: dict[str, int] = {}
-        """What the start expected, by name."""
+        """The synced size of each file as of this start, by its path below the topics folder."""
         self._end = 0
         self._deleted: deque[str] = deque()
         self._has_failed = False
         self.is_settled = False
-        """Whether the node has dealt with what is missing. Until then, even a clean stop keeps the list."""
+        """Whether the node has handled all missing files. Until then, even a clean shutdown keeps the list."""
 
     def load(self, topics_folder: str, *, is_void: bool) -> None:
-        """Read the list of the last run. Raises OSError."""
+        """Read the list from before this start. With `is_void`, ignore its content. Raises OSError."""
         self._topics_folder, self._path = topics_folder, f"{os.path.dirname(topics_folder)}/{EXPECTED_FILE}"
         content = b"" if is_void else read_whole(self._files, self._path) or b""
         self._sizes = {name.decode(): int(size) for name, size in _LINE.findall(content)}
         self._sizes |= {name.partition("/")[0]: 0 for name in self._sizes}
 
     def synced_bytes(self, path: str) -> int | None:
-        """How much of this file the start expected, which is 0 for a folder. None if it wasn't expected."""
+        """Return the minimum size that a file should have had at startup: 0 for a folder, None if it isn't listed."""
         return self._sizes.get(self._name(path))
 
     def expect(self, path: str, synced_bytes: int) -> None:
-        """During the start: note what the journal proves. `rewrite` stores it."""
+        """At startup, add a size that the journal proves to have been synced. `rewrite` stores it."""
         name = self._name(path)
         self._sizes |= {name: synced_bytes, name.partition("/")[0]: 0}
 
     def forget(self) -> None:
-        """Expect nothing, because the folder is a copy, whose segment ids may be used again. Raises OSError."""
+        """Clear the list, because the folder was restored from a backup. Raises OSError."""
         self._sizes.clear()
         self._remove()
 
@@ -75,11 +75,11 @@ class ExpectedFiles:
             self._end = len(content)
 
     def discard(self, folder_name: str) -> None:
-        """On the event loop: a partition was deleted, so a later `add` may drop its lines."""
+        """Mark a partition as deleted, so that a later `add` drops its lines. Called on the event loop."""
         self._deleted.append(folder_name)
 
     def add(self, sizes: Mapping[str, int]) -> None:
-        """These paths are on the disk now, with so many bytes."""
+        """Append these paths to the list, each with the number of bytes that have been synced."""
         if not sizes or not self._path:
             return
         lines = _encode({self._name(path): size for path, size in sizes.items()})

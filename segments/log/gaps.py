@@ -1,8 +1,9 @@
 """A compacted log's `.gaps` file, which lists the offsets that lie between its batches.
 
-No checksum covers a batch's offset. In other logs, each batch continues the one before it, which proves its offset. A
-compacted log needs this list for that. The node that writes the log makes it, and other nodes copy it with the log. It
-is never rebuilt, because that would take over a damaged offset. Without the file, any rising offsets are accepted.
+No checksum covers a batch's offset. In other logs, each batch continues the one before it, which proves its offset.
+Compaction removes batches, so a compacted log is checked against this list instead. The compacting node writes the
+list, and other nodes copy it. It is never rebuilt from the log, because a damaged offset would then look valid. Without
+the file, any rising offsets are accepted.
 """
 
 from __future__ import annotations

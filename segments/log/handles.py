@@ -24,9 +24,9 @@ class OpenFile:
         self.fd = fd
         """The descriptor; -1 once it is closed."""
         self.has_failed = False
-        """See `FileHandle.has_failed`."""
+        """Whether sending from this file to a client has failed. The next read reports the error."""
         self.was_used = False
-        """Set by each use after the first, cleared by the pool when it looks for one to close."""
+        """Whether the file was used since the pool last searched for a file to close."""
 
     @property
     def is_pinned(self) -> bool:
@@ -68,7 +68,7 @@ class OpenFile:
 
 
 class LogFile:
-    """A file of a segment by its path, open or not."""
+    """The path of a segment's file, which is opened through the pool when it is needed."""
 
     __slots__ = ("_pool", "handle", "path")
 
@@ -109,7 +109,7 @@ class HandlePool:
         self.files = files
         self.max_open_files = max_open_files
         self.max_pinned = max(1, max_open_files // 2)
-        """Above this, only syncs and the first region of a response may pin a file."""
+        """While this many files are pinned, a Fetch response may pin only one more. Syncs are not limited."""
         self.pinned = 0
         """Open files with a pin."""
         self.dropped = 0

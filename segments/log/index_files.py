@@ -20,7 +20,10 @@ from walrusmq.segments.log.partition_folder import INDEX, TIMES, PartitionFolder
 from walrusmq.segments.log.small_files import little_endian
 
 SMALL_REST_BYTES = 64 << 10
-"""How much of the log's tail may be unindexed. One read covers it, so small segments need no index files."""
+"""How much of a log's tail may be missing from the index files.
+
+Scanning that much takes a single read, so small segments need no index files.
+"""
 
 _HEAD = Struct("<IIQ")  # CRC-32C of all that follows it, entries, covered position
 _CRC_BYTES = 4
@@ -65,7 +68,7 @@ def decode_blocks(data: bytes, columns: Columns, end_position: int) -> tuple[int
 
 @dataclass(slots=True)
 class IndexBlocks:
-    """What one write appends to both files, and where."""
+    """The next block of each index file, and the position at which to write it."""
 
     index: bytes
     index_at: int
@@ -137,7 +140,7 @@ class IndexFiles:
         return position - self.covered > SMALL_REST_BYTES
 
     def next_blocks(self, indexes: SegmentIndexes, covered: int, end_offset: int) -> IndexBlocks:
-        """The entries made since the last blocks, up to the batch boundary at `covered` and `end_offset`."""
+        """Encode the entries that aren't in the files yet, up to the batch at position `covered` and `end_offset`."""
         offsets, times = indexes.offsets, indexes.times
         entries = offsets.count_before(covered)
         time_entries = times.count_before(end_offset)

@@ -1,8 +1,8 @@
 """The two sparse indexes of a segment: by offset and by time. Appends and rebuilds fill them the same way.
 
 The offset index has an entry for each 4 KiB of log. Its entries are batch boundaries, so they serve both ends of a
-read: the place to start walking from, and the place to stop. The time index has an entry beside each: (T, o) says that
-no batch before offset o has a timestamp above T. Timestamps may decrease, but their running maximum never does.
+read: the place to start walking from, and the place to stop. The time index has entries for the same batches. Each
+holds the largest timestamp before its batch. Timestamps may decrease, but their running maximum never does.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ class SegmentIndexes:
         self.times = TimeIndex(first_offset)
         self.max_timestamp = NO_TIMESTAMP
         self.aborts: Aborts | None = None
-        """Those of a sealed log, once a reader has needed them."""
+        """A sealed log's aborted transactions. None until a reader needs them."""
         self.gaps: Gaps | None = None
-        """Those of a sealed log, if they are known."""
+        """The gaps in a sealed log's offsets. None if they aren't known."""
 
     @property
     def size_bytes(self) -> int:
@@ -116,7 +116,7 @@ class OffsetIndex:
 
 
 class TimeIndex:
-    """Ascending (running maximum of the timestamps in ms, offset) pairs. The offset index knows each offset too."""
+    """Ascending pairs of (largest timestamp so far in ms, offset). Each offset is also in the offset index."""
 
     __slots__ = ("first_offset", "relative_offsets", "timestamps")
 

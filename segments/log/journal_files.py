@@ -1,11 +1,14 @@
-"""The journal on disk: two files of frames, and the replay that puts their bytes back into the logs.
+"""The journal's file format, and the replay that restores its contents to the logs after a crash.
 
-A frame is what one sync made durable. It holds entries, each about one log. A file is overwritten again and again,
-because a sync is fastest if the file doesn't grow. Each use of a file has a random mark that all its frames repeat, so
-neither an older frame nor the value of a record can pass for the next frame.
+The journal lets one sync make the appends of many partitions durable. Each sync writes one *frame*, whose entries each
+concern one log. Two files take turns, and are overwritten from the start, because a sync is fastest if the file doesn't
+grow. One pass over a file is a *use*. All frames of a use carry the same random mark, so that neither an older frame
+nor a record's value can be mistaken for the next frame.
 
-A frame is written only once the one before it is synced. So an intact frame behind a bad one proves damage. And a file
-grows in steps, so any frame but the first proves that the file has reached the end of the step in which it begins.
+Two facts tell damage from an interrupted write:
+
+- A frame is written only after the previous frame is synced. So a bad frame before an intact frame is damage.
+- A file grows in steps of `GROWTH_BYTES`. So a file that ends inside a step that was already synced was truncated.
 """
 
 from __future__ import annotations
@@ -26,22 +29,25 @@ from walrusmq.segments.log.partition_folder import LOG, TOPIC_ID_BYTES, Partitio
 logger = logging.getLogger("walrusmq.segments")
 
 JOURNAL_FILES = ("journal-0", "journal-1")
-"""They are in the topics folder, so they are copied, restored and wiped along with the logs."""
+"""These files are in the topics folder, so that they are copied, restored and deleted along with the logs."""
 GROWTH_BYTES = 256 << 10
 """A file grows by this many zeros at a time. That delays one sync by about a millisecond."""
 
 BATCHES, CREATED, SYNCED = 1, 2, 3
-"""What an entry says: these bytes are at this position; the file is new, and its topic has this name; or the file
-itself is synced, and its earlier entries are void."""
+"""The kinds of entry.
+
+BATCHES holds bytes of a log. CREATED says that the log file is new, and holds its topic's name. SYNCED says that the
+log file itself was synced, so its earlier entries are obsolete.
+"""
 
 _KIND = b"WQj1"
 _USE = Struct("<4sQ8s")
-"""The kind of file, the number of this use, and its mark."""
+"""Identifies a use of a file: the format's magic bytes, a sequence number, and the random mark."""
 _FRAME = Struct(f"<{_USE.size}sII")
-"""The use, and the size and checksum of the entries."""
+"""A frame's header: `_USE`, and the size and checksum of the entries."""
 _LOG_ID = Struct(f"<{TOPIC_ID_BYTES}sIQ")
 _ENTRY = Struct(f"<{_LOG_ID.size}sBQI")
-"""The log, what the entry says, the position, and the size of what follows."""
+"""An entry's header: the log's id, the kind of entry, the position in the log, and the size of the payload."""
 
 pack_log_id = _LOG_ID.pack
 """Names a log by topic id, partition and segment id. A compacted log is never in the journal."""
@@ -64,9 +70,9 @@ class JournalFile:
         """Where the next frame goes."""
         self._size_bytes = 0
         self.verdict = Verdict.WHOLE
-        """What `load` has found."""
+        """Whether `load` found the file intact, torn or damaged."""
         self.synced_bytes = 0
-        """The least size that the file has had on the disk, by the frames that `load` has found."""
+        """The size that the file must once have had, judging by the frames that `load` found."""
 
     def begin(self, number: int) -> None:
         """Begin a new use of a file that has no frames."""
@@ -97,7 +103,7 @@ class JournalFile:
         return _scan(read_whole(self._files, self.path) or b"").frames
 
     def load(self, *, is_followed: bool = False) -> list[memoryview]:
-        """Like `frames`, for a file of the last run, which gets its `verdict`. `append` then continues it.
+        """Read the frames from before this start, and set `verdict`. `append` then continues after them.
 
         ``is_followed`` says that the other file has later frames.
         """
@@ -120,7 +126,10 @@ class JournalFile:
         self.position = 0
 
     def shrink(self) -> None:
-        """Give back the space of a file that has no frames. An empty file would count as a loss."""
+        """Free the disk space of a file without frames.
+
+        A few bytes stay, because an empty file would look truncated.
+        """
         if self._fd is not None:
             self._size_bytes = 0
             self._files.ftruncate(self._fd, _FRAME.size)
@@ -169,7 +178,10 @@ def _intact_frames(data: bytes, beginning: bytes) -> Iterator[tuple[int, bytes, 
 
 
 def _last_use(data: bytes) -> bytes:
-    """The use in the first frame. If that is damaged, the one that later frames have. Empty if the file is cleared."""
+    """Identify the file's latest use from its first frame, or from later frames if the first is damaged.
+
+    Returns no bytes if the file was cleared.
+    """
     first = data[: _USE.size]
     if len(data) < _FRAME.size or (not any(data[: _FRAME.size]) and any(data[_FRAME.size :][:ENTRY_BYTES])):
         return b""
@@ -206,7 +218,10 @@ class JournaledLog:
 
     log_id: bytes
     topic: str | None = None
-    """Set if the name of the file may not be on disk. Any other missing file was removed on purpose."""
+    """The topic's name, if the log is so new that a crash may have lost the file.
+
+    If this is None, a missing file was deleted on purpose.
+    """
     runs: list[ByteRun] = field(default_factory=list)
 
     def place(self, files: Files, topics_folder: str) -> tuple[PartitionFolder, str]:
@@ -234,8 +249,9 @@ class JournaledLog:
     def replay(self, files: Files, topics_folder: str, *, is_copy: bool = False) -> None:
         """Write the bytes to the log and sync it, along with its name. Raises OSError.
 
-        Bytes that the file seems to have are written too: after a failed sync, they may be only in the page cache. A
-        log that has lost its end gets a hole, which its recovery sets aside. In a copy, it ends there instead.
+        Bytes that the file seems to have are written too: after a failed sync, they may be only in the page cache. If
+        the log ends before the journal's bytes begin, this leaves a hole, which recovery treats as damage. In a
+        restored backup (`is_copy`), the replay stops there instead.
         """
         folder, path = self.place(files, topics_folder)
         if self.topic is not None:
@@ -260,7 +276,7 @@ class JournaledLog:
 
 
 def journaled_logs(frames: Iterable[memoryview]) -> dict[bytes, JournaledLog]:
-    """What these frames hold, by log id. The oldest frame comes first."""
+    """Group the entries of these frames by log id. The frames must be ordered from oldest to newest."""
     logs: dict[bytes, JournaledLog] = {}
     for log_id, kind, position, data in _entries(frames):
         if kind == SYNCED:

@@ -1,6 +1,6 @@
 """Finds batches in a log by walking their headers from an indexed position.
 
-Reads are small pieces: a walk begins at most one index interval, or one batch, before what it looks for.
+The index has an entry for about every 4 KiB, so a search reads very little of the file.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from walrusmq.protocol.records.legacy import LOG_OVERHEAD_BYTES, MIN_BATCH_LENGT
 from walrusmq.runtime.files import Files
 
 WALK_BYTES = 4096
-"""What one step reads: an index interval's batches when they are small, one batch's header when they are large."""
+"""The size of one read. It covers the headers of all batches between two index entries."""
 
 _POSITION_FIELDS = Struct(">qi11xi")  # base offset, batch length, last offset delta
 _unpack = _POSITION_FIELDS.unpack_from
@@ -20,7 +20,7 @@ _FIELDS_BYTES = _POSITION_FIELDS.size
 
 
 def find_batch(files: Files, fd: int, position: int, end: int, offset: int) -> tuple[int, int]:
-    """(position, size) of the first batch from `position` on that ends after `offset`, or (`end`, 0) if none does.
+    """Return the position and size of the first batch that contains `offset` or a later one, or else (`end`, 0).
 
     Raises KafkaStorageError if it finds something other than a batch, and OSError if the file can't be read.
     """

@@ -25,7 +25,10 @@ from walrusmq.segments.log.transactions import Transactions
 from walrusmq.segments.segment import NO_TIMESTAMP, OpenSegment
 
 MAX_JOURNALED_BYTES = 128 << 10
-"""If a log has more than this to sync, its own file is synced: writing that much twice would save little."""
+"""Small appends become durable through the journal, a file that all partitions have in common.
+
+Above this size, the log file is synced directly, because writing the bytes twice would save little.
+"""
 
 
 class OpenLog:
@@ -69,7 +72,7 @@ class OpenLog:
         self._pwrite: Callable[[int, Buffer, int], int] = unwatched(files).pwrite
         self.folder = folder
         self.id = pack_log_id(folder.topic_id, folder.index, segment.id)
-        """Its name in the journal."""
+        """Identifies this log in the journal's entries."""
         self.indexes = SegmentIndexes(segment.first_offset)
         self.index_files = IndexFiles(files, folder, segment.id)
         self.transactions = Transactions(segment.first_offset, segment.transactions)
@@ -81,9 +84,12 @@ class OpenLog:
         self.synced_position = 0
         self.synced_max_timestamp = NO_TIMESTAMP
         self.flush_offset = segment.first_offset
-        """How far a sync is done or urgent. `flush.messages` counts from here."""
+        """The end offset of the last sync that was finished or urgently requested.
+
+        `flush.messages` counts from here.
+        """
         self.durable_position = 0
-        """How far the commit thread has synced it. `synced_position` follows when the loop hears of that."""
+        """How far the commit thread has synced the log. The event loop updates `synced_position` a little later."""
         self.recent: bytearray | None = None
         """What `write` has written since the last request for a sync, so that the journal needn't read it back."""
         self.checkpoint_position = 0
@@ -101,11 +107,17 @@ class OpenLog:
         self.is_rewound = False
         """Whether a sync has failed, and the log was rewound to the last successful one."""
         self.has_final_end = False
-        """Whether it is being sealed where it ends. A sync now skips the journal, and can't rewind it."""
+        """Whether the log is being sealed at its present end.
+
+        Syncs then bypass the journal, and a failed sync doesn't rewind the log.
+        """
         self.unwritten_producers: Snapshot | None = None
-        """The producer state at the first offset, if its file couldn't be written. Earlier segments are then needed."""
+        """The producer state at the first offset, if its file couldn't be written.
+
+        Until it is written, recovery has to rebuild that state from earlier segments.
+        """
         self.sync_error: OSError | None = None
-        """Why this file is never synced again: set once, by the thread that synced it."""
+        """The error of the first failed sync. The file isn't synced again, because a success would prove nothing."""
         self._sync_lock = Lock()
 
     def resume(self, point: RecoveryPoint) -> None:
@@ -124,13 +136,13 @@ class OpenLog:
     def skip_to(self, offset: int) -> None:
         """Advance to at least `offset`, because earlier entries were deleted and their offsets can't be reused.
 
-        Without `fsync=batch` a crash may lose them after the deletion was recorded. A gap stays in the offsets.
+        This is needed when a crash has lost unsynced records, so that the log ends before its own start offset.
         """
         if offset > self.end_offset:
             self.end_offset = self.synced_offset = self.flush_offset = offset
 
     def place(self) -> LogPlace:
-        """What a scan up to the present end must find."""
+        """Describe the offsets and the epoch that `scan_log` should expect in this log."""
         return LogPlace.of_open(self.segment, self.end_offset, self.position)
 
     @property
@@ -139,11 +151,11 @@ class OpenLog:
         return not (self.position or self.has_file or self.folders_to_sync or self.file_error)
 
     def make_file(self) -> tuple[tuple[str, ...], int]:
-        """On the file thread: make the file. Returns what `adopt_file` needs. Raises OSError."""
+        """Create the file, on the file thread. Returns the arguments for `adopt_file`. Raises OSError."""
         return self.folder.create(self.file.path), self._files.open(self.file.path, create=True)
 
     def adopt_file(self, folders_to_sync: tuple[str, ...], fd: int) -> None:
-        """Write to the file that `make_file` has made."""
+        """Use the file that `make_file` has created for the following writes."""
         self.folders_to_sync = folders_to_sync
         self.file.adopt(fd)
 
@@ -220,7 +232,7 @@ class OpenLog:
             self.folder.is_durable = True
 
     def end_point(self) -> RecoveryPoint:
-        """The present end, without producers. It can be trusted once it is synced."""
+        """Return a recovery point for the log's end, without producer state. Store it only after the log is synced."""
         return RecoveryPoint(
             segment_id=self.segment.id,
             first_offset=self.segment.first_offset,

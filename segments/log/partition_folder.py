@@ -1,4 +1,8 @@
-"""A partition's folder: creating it, and naming its files."""
+"""A partition's folder: naming, creating, listing and removing its files.
+
+Files are named after their segment's id. Compaction rewrites a log under a new *generation* number, which is part of
+the name. Files with unexpected records aren't deleted, but *set aside*: moved to a folder for the operator.
+"""
 
 from __future__ import annotations
 
@@ -56,7 +60,7 @@ class PartitionFolder:
         self, files: Files, parent: str, topic: str, topic_id: bytes, index: int,
         unwritten_marks: set[str] | None = None,
     ) -> None:  # fmt: skip
-        """``unwritten_marks`` are the `UNSYNCED` files that the disk has refused. A store has one such set."""
+        """``unwritten_marks`` is the store's set of `UNSYNCED` files that couldn't be created on disk."""
         self._files = files
         self._unwritten_marks = set() if unwritten_marks is None else unwritten_marks
         self._parent = parent
@@ -71,7 +75,7 @@ class PartitionFolder:
         """Whether the folder's own entry in its parent is on disk."""
 
     def file(self, segment_id: int, suffix: str, generation: int = 0) -> str:
-        """The path of a segment's file; one of `OF_A_LOG` belongs to a generation."""
+        """Return the path of a segment's file. `generation` applies only to the suffixes in `OF_A_LOG`."""
         return f"{self.path}/{segment_id:010d}{f'-{generation}' if generation else ''}.{suffix}"
 
     def log_of(self, segment: SealedSegment) -> str:
@@ -79,12 +83,15 @@ class PartitionFolder:
         return self.file(segment.id, LOG, segment.generation)
 
     def sync(self) -> None:
-        """Put the names of its files on disk, and its own. Raises OSError."""
+        """Sync the folder and its parent, so that the folder and its file names survive a power loss.
+
+        Raises OSError.
+        """
         self._files.sync_folder(self.path)
         self.sync_name()
 
     def sync_log(self, fd: int, segment_id: int) -> None:
-        """Sync a segment's log. Raises OSError, and the log then `is_unsynced`."""
+        """Sync a segment's log. If that fails, call `mark_unsynced`, and raise the OSError."""
         try:
             self._files.fdatasync(fd)
         except OSError:
@@ -108,14 +115,14 @@ class PartitionFolder:
         return path in self._unwritten_marks or self._files.exists(path)
 
     def unmark_unsynced(self, segment_id: int) -> None:
-        """The log has been written again, and synced. Raises OSError."""
+        """Remove the mark of a failed sync, after the log was rewritten and synced. Raises OSError."""
         self.remove_file(segment_id, UNSYNCED)
         self._unwritten_marks.discard(self.file(segment_id, UNSYNCED))
 
     def allow_gaps(self, segment_id: int) -> None:
-        """Record that an open log may skip offsets, so that no recovery takes that for damage.
+        """Record that an open log may skip offsets, so that recovery doesn't mistake a gap for damage.
 
-        The mark is an empty `GAPS` file, which lists no gaps and so rules none out.
+        The mark is an empty `GAPS` file.
         """
         path = self.file(segment_id, GAPS)
         try:
@@ -129,7 +136,7 @@ class PartitionFolder:
         return self._files.exists(self.file(segment_id, GAPS))
 
     def sync_name(self) -> None:
-        """Put its own name on disk. Raises OSError."""
+        """Sync the parent folder, so that this folder survives a power loss. Raises OSError."""
         self._files.sync_folder(self._parent)
 
     def set_aside_unknown(self, segment_id: int, generation: int) -> None:
@@ -206,7 +213,7 @@ class PartitionFolder:
             self._files.sync_folder(self._parent)
 
     def had_log(self, segment_id: int) -> bool:
-        """Whether a segment's log ever existed. Its companion files prove that, since they are written after it."""
+        """Whether a segment's log ever existed, judging by the files that are only written after the log."""
         evidence = f"{self.path}/{TOPIC_NAME_FILE}" if segment_id == 1 else self.file(segment_id, PRODUCERS)
         return self._files.exists(evidence)
 
@@ -255,8 +262,8 @@ class PartitionFolder:
         """Remove files of segments that aren't in the chain any more, and unfinished files. Raises OSError.
 
         A log with records is removed only if it was replaced or dropped, and every file in the metadata exists.
-        Otherwise it is set aside, as is a log after the open segment, whose rollover wasn't recorded. The files of
-        segments that other nodes hold, too or instead, are left to the inventory.
+        Otherwise it is set aside, as is a log after the open segment, whose rollover wasn't recorded. Segments that
+        have copies elsewhere are skipped, because `Inventory` decides about their files.
         """
         generations = {segment.id: segment.generation for segment in sealed}
         shared = {segment.id for segment in sealed if not holds_alone(segment)}
@@ -297,7 +304,7 @@ class PartitionFolder:
                 self.remove_file(segment_id, suffix)
 
     def remove_empty(self, segment_ids: Iterable[int]) -> None:
-        """Remove the files of each listed segment whose first log is empty here. Raises OSError."""
+        """Remove the files of each listed segment whose log of generation 0 is empty or missing. Raises OSError."""
         self.remove_segments((each, 0) for each in segment_ids if not self._files.size_of(self.file(each, LOG)))
 
     def remove_log(self, segment_id: int, generation: int) -> None:

@@ -1,6 +1,7 @@
 """A segment's `.producers` file: the producer state at the segment's first offset.
 
-It makes a segment's files self-contained. If it is missing or invalid, it is rebuilt from earlier segments.
+With this file, recovery can find the sequence numbers of idempotent producers from one segment alone. If it is missing
+or invalid, it is rebuilt from earlier segments.
 """
 
 from __future__ import annotations
@@ -34,14 +35,14 @@ logger = logging.getLogger("walrusmq.segments")
 def write_producers(
     files: Files, folder: PartitionFolder, segment_id: int, first_offset: int, snapshot: Snapshot
 ) -> None:
-    """Put the state at the segment's first offset beside its log, which is made if need be. Raises OSError."""
+    """Write a segment's `.producers` file, after creating an empty log if there is none. Raises OSError."""
     files.close(files.open(folder.file(segment_id, LOG), create=True))
     payload = _FIRST_OFFSET.pack(first_offset) + encode_snapshot(snapshot)
     write_whole(files, folder.file(segment_id, PRODUCERS), wrap(_KIND, _VERSION, payload))
 
 
 def save_producers(files: Files, log: OpenLog, snapshot: Snapshot) -> None:
-    """Write the state at the open segment's first offset, or keep it until that can be done."""
+    """Write the open segment's `.producers` file. If that fails, keep the snapshot in the log for a later retry."""
     try:
         write_producers(files, log.folder, log.segment.id, log.segment.first_offset, snapshot)
         files.sync_folder(log.folder.path)
@@ -69,7 +70,7 @@ def load_producers(
 ) -> bool:
     """Fill `producers` with the state at the open segment's first offset. Returns whether it had to scan `sealed`.
 
-    `sealed` is the chain before it. Raises OSError.
+    `sealed` lists the earlier segments. Raises OSError.
     """
     folder, segment = log.folder, log.segment
     snapshot = read_producers(files, folder, segment.id, segment.first_offset)

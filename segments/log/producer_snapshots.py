@@ -15,7 +15,7 @@ _TRANSACTIONS = Struct("<I?iqq")  # the producer's place in the snapshot, and it
 
 
 def up_to(snapshot: Snapshot, end_offset: int) -> Snapshot:
-    """The state without the batches and markers after `end_offset`, and without producers that have no other."""
+    """Return the snapshot without the batches and markers after `end_offset`. Producers left with none are dropped."""
     kept = []
     for producer in snapshot:
         batches, known = (

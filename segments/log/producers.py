@@ -1,12 +1,13 @@
 """A partition's idempotent producer state (KIP-98). It detects duplicate batches and gaps.
 
-It has no I/O: batches go in, a verdict comes out. The rules and codes are Kafka 4.4's, as observed on the wire: a
-repeat of one of the last five batches is recognised by its first and last sequence number; one that is older looks like
-a gap. The one exception is `check_after_marker`.
+This module does no I/O. Its rules and error codes match Kafka 4.4. A retry of one of a producer's last five batches is
+recognised by its sequence numbers. An older retry is refused as out of order. The one exception is
+`check_after_marker`.
 
 Kafka remembers any number of producers until they expire. Here the number is limited. Eviction picks the address with
-the most producers, and then that address's connection with the most. So one client can't evict the others.
-A producer with an open transaction or a recent marker is never forgotten: a late marker could end the wrong one.
+the most producers, and then that address's connection with the most. So one client can't evict the others. A producer
+with an open transaction or a recent commit or abort marker is never evicted. Otherwise a delayed marker could end the
+wrong transaction.
 """
 
 from __future__ import annotations
@@ -31,21 +32,24 @@ from walrusmq.protocol.records.markers import NO_NUMBER, Marker
 REMEMBERED_BATCHES = 5
 """As many as a producer may have in flight (max.in.flight.requests.per.connection with idempotence)."""
 MAX_PRODUCERS = 5_000
-"""The limit on producers per partition, which are all written at once.
+"""The limit on producers per partition. It bounds the size of a snapshot.
 
 An evicted producer may start at any sequence number, so a late retry would be stored.
 """
 MAX_PRODUCERS_IN_ALL = 500_000
 """The limit on producers in all partitions of a node (about 250 MB).
 
-Beyond it, a partition can add one only if it has less than its share.
+Beyond it, a partition must evict a producer to add another, unless it has fewer than the average.
 """
 EVICT_ONE_IN = 10
 """At the limit, one in this many producers is evicted: few enough to do little harm, and enough to happen rarely."""
 MARKER_KEPT_MS = 60_000
-"""How long a producer stays after a marker, whatever the limits. Tickets for that transaction expire sooner."""
+"""How long a producer is safe from eviction after a marker.
+
+It must exceed `TICKET_MS`, so that a delayed batch can't reopen the transaction.
+"""
 CROWDED_MS = 100
-"""How long newcomers are refused without another search for a producer that may be evicted."""
+"""If no producer could be evicted, new producers are refused for this long before eviction is tried again."""
 UNKNOWN_SENDER = 0
 DEFAULT_EXPIRATION_MS = 86_400_000
 
@@ -67,7 +71,7 @@ class ProducerBatch(NamedTuple):
 
 
 class TransactionState(NamedTuple):
-    """What only a transactional producer has. The last three fields are about its last marker; -1 means none."""
+    """A producer's transaction state. The last three fields describe its last marker, and are -1 without one."""
 
     is_open: bool = False
     closed_number: int = NO_NUMBER
@@ -82,7 +86,7 @@ MAX_REFUSALS = 1000
 REFUSAL_MS = 120_000
 """How long to wait for a refused batch to be resent. This is the delivery timeout of Kafka's producer."""
 MAX_ADMITTED = 256
-"""How many admitted batches are remembered. They are waiting, or about to be sent again."""
+"""How many calls of `Producers.admit` are remembered. Each is needed only until its batch is appended."""
 HAND_OVER_MS = 10_000
 """How long the previous leader may take to hand over its queued batches."""
 
@@ -113,7 +117,7 @@ class _Producer:
     def __init__(self, epoch: int, sender: int) -> None:
         self.epoch = epoch
         self.sender = sender
-        """Who sent its first batch, as `sender_id`."""
+        """The `sender_id` of the connection that sent the producer's first batch."""
         self.batches: list[ProducerBatch] = []
         self.next_sequence = 0
         self.last_seen_ms = 0
@@ -178,7 +182,10 @@ class Producers:
         self.expiration_ms = expiration_ms
         """How long a producer is remembered after its last batch; may be changed at any time."""
         self.restored_offset = 0
-        """Where the log continues after a restore. A producer's next batches may be lost if its last one is earlier."""
+        """The offset at which the log continued after a restore.
+
+        A producer that last wrote before it may skip sequence numbers, because the backup may lack its later batches.
+        """
         self._states: dict[int, _Producer] = {}
         self._totals = totals or ProducerTotals()
         self._refusals: dict[int, _Refusal] = {}
@@ -186,7 +193,7 @@ class Producers:
         """The deadline for the previous leader's handover."""
         self._admitted: tuple[tuple[int, int, int], ...] = ()
         self._crowded_ms = 0
-        """If the last eviction left no room: when the next may be tried."""
+        """The earliest time for the next eviction, if the last one freed no room. Otherwise 0."""
 
     def __len__(self) -> int:
         return len(self._states)
@@ -239,8 +246,8 @@ class Producers:
     def check_after_marker(self, producer_id: int, epoch: int, base_sequence: int) -> None:
         """Raise UnknownProducerId for a sequence number that an ended transaction has used.
 
-        On an abort, librdkafka gives the numbers of its unanswered batches to the next ones. To take those for
-        duplicates would lose them. This error makes it abort again, and begin a new epoch.
+        On an abort, librdkafka reuses the sequence numbers of its unanswered batches for new batches. Treating the new
+        batches as duplicates would lose them. This error makes the client abort again, and begin a new epoch.
         """
         state = self._states.get(producer_id)
         if state is None or epoch != state.epoch or base_sequence == state.next_sequence:
@@ -282,7 +289,10 @@ class Producers:
         return -1 if state is None else state.transactions.marker_end_offset
 
     def admit(self, producer_id: int, epoch: int, base_sequence: int) -> None:
-        """Let an unknown producer begin with this batch during a handover, because no earlier one is on its way."""
+        """Let an unknown producer begin at this sequence number after a leader change.
+
+        The caller has checked that no node is forwarding an earlier batch.
+        """
         self._admitted = (*self._admitted[1 - MAX_ADMITTED :], (producer_id, epoch, base_sequence))
 
     def refused(self, now_ms: int) -> list[tuple[int, int, int]]:
@@ -305,7 +315,7 @@ class Producers:
         self._refusals[producer_id] = _Refusal(epoch, base_sequence, now_ms + REFUSAL_MS, type(error), str(error))
 
     def refuse_lost(self, end_offset: int, error: KafkaError, now_ms: int) -> None:
-        """All batches from this offset on are lost, and their producers were told `error`."""
+        """Expect retries of the batches from this offset on, which a failed sync has lost. See `refuse`."""
         for producer_id, state in self._states.items():
             lost = [batch for batch in state.batches if batch.end_offset > end_offset]
             if lost:
@@ -340,7 +350,7 @@ class Producers:
         state.last_seen_ms = now_ms
 
     def mark_transaction_open(self, producer_id: int) -> None:
-        """After `record`: the batch was transactional."""
+        """Record that the producer has an open transaction. Call `record` for its batch first."""
         state = self._states[producer_id]
         if not state.transactions.is_open:
             state.transactions = state.transactions._replace(is_open=True)
@@ -380,11 +390,11 @@ class Producers:
         ]
 
     def last_offsets(self, now_ms: int) -> dict[int, int]:
-        """Where the last batch ends of each producer that has one, and hasn't expired."""
+        """Map the id of each unexpired producer to the last offset of its last batch."""
         return {each.producer_id: each.batches[-1].end_offset - 1 for each in self.snapshot(now_ms) if each.batches}
 
     def last_markers(self, now_ms: int) -> set[int]:
-        """The offset of the last marker of each producer that has one, and hasn't expired."""
+        """Return the offsets of the unexpired producers' last markers."""
         return {end - 1 for each in self.snapshot(now_ms) if (end := each.transactions.marker_end_offset) >= 0}
 
     def restore(self, snapshot: Snapshot) -> None:

@@ -1,8 +1,9 @@
-"""Recovers an open segment's log at startup, by scanning it from its last trusted point.
+"""Recovers an open segment's log at startup: finds its end, and rebuilds its indexes and producer state.
 
-After a clean stop the trusted point is the exact end, and nothing is scanned. After an unclean stop, the log is read
-from the last checkpoint on, and synced before anybody sees it. The `recovery_table` judges what is found. The
-proofs of a sync are the log's checkpoint, its index, the journal and the clean marker.
+After a clean shutdown the end is known, and nothing is scanned. After a crash, the log is scanned from its last
+checkpoint. A *torn tail* is an unfinished write at the end, and is truncated. Bad bytes that had been synced are
+*damage*, and are *set aside*: moved to a folder for the operator. `recovery_table.judge` tells the two apart. The
+checkpoint, the index, the journal and the record of the last shutdown are the *proofs* of how much was synced.
 """
 
 from __future__ import annotations
@@ -44,7 +45,10 @@ from walrusmq.segments.segment import NO_TIMESTAMP, SealedSegment
 logger = logging.getLogger("walrusmq.segments")
 
 UNKNOWN_ENTRIES = 2**30
-"""How many offsets are skipped for a damaged end whose headers are unreadable. It is more than its bytes can hold."""
+"""How many offsets are skipped if the headers at a log's end are unreadable.
+
+It exceeds any plausible number of lost records, so that no offset is used twice.
+"""
 
 
 @dataclass(slots=True)
@@ -52,7 +56,7 @@ class Recovery:
     """What recovery found in a partition's open segment, and what it repaired."""
 
     was_clean: bool
-    """Whether the last stop left the segment's exact end."""
+    """Whether the segment's exact end was known, so that no scan was needed."""
     needs_rollover: bool = False
     """Whether acknowledged entries may be missing. A new epoch must then signal that to consumers."""
     scanned_bytes: int = 0
@@ -81,7 +85,7 @@ class Recovery:
 
 
 class LogRecovery:
-    """Recovers one open log with its producers. `sealed` is the chain before it."""
+    """Recovers one open log, and fills `producers`. `sealed` lists the partition's earlier segments."""
 
     def __init__(
         self,
@@ -97,13 +101,14 @@ class LogRecovery:
     ) -> None:
         """With `has_lost_power`, unsynced writes may have reached the disk only in part, and out of order.
 
-        `synced_bytes` is what files outside the partition's folder prove about the log. The log may have skipped
-        ahead to `log_start_offset`. Any other gap before its last batch is damage, unless its folder `allows_gaps`.
+        `synced_bytes` is how much of the log was synced, according to the journal or the last shutdown. The log may
+        have skipped ahead to `log_start_offset`. Any other gap before its last batch is damage, unless its folder
+        `allows_gaps`.
         """
         self._log_start_offset = log_start_offset
         self._synced_bytes = synced_bytes
         self.borrowed_producers: Snapshot | None = None
-        """Another member's state at the segment's first offset, if this node's file of that is lost."""
+        """The producer state at the segment's first offset, from another replica. Set if the local file is lost."""
         self._files = files
         self._has_lost_power = has_lost_power
         self._folder = log.folder
@@ -113,11 +118,11 @@ class LogRecovery:
         self._now_ms = now_ms
         self._path = log.file.path
         self._synced_offset = 0
-        """Offsets up to here have been assigned, however little of the log is left."""
+        """The offsets below this are known to have been used. They are never reused, even if their records are lost."""
         self.recovery = Recovery(was_clean=False)
 
     def trust(self, point: RecoveryPoint) -> None:
-        """Load what belongs to a log that ends at `point`: its indexes, aborts and producers. Raises OSError."""
+        """Load the indexes, aborts and producer state of a log that is known to end at `point`. Raises OSError."""
         if not point.position:
             self._producers.restore(decode_snapshot(point.producers))
             return
@@ -145,7 +150,8 @@ class LogRecovery:
 
     def _judge(self, size: int | None, intact: int, *, is_followed: bool = False) -> Verdict:
         segment_id = self._log.segment.id
-        # the first log and its companion are made without a sync, so a power loss may keep either
+        # The first log and the file with the topic's name are created without a sync. After a power loss, the name file
+        # therefore doesn't prove that the log existed.
         has_existed = size is None and (segment_id > 1 or not self._has_lost_power) and self._folder.had_log(segment_id)
         return judge(size, intact, synced_bytes=self._synced_bytes, has_existed=has_existed, is_followed=is_followed)
 
@@ -194,7 +200,8 @@ class LogRecovery:
     def scan_prefix(self) -> bool:
         """For a replicated segment: find the end of the intact batches at the log's start, and change nothing.
 
-        Returns whether batches that were acknowledged may be missing. A torn tail never was. Raises OSError.
+        Returns whether batches that were acknowledged may be missing. A torn tail doesn't count, because it was never
+        acknowledged. Raises OSError.
         """
         self.scan(limit=self._files.size_of(self._path) or 0)
         log = self._log
@@ -210,7 +217,10 @@ class LogRecovery:
             self._files.close(fd)
 
     def cut_to_prefix(self, *, is_kept: bool) -> None:
-        """After `scan_prefix`: cut the log there, and sync it. The rest may be set aside. Raises OSError."""
+        """Truncate the log where `scan_prefix` stopped, and sync it.
+
+        With `is_kept`, the removed bytes are set aside. Raises OSError.
+        """
         log, size = self._log, self._files.size_of(self._path)
         if self.recovery.verdict.is_loss:
             self._remove_proofs()
@@ -225,12 +235,12 @@ class LogRecovery:
             self._files.close(fd)
 
     def _remove_proofs(self) -> None:
-        """The checkpoint and the indexes describe bytes that the log no longer has."""
+        """Remove the checkpoint and the indexes, because they describe bytes that the log no longer has."""
         for suffix in (CHECKPOINT, *INDEXES):
             self._folder.remove_file(self._log.segment.id, suffix)
 
     def _damage(self, read: Read, end: int) -> list[ByteRange]:
-        """The bad ranges that intact batches follow, from where the scan stopped."""
+        """Find the bad ranges after the scan's end that are followed by intact batches."""
         log = self._log
         if log.position == end:
             return []
@@ -250,14 +260,18 @@ class LogRecovery:
         return header if header and position + header.size_bytes == end and is_whole(read, position, end) else None
 
     def _may_be_torn(self, read: Read, bad: ByteRange) -> bool:
-        """Whether a power loss can have left intact batches behind these bytes. It writes sectors in any order."""
+        """Whether a power loss explains these bad bytes.
+
+        Disks write unsynced sectors in any order, so intact batches may follow a hole.
+        """
         return self._has_lost_power and bad.start >= self._synced_bytes and may_be_unwritten(read, bad)
 
     def _unusable(self, read: Read, damage: list[ByteRange], end: int) -> list[ByteRange]:
         """The ranges to set aside. If the last one reaches the end, the offsets in it won't be used again.
 
-        Batches behind a hole that a power loss has left were never acknowledged, and their producers send them again,
-        after those that are missing. So they go too. A sector that was zeroed later looks the same.
+        Batches behind a hole that a power loss has left were never acknowledged, so their producers resend them. They
+        are removed too, which keeps the records in order. They aren't deleted, because a sector that was zeroed after a
+        sync looks the same as such a hole.
         """
         start, segment_id = self._log.position, self._log.segment.id
         if not damage and self.recovery.verdict is Verdict.DAMAGED:
@@ -273,7 +287,7 @@ class LogRecovery:
         return damage
 
     def _skip_offsets(self, read: Read, position: int, end: int, *, may_be_torn: bool = False) -> None:
-        """Have the log continue after the batches from here on, as far as their headers tell."""
+        """Make sure that the offsets of the batches from `position` on aren't reused, judging by their headers."""
         end_offset, unknown = self._log.end_offset, self._log.end_offset + UNKNOWN_ENTRIES
         try:
             for _, header in scan_headers(read, position, end):
@@ -390,7 +404,10 @@ class LogRecovery:
             self._load_aborts(point, read)
 
     def _load_aborts(self, point: RecoveryPoint, read: Read) -> None:
-        """If the log is damaged too, committed reads of it fail until it is sealed and repaired."""
+        """Load the aborted transactions from their file, or else from the log.
+
+        If both are damaged, read_committed reads fail until the segment is repaired.
+        """
         transactions = self._log.transactions
         aborts = read_aborts(self._files, self._folder.file(point.segment_id, ABORTS), point.position, point.end_offset)
         if aborts is None or len(aborts) != transactions.abort_count:
@@ -427,7 +444,7 @@ def started_ms(first_timestamp: int, now_ms: int) -> int:
 
 
 def _complete_indexes(indexes: SegmentIndexes, read: Read, place: LogPlace, path: str) -> None:
-    """Complete the indexes from the log. At damage, this stops and logs an error, and a read has it repaired."""
+    """Index the rest of the log. At damage, log an error and stop: the first read of that part starts the repair."""
     offset, begin = indexes.offsets.floor_position(place.size_bytes)
     try:
         indexes.add_batches(scan_log(read, begin, place.size_bytes, offset, place))

@@ -1,4 +1,4 @@
-"""The scan that verifies every byte of a log's batches. Whatever is served or derived from a log has passed it.
+"""Verifies the batches of a log. Reads, recovery, replication, repair and compaction all use this one scan.
 
 A batch's checksum leaves out its offset, its length and its leader epoch. A wrong length makes the checksum fail. The
 other two are compared with what the metadata says about the log, which is its `LogPlace`.
@@ -28,12 +28,18 @@ class LogPlace(NamedTuple):
     size_bytes: int = 0
     """A scan that ends sooner may read this far, to compare its last batch with the next."""
     gaps: Gaps | None = None
-    """None if they aren't known. A gap is then accepted unless the batch after it overlaps the next one."""
+    """The legal gaps between batches. If None, any gap is accepted that doesn't make two batches overlap."""
     max_other_epoch: int = -1
-    """The first batches of a log with one member may have another epoch, up to this one. An upgrade from the first
-    release, or a restore of older metadata, has then given their segment a new number."""
+    """The highest epoch that the log's first batches may have instead of `leader_epoch`, or -1.
+
+    An upgrade from the first release, or a restore of older metadata, can change the epoch of an unreplicated segment
+    after batches were written to it.
+    """
     max_last_gap_offset: int = sys.maxsize
-    """If the end offset isn't known, nothing confirms a gap before the last batch. Such a gap may reach this far."""
+    """The highest offset at which the last batch may begin after a gap.
+
+    Recovery sets this, because no later batch or known end can confirm that offset.
+    """
 
     @classmethod
     def of_sealed(cls, segment: SealedSegment, gaps: Gaps | None) -> LogPlace:
@@ -79,7 +85,10 @@ def read_batch(read: Read, position: int, header: BatchHeader) -> bytes:
 
 
 def read_from(data: bytes | bytearray, start: int, read_rest: Read) -> Read:
-    """A `Read` of a log whose bytes from `start` on are `data`. A scan of it verifies those very bytes."""
+    """Return a `Read` that serves the log's bytes at `start` from `data`, and all other bytes from `read_rest`.
+
+    This lets a caller verify the very bytes that it is about to send or write.
+    """
 
     def read(size: int, position: int) -> bytes:
         if not 0 <= position - start < len(data):
@@ -123,7 +132,7 @@ def _may_have_other_epoch(read: Read, at: int, end: int, header: BatchHeader, pl
     epoch, first = header.partition_leader_epoch, header_at(read, 0, end) if at else None
     if first is not None and first.partition_leader_epoch == epoch:
         return True
-    # a salvage gives the segment's epoch to the markers that it writes again
+    # A marker at the start proves nothing: `salvage` may have recreated it with the segment's present epoch.
     may_be_early = first is None or first.partition_leader_epoch != place.leader_epoch or first.is_control
     if may_be_early and 0 <= epoch <= place.max_other_epoch:
         return True

@@ -1,7 +1,8 @@
 """The log file of a sealed segment. It is checked against its metadata on first use. Its indexes load on demand.
 
 The metadata is exact, so extra bytes in the file are ignored. A short or missing file is damaged. In a cluster, reads
-wait until it is mended. Otherwise its intact parts stay readable, and reads skip the gaps.
+wait until it is *mended*, which means repaired from another copy. Without another copy it is *salvaged*: the damaged
+batches are removed, and consumers skip their offsets.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ LONGEST_SALVAGE_RETRY_S = 30.0
 """The pause after a failed salvage. Each attempt copies the whole log, which would fill a nearly full disk again."""
 
 ENTRY_OVERHEAD_BYTES = 1024
-"""The objects around an index, so that many empty ones are bounded too."""
+"""The memory that each cached index is charged on top of its entries, so that empty indexes count too."""
 
 
 class IndexBeingRebuilt(KafkaStorageError):
@@ -60,7 +61,7 @@ class _Rebuilt(NamedTuple):
     end_offset: int
     size_bytes: int
     damage: str | None = None
-    """If set, the rebuild has stopped, and nothing was changed."""
+    """Describes the damage that stopped the rebuild, if any. No file was changed in that case."""
 
 
 class _FailedSalvage(NamedTuple):
@@ -70,7 +71,7 @@ class _FailedSalvage(NamedTuple):
 
 
 class SealedLog:
-    """Opens a sealed segment's log and indexes on demand. A suspect log is verified even if its size is right.
+    """Opens a sealed segment's log and indexes on demand. With `is_suspect`, the first use verifies the whole log.
 
     It is called on the event loop's thread, except for rebuilds.
     """
@@ -140,7 +141,7 @@ class SealedLog:
         return indexes
 
     def place(self) -> LogPlace:
-        """What a scan of the log must find. Raises as `indexes`."""
+        """Describe the offsets and the epoch that `scan_log` should expect. Raises the same errors as `indexes`."""
         return self._place(self.indexes().gaps, self.size_bytes)
 
     def aborts(self) -> Aborts:
@@ -236,7 +237,7 @@ class SealedLog:
             raise KafkaStorageError(f"{self.file.path} is damaged: {damage}") from damage
 
     def _rebuild_aborts(self, path: str, place: LogPlace) -> Aborts:
-        """On any thread. Raises DamagedLog, OSError."""
+        """Rebuild the `.aborts` file from the log. Safe on any thread. Raises DamagedLog, OSError."""
         segment, size_bytes = self.segment, self.size_bytes
         with self._reading() as read:
             aborts = find_aborts(read, size_bytes, place, segment.crossing_aborts)
@@ -249,7 +250,7 @@ class SealedLog:
         return aborts
 
     def _wait_or_salvage(self, damage: str) -> None:
-        """Raise IndexBeingRebuilt unless readers must do without the damaged parts."""
+        """Report the damage. Raise IndexBeingRebuilt if the log will be mended, and otherwise allow a salvage."""
         if not self._may_salvage and self._report_damage(self._folder, self.segment, damage):
             raise IndexBeingRebuilt(f"{self.file.path} is being mended: {damage}")
         self._may_salvage = True
@@ -303,7 +304,7 @@ class SealedLog:
 
     @contextmanager
     def _reading(self) -> Iterator[Read]:
-        """On any thread: the log, through a descriptor of its own."""
+        """Open the log with a separate descriptor, so that any thread can read it."""
         fd = self._files.open(self.file.path)
         try:
             yield partial(self._files.pread, fd)

@@ -10,9 +10,12 @@ from itertools import count
 from walrusmq.runtime.files import Files
 
 SET_ASIDE = "set-aside"
-"""A folder beside those of the partitions."""
+"""The folder's name. It is in the topics folder, beside the partitions' folders."""
 OUTVOTED = "outvoted"
-"""A folder in it, with the logs that the cluster has forgotten. It is laid out like the topics folder."""
+"""A subfolder for logs that the cluster no longer knows, because most nodes went back to older metadata.
+
+It is laid out like the topics folder.
+"""
 DELETE_ADVICE = "The node doesn't need that file: delete it to clear the warning in /readyz"
 """How a message about a log that was set aside ends."""
 
@@ -34,6 +37,6 @@ def path_aside(files: Files, topics_folder: str, name: str) -> str:
 
 
 def names_set_aside(files: Files, topics_folder: str) -> list[str]:
-    """What is there now, by name. Raises OSError."""
+    """List the names of the files and folders that are set aside. Raises OSError."""
     folder = f"{topics_folder}/{SET_ASIDE}"
     return sorted(files.listdir(folder)) if files.exists(folder) else []

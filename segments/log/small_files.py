@@ -24,7 +24,7 @@ def little_endian(column: array[int]) -> array[int]:
 
 
 def wrap(kind: bytes, version: int, payload: bytes) -> bytes:
-    """The file's bytes. `kind` is four bytes."""
+    """Return a file's content: a header with the checksum, and then the payload. `kind` is four magic bytes."""
     return _HEAD.pack(kind, version, crc32c(payload), len(payload)) + payload
 
 

@@ -2,6 +2,8 @@
 
 The metadata says which transactions are open at a segment's first offset. The rest follows from its batches, so the
 leader, the followers and a recovery all get the same result.
+
+A *marker* is the control batch that commits or aborts a transaction. An *abort* is an aborted transaction.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ from walrusmq.segments.segment import Abort, OpenTransaction
 MAX_OPEN_TRANSACTIONS = 5_000
 """The limit per partition. A rollover lists them all, in one entry of the metadata log."""
 BLOCK_ABORTS = 256
-"""A lookup skips this many aborts at once if all of them began too late."""
+"""Aborts are grouped in blocks of this size. A lookup skips a block if all its aborts began after the range read."""
 UNKNOWN_EPOCH = -1
 
 _COUNTS = Struct("<QII")  # aborts, open transactions, crossing aborts
@@ -41,7 +43,7 @@ def marker_at(read: Read, position: int, header: BatchHeader) -> Marker | None:
 
 
 class Aborts:
-    """Aborted transactions, in the order of their markers. It only grows, so a thread may call `before` meanwhile."""
+    """Aborted transactions, in the order of their markers. The list only grows, so `before` is safe on any thread."""
 
     __slots__ = ("_earliest", "first_offsets", "marker_offsets", "producer_ids")
 
@@ -54,7 +56,7 @@ class Aborts:
 
     @classmethod
     def of_columns(cls, producer_ids: array[int], first_offsets: array[int], marker_offsets: array[int]) -> Aborts:
-        """Aborts that own these columns."""
+        """Build the list from its three arrays, without copying them."""
         aborts = cls()
         aborts.producer_ids, aborts.first_offsets, aborts.marker_offsets = producer_ids, first_offsets, marker_offsets
         starts = range(0, len(first_offsets), BLOCK_ABORTS)
@@ -83,12 +85,12 @@ class Aborts:
         self.marker_offsets.append(abort.marker_offset)
 
     def before(self, end_offset: int) -> Aborts:
-        """A copy of those whose marker is before this offset."""
+        """Return a copy of the aborts whose marker is before this offset."""
         count = bisect_left(self.marker_offsets, end_offset)
         return Aborts.of_columns(self.producer_ids[:count], self.first_offsets[:count], self.marker_offsets[:count])
 
     def overlapping(self, offset: int, end_offset: int) -> list[Abort]:
-        """Those that began before `end_offset`, and whose marker is at or after `offset`."""
+        """Return the aborts that began before `end_offset`, and whose marker is at or after `offset`."""
         found: list[Abort] = []
         first_offsets, count = self.first_offsets, len(self)
         begin = bisect_left(self.marker_offsets, offset)
@@ -114,8 +116,8 @@ NO_ABORTS = Aborts()
 class AbortFinder:
     """Finds the aborts of a sealed log, from all its batches in order.
 
-    The log doesn't show where a transaction began if its first records are in an earlier segment, or are gone. Those
-    must be `known`. A known abort is only found if its marker is still there.
+    The log doesn't show where a transaction began if its first records are in an earlier segment, or are gone. Pass
+    such aborts as `known`. They are kept only if their markers are still in the log.
     """
 
     def __init__(self, known: Iterable[Abort]) -> None:
@@ -124,7 +126,7 @@ class AbortFinder:
         self.aborts = Aborts()
 
     def observe(self, header: BatchHeader, marker: Marker | None) -> None:
-        """Note the next batch."""
+        """Process the next batch of the log."""
         if marker is not None:
             first_offset = self._known.get(header.base_offset, self._first_offsets.pop(header.producer_id, None))
             if first_offset is not None and not marker.is_commit:
@@ -141,14 +143,14 @@ class Transactions:
     def __init__(self, first_offset: int, opened: Iterable[OpenTransaction] = ()) -> None:
         self._first_offset = first_offset
         self.open = {each.producer_id: each for each in opened}
-        """By producer id, the oldest first."""
+        """The open transactions by producer id, the oldest first."""
         self.aborts = NO_ABORTS
-        """Those whose marker is in this log. See `has_all_aborts`."""
+        """The aborts whose marker is in this log. See `has_all_aborts`."""
         self.abort_count = 0
         self.crossing = NO_ABORTS
-        """Those of them that began in an earlier segment."""
+        """The subset of `aborts` that began in an earlier segment."""
         self._ending: deque[tuple[int, int, OpenTransaction]] | None = None
-        """The ended transactions whose markers readers may not see yet.
+        """The ended transactions whose markers may still be above the high watermark.
 
         Each entry has the marker's offset, the first offset of the oldest transaction that was open then, and the
         transaction itself.
@@ -156,15 +158,18 @@ class Transactions:
 
     @property
     def has_all_aborts(self) -> bool:
-        """False until the aborts before a checkpoint are loaded, and for good if that has failed."""
+        """Whether `aborts` is complete.
+
+        After a restart, it isn't until the `.aborts` file has been loaded or rebuilt.
+        """
         return len(self.aborts) == self.abort_count
 
     def still_open(self) -> tuple[OpenTransaction, ...]:
-        """Those that the next segment begins with, if this one ends here."""
+        """Return the transactions that are open at the log's end. They continue in the next segment."""
         return tuple(self.open.values())
 
     def write(self, producer_id: int, epoch: int, offset: int) -> None:
-        """Note a transactional batch. The first one opens its producer's transaction."""
+        """Record a transactional batch. A producer's first such batch opens its transaction."""
         known = self.open.get(producer_id)
         if known is None:
             self.open[producer_id] = OpenTransaction(producer_id, epoch, offset)
@@ -172,7 +177,7 @@ class Transactions:
             self.open[producer_id] = known._replace(epoch=epoch)
 
     def end(self, marker: Marker, offset: int, high_watermark: int) -> None:
-        """Note a marker. Readers stay before its transaction until the high watermark has passed it."""
+        """Record a marker. For consumers, the transaction stays open until the high watermark has passed the marker."""
         ended = self.open.get(marker.producer_id)
         if ended is None:
             return
@@ -189,14 +194,14 @@ class Transactions:
                 self.crossing = _with(self.crossing, abort)
 
     def observe(self, header: BatchHeader, marker: Marker | None) -> None:
-        """Note the next batch of a log that has no readers."""
+        """Process the next batch on a follower or during recovery, where the high watermark doesn't matter."""
         if marker is not None:
             self.end(marker, header.base_offset, header.last_offset + 1)
         elif header.is_transactional:
             self.write(header.producer_id, header.producer_epoch, header.base_offset)
 
     def first_unstable(self, high_watermark: int) -> int:
-        """Where the oldest transaction begins that is open as far as readers know, or else the high watermark."""
+        """Return the first offset of the oldest transaction that is open for consumers, or else the high watermark."""
         if self._ending:
             self._settle(high_watermark)
             if self._ending:
@@ -210,7 +215,10 @@ class Transactions:
             self._ending.popleft()
 
     def rewind(self, end_offset: int) -> None:
-        """The batches from this offset on are lost. A commit that readers have seen stays in effect."""
+        """Undo the batches from this offset on, which a failed sync has lost.
+
+        A commit that consumers have seen stays.
+        """
         candidates = [
             *self.open.values(),
             *(ended for marker_offset, _, ended in self._ending or () if marker_offset >= end_offset),
@@ -225,7 +233,7 @@ class Transactions:
         self.aborts, self.crossing = self.aborts.before(end_offset), self.crossing.before(end_offset)
 
     def encode(self) -> bytes:
-        """All but `aborts`, for a checkpoint. Empty for a log without transactions."""
+        """Encode everything except `aborts`, for a checkpoint. The result is empty for a log without transactions."""
         if not (self.open or self.abort_count):
             return b""
         parts = [_COUNTS.pack(self.abort_count, len(self.open), len(self.crossing))]

@@ -1,7 +1,8 @@
 """Verifies the batches of a read before they are sent, unless this process has only just written them.
 
-The work is done on the event loop, like the `sendfile` that follows it. So each response has a budget, and its regions
-end where that runs out. Only a batch that is larger than the whole budget goes to a thread.
+The work is done on the event loop, like the `sendfile` that follows it. So each response has a budget, and its
+*regions* (the file ranges to send) are shortened to fit that budget. Only a batch that is larger than the whole budget
+goes to a thread.
 """
 
 from __future__ import annotations
@@ -20,17 +21,17 @@ from walrusmq.segments.log.scanner import LogPlace, scan_log
 BUDGET_BYTES = 8 << 20
 """How much is verified for one response. That holds the event loop for 3 to 8 ms."""
 BATCH_COST_BYTES = 4096
-"""What each batch costs on top of its size."""
+"""How much of the budget each batch uses in addition to its size."""
 FRESH_S = 10.0
 """How long bytes are trusted after they were written. They come from the page cache then, and not from the disk."""
 KEEP_VERDICT_S = 10.0
-"""How long the verdict on a large batch waits for its readers."""
+"""How long the result of verifying a large batch is kept, so that its consumers can fetch it again."""
 
 
 class FreshOffsets:
     """Knows which records of an open log were appended within `FRESH_S`, at no cost to the appends.
 
-    Reads record the log's end now and then. Whatever lies beyond such a mark is younger than the mark.
+    Reads record the log's end now and then. Any record beyond a recorded end must have been appended after that time.
     """
 
     __slots__ = ("_newer_offset", "_newer_s", "_older_offset", "_older_s")
@@ -56,7 +57,7 @@ class ReadVerifier:
         self._searches = searches
         self._left_bytes = BUDGET_BYTES
         self._verdicts: dict[tuple[object, int], asyncio.Future[tuple[int, int]]] = {}
-        """For large batches, by their open file and their position."""
+        """The running and recent verifications of large batches, by open file and position."""
 
     def begin_response(self) -> None:
         """Renew the budget."""
@@ -92,7 +93,10 @@ class ReadVerifier:
         return region
 
     def _scan(self, region: FileRegion, offset: int, begin: int, place: LogPlace, budget: int) -> tuple[int, int]:
-        """On any thread: how many of the region's bytes are verified, and the cost. It begins at an index entry."""
+        """Verify a region, starting at the index entry before it.
+
+        Returns the region's verified size, and the budget used. Safe on any thread.
+        """
         start, end, cost = region.position, region.position + region.size, 0
         for at, header in scan_log(partial(self.files.pread, region.handle.fd), begin, end, offset, place):
             cost += header.batch_length + BATCH_COST_BYTES

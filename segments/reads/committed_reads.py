@@ -1,7 +1,8 @@
 """Reads for read_committed consumers: they end at the last stable offset, and name the aborted transactions in them.
 
-A client skips a producer's records from where an abort begins until it meets the marker, within one response. So an
-abort may only be named if its marker is in the response, or beyond it.
+A client skips a producer's records from where an abort begins until it meets the marker, within one response. So a
+response must not list an aborted transaction whose marker comes before its first record: the client would skip
+committed records.
 """
 
 from __future__ import annotations
@@ -26,13 +27,13 @@ MAX_ABORTS_PER_READ = 1000
 
 
 class CommittedRead(NamedTuple):
-    """Whole batches below the last stable offset. A region's handle is pinned."""
+    """Whole batches below the last stable offset. If they are a file region, the caller must unpin its handle."""
 
     records: FileRegion | bytes | None
     aborts: Sequence[Abort] = ()
-    """In the order of their markers."""
+    """The aborted transactions among the records, in the order of their markers."""
     is_all: bool = False
-    """Whether it is known to reach the last stable offset."""
+    """Whether the records are known to reach the last stable offset."""
 
 
 class RecordsWithAborts(bytes):
@@ -42,7 +43,7 @@ class RecordsWithAborts(bytes):
 
 
 class Cut(NamedTuple):
-    """What is left of a read. No record in it is at or after `end_offset`."""
+    """A read that was shortened for a read_committed consumer. All of its records are below `end_offset`."""
 
     records: FileRegion | bytes
     aborts: list[Abort]
@@ -50,7 +51,7 @@ class Cut(NamedTuple):
 
 
 def empty_batch(offset: int, leader_epoch: int) -> bytes:
-    """A batch without records, which takes readers past `offset`."""
+    """Build a batch without records, which moves a consumer's position past `offset`."""
     return encode_batch([], base_offset=offset, leader_epoch=leader_epoch)
 
 
@@ -58,7 +59,7 @@ def cut_committed(
     files: Files, region: FileRegion, index: OffsetIndex, aborts: Aborts, offsets: range, known_end: int,
     leader_epoch: int, max_aborts: int = MAX_ABORTS_PER_READ,
 ) -> Cut:  # fmt: skip
-    """Shorten a region of a log to `offsets`, and find the aborts in it. It has none from `known_end` on.
+    """Shorten a region of a log to `offsets`, and find its aborts. All of its records are below `known_end`.
 
     If nothing is left, the region is unpinned, and an empty batch replaces it. Raises KafkaStorageError, OSError.
     """
@@ -100,7 +101,7 @@ def cut_sealed_committed(files: Files, region: FileRegion, log: SealedLog, offse
 
 
 def cut_remote(records: bytes, stable_offset: int, end_offset: int, leader_epoch: int) -> Cut:
-    """Shorten what another node has read from a segment that ends at `end_offset`."""
+    """Cut batches from another node at the last stable offset. `end_offset` is the end of their segment."""
     aborts = records.aborts if isinstance(records, RecordsWithAborts) else ()
     if stable_offset >= end_offset:
         return Cut(records, list(aborts), end_offset)

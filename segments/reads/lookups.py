@@ -1,10 +1,11 @@
 """Finding records by their timestamp, as ListOffsets asks for them.
 
-The chain's metadata gives the segment, an index the starting point, and headers give the batch. Only that batch is
-unpacked, on a thread, since it may hold a million records.
+A lookup finds the segment by its metadata, a starting point by the time index, and the batch by its header. Only that
+batch is unpacked, on a thread, since it may hold a million records.
 
-Headers may claim a later time than any of their records has. So a lookup's cost is limited. Beyond the limit, the
-answer is the first batch that claimed the time. All matching records are in or after that batch.
+A producer can put a later timestamp in a header than any of its records has, which makes a lookup unpack that batch in
+vain. So each lookup has a cost limit. Beyond the limit, the answer is the first batch that claimed the time. All
+matching records are in or after that batch.
 """
 
 from __future__ import annotations
@@ -61,7 +62,10 @@ def _start(indexes: SegmentIndexes, timestamp: int, start_offset: int) -> tuple[
 def _first_from(
     files: Files, fd: int, offset: int, position: int, place: LogPlace, timestamp: int, start_offset: int
 ) -> tuple[int, int] | None:
-    """On any thread: look at the batches from `position` on."""
+    """Search the batches from `position` on, and return the timestamp and offset of the first match.
+
+    Safe on any thread.
+    """
     pause = Pace().step
     left = MAX_LOOKUP_BYTES
     claimed = None
@@ -99,7 +103,7 @@ async def first_in_chain(
     timestamp: int,
     start_offset: int,
 ) -> tuple[int, int] | None:
-    """(timestamp, offset) of the first record in the sealed segments with that time (ms) or a later one.
+    """Return the timestamp and offset of the sealed segments' first record at or after `timestamp` (ms).
 
     Raises KafkaStorageError, DamagedLog, OSError.
     """
@@ -128,7 +132,7 @@ def _next_place(chain: Chain, timestamp: int, offset: int) -> int | None:
 async def search_sealed(
     files: Files, searches: Background, log: SealedLog, timestamp: int, start_offset: int
 ) -> tuple[int, int] | None:
-    """(timestamp, offset) of the first record of that time or later in a sealed segment, from `start_offset` on.
+    """Like `first_in_chain`, for one local segment. If it finds damage, it starts a repair.
 
     Raises KafkaStorageError, DamagedLog, OSError.
     """

@@ -1,4 +1,8 @@
-"""Finds the file region for a read: whole batches, starting with the one that holds the requested offset."""
+"""Finds the file region for a read: whole batches, starting with the one that holds the requested offset.
+
+A *region* is a byte range of a log, which can be sent without copying it. Its file is *pinned*, which keeps it open
+until the caller unpins it.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,7 @@ from walrusmq.segments.log.verification import ReadVerifier
 from walrusmq.segments.segment import SealedSegment
 
 MAX_RANGES = 1000
-"""Unreadable stretches that are remembered for a partition; the others are found again when a consumer stops there."""
+"""The limit on a partition's unreadable ranges. A dropped range is found again when a consumer gets stuck there."""
 MAX_READ_ENDS = 32
 """How many readers' positions are cached per log, so that readers at the end needn't scan at all."""
 
@@ -62,7 +66,7 @@ class OffsetInGap(Exception):
 
 
 class ReadEnds:
-    """Where the last reads ended: offset -> position of batches that begin there."""
+    """Caches the offset and file position at which recent reads ended, since the next read usually begins there."""
 
     __slots__ = ("_positions",)
 
@@ -93,10 +97,10 @@ def cut_region(
 ) -> FileRegion | None:
     """Batches from the one with `offset` on, up to `max_bytes` and the position `limit`, with the file pinned.
 
-    `start` is that batch's position where it is known already. The region ends at `limit`, else at a batch that the
-    index knows, else at the last that still fits. If the first batch doesn't fit, the result is that batch with
-    `minimum_one`, and None without. Without `minimum_one`, it is also None while many files are pinned. Raises
-    OffsetInGap, KafkaStorageError or DamagedLog if the log is damaged, OSError if it can't be read.
+    `start` is that batch's position where it is known already. If `max_bytes` doesn't reach `limit`, the region ends at
+    the last index entry that fits, or else after the last batch that fits. If the first batch doesn't fit, the result
+    is that batch with `minimum_one`, and None without. Without `minimum_one`, it is also None while many files are
+    pinned. Raises OffsetInGap, KafkaStorageError or DamagedLog if the log is damaged, OSError if it can't be read.
 
     The region is found by unverified headers, so the caller must verify it.
     """
@@ -134,7 +138,7 @@ def cut_region(
 
 
 def cut_sealed(files: Files, log: SealedLog, offset: int, max_bytes: int, minimum_one: bool) -> FileRegion | None:
-    """`cut_region` for a sealed log. Raises as that does, and IndexBeingRebuilt."""
+    """Like `cut_region`, for a sealed log. It may also raise IndexBeingRebuilt."""
     index = log.indexes().offsets
     offset = max(offset, log.segment.first_offset)
     if offset >= log.end_offset:

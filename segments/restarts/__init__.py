@@ -1,5 +1,7 @@
-"""What a stop leaves for the next start, and what a start finds.
+"""The work at a shutdown, and the checks at the next start.
 
-A ``clean_stop`` spares the next start its scans. ``folder_use`` notices a power loss or a restore, and ``unrecorded``
-finds segments that the metadata lacks.
+- ``clean_stop`` records where each log ends, so that the next start needn't scan.
+- ``folder_use`` detects a power loss or a restored backup.
+- ``unrecorded`` finds segments that the metadata lacks.
+- ``old_gaps`` prepares the logs of earlier releases for recovery.
 """

@@ -1,4 +1,7 @@
-"""The last step of a clean stop: the marker, which says that everything is synced, and where each open log ends."""
+"""The last step of a clean shutdown: writing the *clean marker*, a file that lists where each open log ends.
+
+The marker tells the next start that everything was synced, so that it needn't scan the logs.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ class CleanStop:
         self._with_aborts: list[OpenLog] = []
 
     def add(self, key: PartitionKey, log: OpenLog, producers: Producers, unloaded: RecoveryPoint | None = None) -> None:
-        """Record where an open log ends, if that is certain. One that was never loaded ends where it did."""
+        """Record where an open log ends, if that is certain. A log that wasn't used keeps its `unloaded` point."""
         point = unloaded or _final_point(log, producers, self._now_ms)
         if point is not None:
             self._points[key] = point
@@ -40,7 +43,10 @@ class CleanStop:
                 )
 
     def write(self, files: Files, data_folder: str, unrecovered: Iterable[PartitionFolder]) -> None:
-        """Leave the marker. The last logs of ``unrecovered`` folders may be unsynced since an earlier crash."""
+        """Write the indexes, and then the marker.
+
+        The ``unrecovered`` folders weren't opened since an earlier crash, so their last logs are synced first.
+        """
         try:
             for folder in unrecovered:
                 _sync_last_log(files, folder)
@@ -64,7 +70,7 @@ def _sync_last_log(files: Files, folder: PartitionFolder) -> None:
 
 
 def _final_point(log: OpenLog, producers: Producers, now_ms: int) -> RecoveryPoint | None:
-    """Where the open segment ends; None if that isn't certain, or where there is nothing yet."""
+    """Return the recovery point for the log's end. None if the log isn't fully synced, or has no folder yet."""
     if log.sync_error or log.is_rewound or log.synced_offset != log.end_offset or not log.folder.is_durable:
         return None
     try:

@@ -1,4 +1,8 @@
-"""What has happened to a data folder since its last use: a power loss, or a restore of its metadata or its topics."""
+"""Detects what has happened to a data folder since its last use: a power loss, or a restore from a backup.
+
+The folder has two parts, ``metadata/`` and ``topics/``, which may be restored separately. Each has a *stamp*, a file
+that shows whether the part is the original or a copy. See ``stamps``.
+"""
 
 from __future__ import annotations
 
@@ -18,12 +22,12 @@ TOPICS_FOLDER = "topics"
 USE_FILE = "segments.use"
 """Records the boot id and the id of the topics folder at the last start."""
 RUN_FILE = "run"
-"""In the topics folder of a cluster's node: the id of the last run that the cluster knows."""
+"""A file in the topics folder that identifies the last start that this node registered with its cluster."""
 RUN_FILES = frozenset({RUN_FILE, RUN_FILE + UNFINISHED})
 
 
 class Restored(NamedTuple):
-    """Which parts of a data folder are copies. Clients may have seen more than those hold."""
+    """Which parts of a data folder were restored from a copy. Clients may have seen data that the copy lacks."""
 
     metadata: bool = False
     topics: bool = False
@@ -36,14 +40,20 @@ def may_have_lost_power(files: Files, folder: str) -> bool:
 
 
 def record_use(files: Files, folder: str) -> None:
-    """Record this start, once the node has registered with what it found. Raises OSError."""
+    """Record this start in `USE_FILE`.
+
+    Call it only after the node has registered, and so has reported any power loss. Raises OSError.
+    """
     use = files.boot_id(), str(files.folder_id(f"{folder}/{TOPICS_FOLDER}"))
     if use != _last_use(files, folder):
         write_whole(files, f"{folder}/{USE_FILE}", " ".join(use).encode())
 
 
 def add_empty_logs(files: Files, folder: str) -> None:
-    """Give a folder of the first release the logs of its empty open segments, or they count as lost. Raises OSError."""
+    """Create the log files of empty open segments, in a folder from the first release.
+
+    That release didn't create them, and recovery would now report them as lost. Raises OSError.
+    """
     topics, points = f"{folder}/{TOPICS_FOLDER}", read_marker(files, folder)
     for key in map(parse_folder_name, files.listdir(topics) if files.exists(topics) else ()):
         if key is None or (key in points and points[key].position):
@@ -77,7 +87,7 @@ class FolderStamps:
         self._lacks_topics = False
 
     def check(self, *, had_lock: bool) -> Restored:
-        """Find the parts that are copies, before anything else uses them. They stay so until `renew`. Raises OSError.
+        """Find out which parts are copies, and mark them as such until `renew`. Call this first. Raises OSError.
 
         ``had_lock`` says whether the folder came with a lock file. A folder of the first release has no stamps, so it
         counts as a backup if it has neither a lock file nor the clean marker.
@@ -89,7 +99,8 @@ class FolderStamps:
         files.sync_folder(self._folder)
         restored = Restored() if is_new else self._find_copies(had_lock)
         if restored.topics and not files.listdir(self._topics) and files.exists(f"{self._folder}/{MARKER_FILE}"):
-            # perhaps a volume isn't mounted: the partitions know their ends, and wait for their files
+            # The topics folder may be an unmounted volume. Don't treat it as restored: the clean marker has the end of
+            # each log, so the partitions can wait for their files.
             self._lacks_topics, restored = True, restored._replace(topics=False)
         if restored.metadata:
             mark_as_copy(files, self._metadata)
@@ -100,7 +111,10 @@ class FolderStamps:
         return restored
 
     def give_up_missing_topics(self) -> bool:
-        """Stop waiting for a topics folder that `check` found empty, and say if there was one. Raises OSError."""
+        """If `check` found the topics folder unexpectedly empty, mark it as restored and return True.
+
+        Raises OSError.
+        """
         lacked, self._lacks_topics = self._lacks_topics, False
         if lacked:
             mark_as_copy(self._files, self._topics)

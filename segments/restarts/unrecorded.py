@@ -2,6 +2,9 @@
 
 They appear when an older copy of the metadata is restored, or when a running node's data folder is copied. Either way,
 segments were sealed or compacted after the metadata was saved. The files have the records, so the metadata is updated.
+
+Each compaction writes a segment's log under a new *generation* number. To *set aside* a log is to move it to a folder
+for the operator.
 """
 
 from __future__ import annotations
@@ -25,7 +28,7 @@ from walrusmq.segments.segment import NO_TIMESTAMP, OpenSegment, OpenTransaction
 logger = logging.getLogger("walrusmq.segments")
 
 MAX_UNRECORDED = 10_000
-"""The limit on segments after the recorded open one, since each costs a command. Later ones are set aside."""
+"""The limit on segments that are added to a partition's metadata, at one command each. Any others are set aside."""
 
 
 def set_aside_later_logs(firsts: Iterable[tuple[PartitionFolder, tuple[int, int]]]) -> None:
@@ -39,7 +42,7 @@ def set_aside_later_logs(firsts: Iterable[tuple[PartitionFolder, tuple[int, int]
 
 
 class FoundSegments:
-    """The logs in one partition's folder. Calls that raise OSError take long: they are made on the file thread."""
+    """Compares the logs in one partition's folder with the metadata. Call the methods that do I/O on a thread."""
 
     def __init__(
         self, files: Files, handles: HandlePool, folder: PartitionFolder, now_ms: int,
@@ -82,7 +85,7 @@ class FoundSegments:
         return self.first_batch_after(opened.id) is not None or min(self._generations.get(opened.id, [0])) > 0
 
     def first_batch_after(self, segment_id: int) -> BatchHeader | None:
-        """The first batch of the later segments. Ask in the order of the ids."""
+        """Return the header of the first batch after this segment, if any. Call it with ascending segment ids."""
         while self._later and self._later[0][0] <= segment_id:
             self._later.popleft()
         return self._later[0][1] if self._later else None
@@ -128,7 +131,10 @@ class FoundSegments:
         )
 
     def set_aside_given_up(self, sealed: Sequence[SealedSegment], opened: OpenSegment, log_start_offset: int) -> None:
-        """Keep the logs that an earlier start gave up as lost. Not for compacted topics. Raises OSError."""
+        """Set aside logs that have reappeared after an earlier start dropped their segments as lost.
+
+        Don't call this for a compacted topic, where segments also leave the chain normally. Raises OSError.
+        """
         for segment_id, generations in self._generations.items():
             if segment_id >= opened.id or place_of(sealed, segment_id) is not None:
                 continue

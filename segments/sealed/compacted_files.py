@@ -1,7 +1,7 @@
-"""The files of a compaction: it reads a partition's sealed segments and writes new generations of their logs.
+"""The file I/O of compaction: reads a partition's sealed segments, and writes a new *generation* of each log.
 
 It runs on a thread of its own. Existing files never change. A new generation gets new files, which take effect once the
-metadata log records them. If it never does, they are removed as leftovers.
+metadata log records them. Files that are never recorded are removed later.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ SECTOR_BYTES = 4096
 def read_cleaned_offset(files: Files, folder: PartitionFolder, leader_epoch: int) -> int:
     """The offset up to which the log was compacted in this epoch, or else 0. Raises OSError.
 
-    In another epoch, another leader may have replaced the logs, or a restore.
+    An offset from an earlier epoch is ignored, because another leader or a restore may have replaced the logs.
     """
     data = read_whole(files, f"{folder.path}/{CLEANED_FILE}")
     payload = unwrap(_KIND, _VERSION, data) if data else None
@@ -84,7 +84,8 @@ def salvage(
                 writer.add(kept)
                 intact_bytes += len(kept.data)
             if not intact_bytes:
-                files.pread(fd, SECTOR_BYTES, 0)  # raises if the disk reads nothing, which may pass, unlike damage
+                # If the disk can't read at all, raise instead of giving up the segment. The error may be temporary.
+                files.pread(fd, SECTOR_BYTES, 0)
             for abort in waiting if intact_bytes else ():
                 writer.add(_new_marker(abort, segment))
             new = writer.finish()
@@ -115,7 +116,7 @@ def _intact(read: Read, place: LogPlace) -> Iterator[Kept]:
 
 
 def _read_readable(files: Files, fd: int, size: int, position: int) -> bytes:
-    """A sector that the disk can't read comes as zeros."""
+    """Read from a file, and return zeros for the sectors that the disk can't read."""
     try:
         return read_exactly(files, fd, size, position)
     except OSError as error:
@@ -144,7 +145,7 @@ def first_timestamp(files: Files, folder: PartitionFolder, segment: SealedSegmen
 class CompactedFiles:
     """One partition's files in one round. `collect_keys` reads the new records, then `compact` rewrites each segment.
 
-    Every call may raise OSError, DamagedLog, and WorkStopped once its pace was stopped.
+    Every call may raise OSError, DamagedLog, and WorkStopped after `pace.stop()`.
     """
 
     def __init__(
@@ -235,7 +236,7 @@ class CompactedFiles:
             size = self._files.size(fd)
             if size < segment.size_bytes:
                 raise DamagedLog(size, f"{segment.size_bytes - size} bytes are missing")
-            # the new generation replaces all copies, so it must not take over the damage of this one
+            # Verify every batch: the new generation replaces all replicas, so damage in this copy would spread.
             read, place = partial(read_exactly, self._files, fd), self._place(segment)
             for position, header in scan_log(read, 0, segment.size_bytes, segment.first_offset, place):
                 self._pace.step()
@@ -250,7 +251,7 @@ class _Writer:
     def __init__(
         self, files: Files, folder: PartitionFolder, segment: SealedSegment, generation: int, aborts: Iterable[Abort]
     ) -> None:
-        """Of the old log's `aborts`, it keeps those whose markers it gets."""
+        """`aborts` are the old log's aborted transactions. Each is kept if its marker is added to the new log."""
         self._aborts = AbortFinder(aborts)
         self._files = files
         self._folder = folder
@@ -285,7 +286,8 @@ class _Writer:
         """Sync the file, and return its metadata."""
         self._write()
         files, segment = self._files, self._segment
-        if self._max_timestamp < 0:  # the file's time is the age of its records
+        # Keep the modification time, which retention uses for records without timestamps.
+        if self._max_timestamp < 0:
             written_ms = files.modified_ms(self._folder.file(segment.id, LOG, segment.generation))
             files.set_modified_ms(self._folder.file(segment.id, LOG, self._generation), written_ms)
         files.fdatasync(self._fd)

@@ -4,8 +4,8 @@ This module does no I/O. `plan_cleaning` says which segments are due. Then batch
 time, in two passes: `NewestOffsets.add_keys` collects the keys, and `compacted` rewrites each segment. Offsets, their
 order and a batch's producer fields stay.
 
-Only segments below the last stable offset are compacted. Aborted records are dropped, and replace nothing. A marker
-stays as long as its transaction has records, and is then treated like a tombstone.
+Only segments below the last stable offset are compacted. Aborted records are dropped, and don't supersede older values.
+A commit or abort marker stays as long as its transaction has records, and is then treated like a tombstone.
 
 A batch whose records can't be read (malformed or too large) is kept, and so are the records that it might replace.
 """
@@ -35,22 +35,22 @@ from walrusmq.protocol.records.varints import wrapped
 from walrusmq.segments.segment import NO_TIMESTAMP, Abort, SealedSegment
 
 HASH_BYTES = 16
-"""Keys with the same hash would be confused, which doesn't happen with 128 bits. Shorter keys aren't hashed."""
+"""The size of a key's hash. At 128 bits, collisions are negligible. Shorter keys are stored as they are."""
 DEFAULT_MAX_KEYS = 1_000_000
 """Keys that one round remembers: about 150 MB. A log with more is compacted in several rounds."""
 
 
 class CleaningPlan(NamedTuple):
-    """What a round would do."""
+    """The input for one *round*, which is one run of compaction over a partition."""
 
     dirty: list[SealedSegment]
     """The sealed segments that were added since the last round and are old enough."""
     dirty_ratio: float
-    """Their share of the bytes that the round would process."""
+    """The size of the `dirty` segments, as a fraction of all bytes that the round would process."""
 
 
 def plan_cleaning(sealed: Sequence[SealedSegment], cleaned_offset: int, now_ms: int, min_lag_ms: int) -> CleaningPlan:
-    """What could be compacted. A segment with a record younger than `min_lag_ms` stays, with all that come after it."""
+    """Choose the segments to compact. It stops at the first segment with a record younger than `min_lag_ms`."""
     clean_bytes = dirty_bytes = 0
     dirty: list[SealedSegment] = []
     for segment in sealed:
@@ -67,7 +67,7 @@ def plan_cleaning(sealed: Sequence[SealedSegment], cleaned_offset: int, now_ms: 
 class NewestOffsets:
     """The newest offset of each key in a stretch of log. Knows at most `max_keys` keys, or those of one batch.
 
-    First all batches of the stretch are noted, in order; after `settle` it can be asked about any batch of the log.
+    Call `add_keys` for each batch in order, and then `settle`. After that, it answers queries about any batch.
     """
 
     __slots__ = ("_by_key", "_offsets", "end_offset", "max_keys", "start_offset", "unread", "why_unread")
@@ -75,16 +75,13 @@ class NewestOffsets:
     def __init__(self, max_keys: int = DEFAULT_MAX_KEYS) -> None:
         self.max_keys = max_keys
         self.start_offset = 0
-        """The first offset that was noted. Records before it stay unless their key comes later."""
+        """The first offset given to `add_keys`. Earlier records are kept unless their key appears again."""
         self.end_offset = 0
-        """The offset after the last offset that was noted.
-
-        Records from there on may be newer than what is known, and stay.
-        """
+        """The offset after the last batch given to `add_keys`. Records from here on are always kept."""
         self.unread = 0
         """Batches whose records couldn't be read."""
         self.why_unread = ""
-        """What was wrong with the last of them."""
+        """The error of the last batch that couldn't be read."""
         self._by_key: dict[bytes, int] = {}
         self._offsets = array("q")
 
@@ -109,7 +106,7 @@ class NewestOffsets:
         except KafkaError as error:
             self.unread += 1
             self.why_unread = f"offset {header.base_offset}: {error}"
-            # longer than any real key's entry, so the batch keeps a newest offset and doesn't count as superseded
+            # Add a placeholder that is too long to be a real key, so that the batch doesn't count as superseded.
             return {header.base_offset.to_bytes(HASH_BYTES + 1): header.last_offset}
         return found
 
@@ -118,11 +115,14 @@ class NewestOffsets:
         self._offsets = array("q", sorted(self._by_key.values()))
 
     def knows_all_of(self, header: BatchHeader) -> bool:
-        """Whether a batch lies in the noted range."""
+        """Whether a batch was given to `add_keys`."""
         return self.start_offset <= header.base_offset < self.end_offset
 
     def are_all_superseded(self, header: BatchHeader) -> bool:
-        """Whether all records of a noted batch are superseded. This doesn't unpack the batch."""
+        """Whether newer records replace all records of a batch that was given to `add_keys`.
+
+        It needs only the header.
+        """
         offsets = self._offsets
         at = bisect_left(offsets, header.base_offset)
         return at == len(offsets) or offsets[at] > header.last_offset
@@ -149,9 +149,9 @@ class CompactionRules:
     That batch is kept, even if empty, so that the producer's sequence number can be found again.
     """
     max_unpacked_bytes: int = MAX_UNPACKED_BYTES
-    """What a batch of this log may unpack to."""
+    """The limit on a batch's decompressed size."""
     last_markers: Container[int] = ()
-    """The offset of the last marker of each producer that is still remembered. It stays, for the same reason."""
+    """The offsets of the remembered producers' last markers, which are kept so that their state can be rebuilt."""
 
     def is_producers_end(self, header: BatchHeader) -> bool:
         """Whether a batch is the last one of a producer."""
@@ -159,7 +159,7 @@ class CompactionRules:
 
 
 class Outcomes:
-    """How the transactions in a log have ended. One of them goes through a whole round, oldest segment first."""
+    """Tells which batches were aborted. One instance is used for a whole round, oldest segment first."""
 
     def __init__(self) -> None:
         self._aborts: dict[int, tuple[array[int], array[int]]] = {}
@@ -167,7 +167,10 @@ class Outcomes:
         """The producers that have kept transactional records since their last marker."""
 
     def enter(self, aborts: Iterable[Abort]) -> None:
-        """Go on to a segment that has records of these aborted transactions. They are in the order of their markers."""
+        """Begin the next segment.
+
+        `aborts` are the aborted transactions that overlap it, in the order of their markers.
+        """
         self._aborts.clear()
         for producer_id, first_offset, marker_offset in aborts:
             first_offsets, marker_offsets = self._aborts.setdefault(producer_id, (array("q"), array("q")))
@@ -175,7 +178,7 @@ class Outcomes:
             marker_offsets.append(marker_offset)
 
     def is_aborted(self, header: BatchHeader) -> bool:
-        """Whether a batch of records in that segment was aborted."""
+        """Whether a batch of the current segment belongs to an aborted transaction."""
         if not header.is_transactional or header.producer_id not in self._aborts:
             return False
         first_offsets, marker_offsets = self._aborts[header.producer_id]
@@ -230,7 +233,10 @@ def compacted(
 
 
 def _kept(data: bytes | memoryview, newest: NewestOffsets, rules: CompactionRules, pause: Pause) -> Kept | None:
-    """The batch with the records that stay; None if none does. Raises what `unpack` and `walk` do."""
+    """Return the batch without its obsolete records, or None if all are obsolete.
+
+    Raises KafkaError if it is malformed.
+    """
     header, records = unpack(data, rules.max_unpacked_bytes)
     horizon = header.delete_horizon_ms
     is_over = horizon is not None and rules.now_ms >= horizon
@@ -261,7 +267,10 @@ def _kept(data: bytes | memoryview, newest: NewestOffsets, rules: CompactionRule
 
 
 def _kept_marker(data: bytes | memoryview, rules: CompactionRules) -> Kept | None:
-    """A marker whose transaction has no records left. Readers that got some earlier still need it for a while."""
+    """Return a marker whose transaction has no records left, or None once it has expired.
+
+    It is kept as long as a tombstone, for consumers that have already read some of the transaction's records.
+    """
     header = parse_header(data)
     horizon = header.delete_horizon_ms
     if horizon is None:
@@ -273,7 +282,7 @@ def _kept_marker(data: bytes | memoryview, rules: CompactionRules) -> Kept | Non
 
 
 def _with_horizon(header: BatchHeader, records: bytes, codec: Codec, rules: CompactionRules, pause: Pause) -> Kept:
-    """The delete horizon replaces the base timestamp (KIP-534)."""
+    """Rewrite a batch with the time at which its tombstones expire, in place of its base timestamp (KIP-534)."""
     horizon = rules.now_ms + rules.delete_retention_ms
     after = header._replace(attributes=header.attributes | DELETE_HORIZON, base_timestamp=horizon)
     return _packed(after, rebased(records, header, horizon, pause), codec)

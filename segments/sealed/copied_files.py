@@ -1,4 +1,4 @@
-"""A node's copy of a sealed log: read for other nodes, verified, and completed with their bytes.
+"""The file I/O of repair: reads and verifies the local copy of a sealed log, and completes it from other copies.
 
 All calls are made on a thread, and may raise OSError.
 """
@@ -41,7 +41,7 @@ PART_BYTES = 1 << 20
 MAX_BATCH_BYTES = 1 << 28
 """A batch is verified in memory before it is written. A header that claims more than this counts as damaged."""
 COPIED = (*OF_A_LOG, PRODUCERS)
-"""A segment's files by their suffixes, the log first. All but the log can be missing."""
+"""The suffixes of the files that other nodes may read. Only the log is sure to exist."""
 
 
 def read_part(files: Files, path: str, position: int, end: int | None) -> bytes:
@@ -72,7 +72,7 @@ def first_offset_in(files: Files, path: str) -> int | None:
 
 
 def cut(files: Files, path: str, size_bytes: int) -> None:
-    """Cut a log at its seal. It keeps its time, which is the age of records without timestamps."""
+    """Truncate a log to its sealed size. Its modification time is kept, because retention may depend on it."""
     written_ms = files.modified_ms(path)
     with _opened(files, path) as fd:
         files.ftruncate(fd, size_bytes)
@@ -80,7 +80,7 @@ def cut(files: Files, path: str, size_bytes: int) -> None:
 
 
 def set_aside_surplus(files: Files, folder: PartitionFolder, segment_id: int, end_offset: int, size_bytes: int) -> None:
-    """Set aside the batches that a member's log has beyond the segment's seal, with an error. Raises OSError.
+    """Move the batches beyond a segment's sealed end to the set-aside folder, and log an error. Raises OSError.
 
     The first ``size_bytes`` are known to be sealed, and stay whatever their offsets say.
     """
@@ -101,7 +101,7 @@ def set_aside_surplus(files: Files, folder: PartitionFolder, segment_id: int, en
 
 
 def intact_bytes(files: Files, path: str, place: LogPlace) -> int:
-    """How much of a log, up to the size that its place names, consists of intact batches. Raises OSError."""
+    """Return the length of a log's intact prefix, up to `place.size_bytes`. Raises OSError."""
     try:
         with _opened(files, path) as fd:
             pace, end = Pace(), min(place.size_bytes, files.size(fd))
@@ -124,9 +124,10 @@ def _opened(files: Files, path: str, *, create: bool = False) -> Iterator[int]:
 
 
 class LogCopy:
-    """One pass over a log, from its start to its seal. Batches that the file lacks are written in their place.
+    """Verifies a sealed log from start to end, and replaces its missing or damaged batches.
 
-    Every copy is a prefix of the same log. So whatever is intact in the file stays, also after a damaged batch.
+    Call `check` until it reports a problem, then `add` bytes from another node, and repeat until `is_whole`. All copies
+    have the same bytes at the same positions, so intact batches after a damaged one can stay.
     """
 
     def __init__(self, files: Files, folder: PartitionFolder, segment: SealedSegment) -> None:
@@ -170,7 +171,7 @@ class LogCopy:
         return self._segment.generation > 0 and self._place().gaps is None
 
     def add_gaps(self, data: bytes) -> None:
-        """Use another node's file of `gaps`, if it is valid."""
+        """Use another node's `.gaps` file, which lists the offsets that compaction removed. Invalid data is ignored."""
         if (gaps := decode_gaps(data, self._segment)) is not None:
             self._gaps, self._has_loaded_gaps, self._copied_gaps = gaps, True, data
 
@@ -189,7 +190,8 @@ class LogCopy:
             with _opened(files, self.path) as fd:
                 end = min(files.size(fd), self._segment.size_bytes)
                 damage = self._advance(partial(files.pread, fd), end, begin + PART_BYTES)
-                if self._is_unsynced:  # after a failed sync, the kernel takes these pages for written
+                # Rewrite the bytes, because after a failed sync the kernel wrongly considers their pages clean.
+                if self._is_unsynced:
                     write_exactly(files, fd, read_exactly(files, fd, self.position - begin, begin), begin)
         except OSError as error:
             if error.errno not in (errno.ENOENT, errno.EIO):
@@ -201,7 +203,7 @@ class LogCopy:
         return damage
 
     def add(self, data: bytes) -> str | None:
-        """Take another node's bytes, and write the intact batches. Returns what is wrong after those, if anything."""
+        """Verify bytes from another node, and write the intact batches. Returns a description of any damage in them."""
         pending, begin = self._pending, self.position
         pending += data
         end = begin + len(pending)
@@ -217,7 +219,10 @@ class LogCopy:
         self._pending.clear()
 
     def finish(self, written_ms: int) -> None:
-        """Cut the whole log at its seal, sync it, and write its indexes. It gets this time, unless that is -1."""
+        """Truncate the complete log to its sealed size, sync it, and write its indexes.
+
+        `written_ms` becomes the file's modification time, unless it is -1.
+        """
         assert self.is_whole
         files, folder, segment = self._files, self._folder, self._segment
         if files.size_of(self.path) != segment.size_bytes:
@@ -254,7 +259,8 @@ class LogCopy:
         try:
             for at, header in scan_log(read, self.position, end, self._next_offset, place):
                 after = at + header.size_bytes
-                # unless the gaps are known, only the next batch shows whether one before this batch is true
+                # Without a list of gaps, a jump in the offsets can only be checked against the next batch's header. So
+                # stop until that header has arrived.
                 is_doubtful = place.gaps is None and header.base_offset > self._next_offset
                 if is_doubtful and after > end - HEADER_BYTES and end < segment.size_bytes:
                     break

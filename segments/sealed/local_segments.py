@@ -1,4 +1,4 @@
-"""Sealed segments of partitions that other nodes lead: this node holds them, and reads them for the leader."""
+"""Reads this node's copies of sealed segments on behalf of the nodes that now lead their partitions."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ Key = tuple[bytes, int, int, int]
 
 @dataclass(frozen=True, slots=True)
 class LocalSegment:
-    """A sealed segment of another node's partition."""
+    """A sealed segment, together with the partition that it belongs to."""
 
     topic: str
     topic_id: bytes
@@ -85,7 +85,7 @@ class LocalSegments:
     async def _read_region(
         self, log: SealedLog, region: FileRegion, index: OffsetIndex, place: LogPlace, offset: int
     ) -> BatchRange:
-        """All of the region is verified even if less is sent, because its headers decide where it is cut."""
+        """Read a region and its aborts. The whole region is verified, because its headers decide how much is sent."""
         end, cut = region.position + region.size, None
         try:
             if log.segment.abort_count:
@@ -107,7 +107,7 @@ class LocalSegments:
         return await search_sealed(self._files, self._searches, self._log(key, make_log), timestamp, start_offset)
 
     def forget(self, key: Key) -> None:
-        """The segment isn't held any more."""
+        """Close a segment's log, because the segment has changed or was removed."""
         log = self._logs.pop(key, None)
         if log is not None:
             log.close()
