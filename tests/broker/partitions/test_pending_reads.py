@@ -50,7 +50,8 @@ async def test_an_unexpected_error_does_not_block_its_key_for_good(caplog):
 async def test_an_awaited_read_goes_on_when_the_partition_changes_and_ends_when_it_has_gone(monkeypatch):
     monkeypatch.setattr(pending_reads, "LOOK_AGAIN_S", 3600)
     for is_gone, expected in ((False, b"batch"), (True, None)):
-        partition = Mock(is_gone=False, read=Mock(side_effect=[None, b"batch"]))
+        partition = Mock(is_gone=False)
+        monkeypatch.setattr(pending_reads, "read_records", Mock(side_effect=[None, b"batch"]))
         reading = asyncio.create_task(read_when_ready(partition, 0, 100))
         await asyncio.sleep(0)
         (wake,) = partition.watch.call_args.args

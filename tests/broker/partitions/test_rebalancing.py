@@ -55,7 +55,7 @@ async def joined_node(folder: Path, **settings: Any):
         return []
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("walrusmq.broker.metadata.balance.Balance.look", no_moves)
+        patch.setattr("walrusmq.broker.metadata.balance.Balance.plan_moves", no_moves)
         async with running_node(folder, **settings) as node:
             patch.undo()
             yield node

@@ -83,7 +83,9 @@ async def test_the_log_names_the_missing_offsets_and_its_advice_brings_them_back
     await store.stop()
 
 
-async def test_a_salvage_that_finds_no_room_leaves_no_files_behind(tmp_path):
+async def test_a_salvage_that_finds_no_room_leaves_no_files_behind(tmp_path, monkeypatch):
+    monkeypatch.setattr("walrusmq.segments.log.sealed_log.FIRST_SALVAGE_RETRY_S", 0)
+
     class NearlyFull(OsFiles):
         is_full = False
 
