@@ -197,10 +197,14 @@ class Node:
             share_store=coordinators.share_store,
             shares=OnDemand(coordinators.start_deliveries),
             reads=lambda: self._ports.reads(),
+            logins=logins.new_logins(settings, self.image, self.metrics),
+            entrances=self._entrances,
+            store_problems=lambda: self.object_store.health.problems() if self.object_store else partitions.lacks_store,
+            unstored_age_ms=lambda: int(self.object_store.backlog.age_s * 1000) if self.object_store else -1,
+            own_problems=lambda: self.monitoring.readiness.for_doctor(partitions.rollovers),
         )
         coordinators.attach(self.services)
         self.registry = SchemaRegistry(parts, self.services, self._opened)
-        self.services.entrances = self._entrances
         self.cluster.register_handlers(self.services.gateway_tokens.peer_handlers)
         new_route = partial(checked_route, self.services, new_route)
         self._dispatcher = Dispatcher(
@@ -208,7 +212,6 @@ class Node:
         )
         self._ports = ClientPorts(self.services, self._dispatcher, self.encryption)
         self.listener = self._ports.listener
-        self.listener.logins = self.services.logins = logins.new_logins(settings, self.image, self.metrics)
         self.monitoring = Monitoring(
             self.services, self.lifecycle, partitions, self.listener, self._dispatcher,
             coordinator=lambda: coordinators.started_groups, transactions=lambda: coordinators.started_transactions,

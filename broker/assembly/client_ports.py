@@ -20,6 +20,7 @@ from walrusmq.runtime.sockets import naming_setting
 if TYPE_CHECKING:
     from walrusmq.broker.gateway.listener import Gateway
     from walrusmq.broker.gateway.stale_reads import StaleReads
+    from walrusmq.broker.server.connection import Connection
 
 
 class ClientPorts:
@@ -37,6 +38,8 @@ class ClientPorts:
             services.metrics,
             services.slicer,
             services.awake,
+            services.logins,
+            self._forget_reads,
         )
         self.gateway: Gateway | None = None
         self.reads = OnDemand(self._start_reads)
@@ -53,8 +56,8 @@ class ClientPorts:
         for each in self._settings.client_listeners:
             with naming_setting(each.setting, each.address):
                 port = self._encryption.port(each.name, each.protocol, each.key)
-                port.wants_twin = each.address.port not in on_ipv6
-                addresses[each.name] = self.listener.bind(port, each.address)
+                with_twin = each.address.port not in on_ipv6
+                addresses[each.name] = self.listener.bind(port, each.address, with_twin=with_twin)
         self._settings.real_ports = {name: port for name, (_, port) in addresses.items()}
         return addresses
 
@@ -72,9 +75,12 @@ class ClientPorts:
         from walrusmq.broker.gateway.stale_reads import StaleReads
 
         reads = StaleReads(self._services, self.listener.ports, self._encryption, _limits(self._settings))
-        self.listener.on_closed = reads.forget
         reads.start()
         return reads
+
+    def _forget_reads(self, connection: Connection) -> None:
+        if self.reads.started is not None:
+            self.reads.started.forget(connection)
 
     async def stop_forwarding(self) -> None:
         """Close the links on which the listener's clients read from other nodes."""

@@ -68,9 +68,8 @@ class Coordinators:
                 self._services.led,
                 self._services.deadlines,
                 lambda group_id, states: self.share_store().tell_leaders(group_id, states),
+                lambda viewer, topic: self._services.access_of(*viewer).sees(topic),
             )
-            access_of = self._services.access_of
-            self.started_groups.rules.topics.may_see = lambda viewer, topic: access_of(*viewer).sees(topic)
             self.started_groups.start()
             self._opened.push_async_callback(self.started_groups.stop)
         return self.started_groups
@@ -109,7 +108,13 @@ class Coordinators:
         if self._share_store is None:
             from walrusmq.broker.groups.share_store import ShareStore
 
-            self._share_store = ShareStore(self._parts, self._services.led, self._services.cluster, self.groups)
+            self._share_store = ShareStore(
+                self._parts,
+                self._services.led,
+                self._services.cluster,
+                self.groups,
+                lambda: self._services.shares.started,
+            )
             self._opened.push_async_callback(self._share_store.stop)
         return self._share_store
 

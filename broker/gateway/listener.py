@@ -108,8 +108,9 @@ class Gateway(Listener):
         new_route = partial(checked_route, node, _route)
         self.handling = Dispatcher(HANDLER_MODULES, self._context, node.clock, metrics, node.slicer, new_route)
         max_frame_bytes = node.settings.socket_request_max_bytes
-        super().__init__(self.handling, limits, max_frame_bytes, node.clock, metrics, node.slicer, node.awake)
-        self.logins = node.logins
+        super().__init__(
+            self.handling, limits, max_frame_bytes, node.clock, metrics, node.slicer, node.awake, node.logins
+        )
 
     async def accept(self) -> None:
         """Start to accept connections, and to watch the nodes."""

@@ -14,6 +14,7 @@ from typing import Any
 from walrusmq.broker.coordination.shards import Shards
 from walrusmq.broker.coordination.state_log import StateLog, StateTopic
 from walrusmq.broker.groups.assigned.consumer_rules import ConsumerRules
+from walrusmq.broker.groups.assigned.subscriptions import MaySee
 from walrusmq.broker.groups.classic.classic_group import ClassicGroup
 from walrusmq.broker.groups.committed_offsets import CommittedOffsets
 from walrusmq.broker.groups.consumer import classic_requests
@@ -58,7 +59,9 @@ SILENCE_CHECK_S = 1.0
 class GroupCoordinator:
     """Coordinates the groups whose partition of ``__consumer_offsets`` this node leads. Used on the event loop."""
 
-    def __init__(self, parts: NodeParts, led: LedPartitions, deadlines: Deadlines, tell_leaders: TellLeaders) -> None:
+    def __init__(
+        self, parts: NodeParts, led: LedPartitions, deadlines: Deadlines, tell_leaders: TellLeaders, may_see: MaySee
+    ) -> None:
         self._image = parts.image
         self._settings = settings = parts.settings
         self._clock = parts.clock
@@ -71,7 +74,7 @@ class GroupCoordinator:
             max_record_bytes=settings.message_max_bytes,
             memory=GroupsMemory(settings.max_groups_bytes),
         )
-        self.rules = ConsumerRules(parts.image, settings)
+        self.rules = ConsumerRules(parts.image, settings, may_see)
         topic = StateTopic(
             OFFSETS_TOPIC,
             GROUP_RECORDS,

@@ -13,7 +13,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from itertools import count
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from walrusmq.broker.cluster.peer_handlers import AnswerHere
 from walrusmq.broker.coordination.state_log import state_partition
@@ -77,16 +77,29 @@ class Ends(NamedTuple):
     in_flight: int = UNKNOWN
 
 
+class LedQueues(Protocol):
+    """The share states that this node has loaded as the leader of their partitions (``shares/deliveries.py``)."""
+
+    def void(self, key: ShareKey, state_epoch: int) -> None:
+        """Drop a state that was reset or deleted, unless it was claimed after ``state_epoch``."""
+
+    def count_locked(self, key: ShareKey) -> int:
+        """How many of the partition's records the group's members hold."""
+
+
 class ShareStore:
     """Carries share states between leaders and coordinators. A claim fences all earlier claims and their writes."""
 
     def __init__(
-        self, parts: NodeParts, led: LedPartitions, cluster: Cluster, coordinator: Callable[[], GroupCoordinator]
+        self,
+        parts: NodeParts,
+        led: LedPartitions,
+        cluster: Cluster,
+        coordinator: Callable[[], GroupCoordinator],
+        queues: Callable[[], LedQueues | None],
     ) -> None:
-        self.on_void: Callable[[ShareKey, int], None] = lambda *_: None
-        """Called on a partition's leader when its states up to a state epoch were altered or deleted."""
-        self.count_locked: Callable[[ShareKey], int] = lambda _: 0
-        """Called on a partition's leader: how many records the group's members hold."""
+        """``coordinator`` starts the group coordinator if needed. ``queues`` returns None before any ShareFetch."""
+        self._queues = queues
         self._me = parts.me
         self._image = parts.image
         self._slicer = parts.slicer
@@ -188,7 +201,8 @@ class ShareStore:
     async def void(self, request: VoidShareStatesRequest) -> VoidShareStatesResponse:
         """As a leader, tell a coordinator where the partitions begin and end."""
         for topic_id, index, epoch in zip(request.topic_ids, request.indexes, request.state_epochs, strict=False):
-            self.on_void(ShareKey(request.group_id, topic_id, index), epoch)
+            if (queues := self._queues()) is not None:
+                queues.void(ShareKey(request.group_id, topic_id, index), epoch)
         return VoidShareStatesResponse()
 
     async def describe_ends(self, request: DescribeEndsRequest) -> DescribeEndsResponse:
@@ -199,7 +213,8 @@ class ShareStore:
             response.log_start_offsets.append(UNKNOWN if partition is None else partition.log_start_offset)
             response.high_watermarks.append(UNKNOWN if partition is None else partition.high_watermark)
             if request.group_id:
-                response.in_flight.append(self.count_locked(ShareKey(request.group_id, topic_id, index)))
+                queues, key = self._queues(), ShareKey(request.group_id, topic_id, index)
+                response.in_flight.append(0 if queues is None else queues.count_locked(key))
         return response
 
     def _gather(self, key: ShareKey, change: Claim | Update, changed: Changed) -> None:

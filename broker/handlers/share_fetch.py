@@ -184,7 +184,7 @@ class _Fetch:
             context.connection.on_next_request(self.end)
         try:
             if self._left_records > 0 and self._left_bytes > 0:
-                await context.slicer.run(self._join_lines())
+                await context.slicer.run(self._join_waiters())
             await self._over
         finally:
             self.end()
@@ -195,7 +195,7 @@ class _Fetch:
             for queue in self._queues:
                 queue.waiters.pop(self, None)
 
-    def _join_lines(self) -> Steps[None]:
+    def _join_waiters(self) -> Steps[None]:
         for queue in self._queues:
             if queue.key[1:] not in self.found:
                 queue.wait(self)

@@ -83,14 +83,10 @@ class Monitoring:
         self.catching_up = CatchingUp(
             services, lambda: partitions.loaded_sealed is not None and partitions.loaded_sealed.inventory.is_checking
         )
-        store_problems: Callable[[], list[str]]
-        store_problems = (lambda: partitions.lacks_store) if object_store is None else object_store.health.problems
-        services.store_problems = store_problems
         self.readiness = Readiness(
             services.me, lifecycle, services.store, services.proposer, partitions.leases, services.disk,
-            self.catching_up, store_problems,
+            self.catching_up, services.store_problems,
         )  # fmt: skip
-        services.own_problems = partial(self.readiness.for_doctor, partitions.rollovers)
         self.loop_lag = LoopLag(in_step)
         metrics = services.metrics
         node_metrics.provide_node_metrics(metrics, services.image, services.store, listener, self.loop_lag)
@@ -101,12 +97,10 @@ class Monitoring:
         node_metrics.provide_follower_metrics(metrics, partitions.follower_backlogs)
         node_metrics.provide_tls_metrics(metrics, encryption)
         metrics.provide(CATCHING_UP, lambda: int(bool(self.catching_up.waits_for)))
-        metrics.provide(STORE_FAILING, lambda: int(bool(store_problems())))
+        metrics.provide(STORE_FAILING, lambda: int(bool(services.store_problems())))
         metrics.provide(STORE_CACHE, lambda: 0 if object_store is None else object_store.cache.size_bytes)
         metrics.provide(STORE_SNAPSHOT_AGE, lambda: 0 if object_store is None else object_store.snapshots.age_s)
         metrics.provide(STORE_SNAPSHOT_LATE, lambda: int(object_store is not None and object_store.snapshots.is_late))
-        if object_store is not None:
-            services.unstored_age_ms = lambda: int(object_store.backlog.age_s * 1000)
         metrics.provide(STORE_UNSTORED_AGE, lambda: max(0, services.unstored_age_ms()) / 1000)
         metrics.provide(STORE_UNSTORED_LATE, lambda: int(object_store is not None and object_store.backlog.is_late))
         metrics.provide(OUTVOTED, lambda: int(bool(self.readiness.outvoted())))

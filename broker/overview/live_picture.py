@@ -49,7 +49,7 @@ logger = logging.getLogger("walrusmq.overview")
 TICK_S = 1.0
 TICKS_PER_LAG = 5
 """Lag in seconds takes reads from disk, so it is measured less often."""
-COUNTING_SHARE = 0.02
+COUNTING_FRACTION = 0.02
 """Counting replicas visits every segment. It may use this fraction of the time, or more when nodes change or fail."""
 MAX_PARTITIONS = 5_000
 """The limit on partitions in a picture. Further topics are only counted."""
@@ -222,7 +222,7 @@ class LivePicture:
         if self._is_outdated or (is_due and self._counted_index != image.applied_index):
             self._nodes, self._counted_index = (image.feature_level, nodes), image.applied_index
             self._counts = await self._slicer.run(count_copies(image, self._config_of))
-            self._next_count_s = began_s + (clock() - began_s) / COUNTING_SHARE
+            self._next_count_s = began_s + (clock() - began_s) / COUNTING_FRACTION
         self._health.update(self._counts, self._controller(), clock())
 
     def _segment_map(self) -> SegmentMap:

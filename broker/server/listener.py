@@ -61,14 +61,20 @@ class Listener:
         metrics: Metrics,
         slicer: TimeSlicer,
         awake: AwakeClock,
+        logins: Logins | None,
+        on_closed: Callable[[Connection], None] = lambda _: None,
     ) -> None:
+        """Create a listener without ports.
+
+        ``dispatcher`` serves the requests, of at most ``max_frame_bytes`` each. ``slicer`` gives busy connections their
+        turns. ``awake`` tells how long this process was frozen, which doesn't count as a client's idle time.
+        ``logins`` is needed if a port uses SASL. ``on_closed`` is called for each connection that has closed.
+        """
         self._awake = awake
         self._slicer = slicer
         self.ports: list[Port] = []
-        #: Must be set if a port needs a login.
-        self.logins: Logins | None = None
-        #: Called for each connection that has closed.
-        self.on_closed: Callable[[Connection], None] | None = None
+        self.logins = logins
+        self._on_closed = on_closed
         self.limits = limits
         self.max_frame_bytes = max_frame_bytes
         self.clock = clock
@@ -101,9 +107,9 @@ class Listener:
         self.limits = limits
         self.memory.max_bytes = limits.buffered_bytes
 
-    def bind(self, port: Port, address: tuple[str, int]) -> tuple[str, int]:
+    def bind(self, port: Port, address: tuple[str, int], *, with_twin: bool = True) -> tuple[str, int]:
         """Add a port, and return the address that it was bound to. Raises OSError."""
-        port.bind(address, SOCKET_BUFFER_BYTES)
+        port.bind(address, SOCKET_BUFFER_BYTES, with_twin=with_twin)
         self.ports.append(port)
         return port.address
 
@@ -208,8 +214,7 @@ class Listener:
             del self._by_address[connection.peer_host]
         if not self.connections:
             self._is_empty.set()
-        if self.on_closed is not None:
-            self.on_closed(connection)
+        self._on_closed(connection)
         self.memory.resume()
 
     def schedule(self, resume: Callable[[], None]) -> None:

@@ -52,8 +52,6 @@ class Port:
         self.address: HostPort = ("", 0)
         #: The principal of a client without a certificate or a login.
         self.anonymous = ANONYMOUS
-        #: Whether a port on the IPv4 loopback address also listens on its IPv6 twin, ::1.
-        self.wants_twin = True
         self._credentials = credentials
         self._user_of = user_of
         self._sockets: list[socket.socket] = []
@@ -61,9 +59,12 @@ class Port:
         self._servers: list[asyncio.Server] = []
         self._tls: TlsAcceptor | None = None
 
-    def bind(self, address: HostPort, buffer_bytes: int) -> None:
-        """Bind the sockets, with kernel buffers of ``buffer_bytes``. Raises OSError."""
-        if self.wants_twin:
+    def bind(self, address: HostPort, buffer_bytes: int, *, with_twin: bool) -> None:
+        """Bind the sockets, with kernel buffers of ``buffer_bytes``. Raises OSError.
+
+        ``with_twin`` makes a port on the IPv4 loopback address listen on its IPv6 twin, ::1, as well.
+        """
+        if with_twin:
             self._sockets = bound_sockets(*address, buffer_bytes=buffer_bytes)
         else:
             self._sockets = [bound_socket(*address, buffer_bytes=buffer_bytes)]

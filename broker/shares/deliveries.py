@@ -79,8 +79,6 @@ class Deliveries:
         self._parts = QueueParts(
             node, store, self.rules, Reader(), letters, self.counts, Tasks(logger), LogBudget(LINES_PER_S), self._closed
         )
-        store.on_void = self._void
-        store.count_locked = self._count_locked
 
     async def stop(self) -> None:
         """Close all queues."""
@@ -183,11 +181,13 @@ class Deliveries:
     def _closed(self, queue: LedQueue) -> None:
         del self._queues[queue.key]
 
-    def _count_locked(self, key: ShareKey) -> int:
+    def count_locked(self, key: ShareKey) -> int:
+        """How many of the partition's records the group's members hold."""
         queue = self._queues.get(key)
         return 0 if queue is None or queue.state is None else queue.state.in_flight
 
-    def _void(self, key: ShareKey, state_epoch: int) -> None:
+    def void(self, key: ShareKey, state_epoch: int) -> None:
+        """Close a queue whose state was reset or deleted, unless it was claimed after ``state_epoch``."""
         queue = self._queues.get(key)
         if queue is not None and queue.state is not None and queue.state_epoch <= state_epoch:
             queue.close(NotLeaderOrFollower(f"the offsets of {queue} were changed or deleted"))

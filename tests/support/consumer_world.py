@@ -43,7 +43,7 @@ class World:
     def __init__(self, *sizes: int, limits: GroupLimits | None = None, **settings: object) -> None:
         self.applied = Applied(register())
         self.image = self.applied.image
-        self.rules = ConsumerRules(self.image, Settings(**settings))
+        self.rules = ConsumerRules(self.image, Settings(**settings), lambda *_: True)
         self.limits = limits or GroupLimits()
         self.now_ms, self.alarm_ms, self.rebalances = 1000, None, 0
         self.log, self.writes, self.works, self.clients = [], deque(), [], []

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from walrusmq.broker.groups.assigned.assignors import ASSIGNORS, SHARE_ASSIGNORS, Assignor
-from walrusmq.broker.groups.assigned.subscriptions import TopicChanges
+from walrusmq.broker.groups.assigned.subscriptions import MaySee, TopicChanges
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.group_configs import number
@@ -50,12 +50,12 @@ class GroupRules:
 class ConsumerRules(GroupRules):
     """The rules of consumer groups. ``of_share_groups`` has those of share groups, with the same `TopicChanges`."""
 
-    def __init__(self, image: ImageState, settings: Settings) -> None:
+    def __init__(self, image: ImageState, settings: Settings, may_see: MaySee) -> None:
         # Kafka's setting also accepts the names of Java classes
         names = settings.group_consumer_assignors.lower().split(",")
         short_names = (name.strip().rpartition(".")[2].removesuffix("assignor") for name in names)
         assignors = {name: ASSIGNORS[name] for name in short_names if name in ASSIGNORS} or ASSIGNORS
-        super().__init__("consumer", TopicChanges(image), settings, assignors)
+        super().__init__("consumer", TopicChanges(image, may_see), settings, assignors)
         self.of_share_groups = GroupRules("share", self.topics, settings, SHARE_ASSIGNORS)
         policy = settings.group_consumer_migration_policy.strip().lower()
         self.may_upgrade = policy in ("bidirectional", "upgrade")

@@ -27,6 +27,10 @@ class Viewer(NamedTuple):
     host: str
 
 
+MaySee = Callable[[Viewer, str], bool]
+"""Tells whether ACLs let a member describe the topic of this name."""
+
+
 class Subscription(NamedTuple):
     """What a member wants to read."""
 
@@ -40,11 +44,11 @@ class Subscription(NamedTuple):
 class TopicChanges:
     """The latest changes to a node's topics. Each group looks at them on its next request, so a change is cheap."""
 
-    def __init__(self, image: ImageState) -> None:
+    def __init__(self, image: ImageState, may_see: MaySee) -> None:
         self.image = image
         self.version = 0
-        self.may_see: Callable[[Viewer, str], bool] = lambda *_: True
-        """Whether a client may know of a topic. Call `add_unknown` when the answers change."""
+        self.may_see = may_see
+        """When its answers change, `add_unknown` must be called."""
         self._names: deque[str] = deque(maxlen=MAX_REMEMBERED_CHANGES)
 
     def add(self, name: str) -> None:

@@ -31,7 +31,7 @@ PRODUCERS = (1, 2, 3)
 def new_shard(limits: GroupLimits, now_ms: int = 0) -> GroupShard:
     image = ClusterImage()
     image.topics_by_name["t"] = type("Topic", (), {"id": b""})
-    return GroupShard(0, ConsumerRules(image, Settings()), limits, lambda: None, now_ms)
+    return GroupShard(0, ConsumerRules(image, Settings(), lambda *_: True), limits, lambda: None, now_ms)
 
 
 def seen(shard: GroupShard) -> tuple[dict, set]:

@@ -157,7 +157,7 @@ async def test_a_leader_on_another_node_keeps_its_state_when_the_coordinator_mov
         leader = leading(nodes, "t")
         coordinators = [node for node in nodes if node is not leader]
         store, voided = leader.services.share_store(), []
-        store.on_void = lambda *given: voided.append(given)
+        leader.services.shares().void = lambda *given: voided.append(given)
 
         async def move_to(node):
             await roll(nodes, OFFSETS_TOPIC, node.node_id)

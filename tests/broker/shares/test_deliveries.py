@@ -272,7 +272,7 @@ async def test_a_leader_that_missed_a_reset_finds_out_when_a_worker_comes(node: 
     async with await Sharer.at(node) as frozen, await Sharer.at(node, "b") as b, Admin(node.bootstrap_servers) as admin:
         await frozen.take(1)
         assert await frozen.acknowledge((0, 0, ACCEPT)) == OK
-        node.services.share_store().on_void = lambda *_: None
+        node.services.shares().void = lambda *_: None
         await admin.reset_share_group(GROUP, "earliest", "t")
         assert await b.take(1) == [(0, b"0", 1)]
 
