@@ -171,7 +171,7 @@ class Services:
     listed: ListedNodes = field(init=False)
 
     def __post_init__(self) -> None:
-        self.failovers = FailoverWaits(self.image, self._is_connected, self.slicer)
+        self.failovers = FailoverWaits(self.image, self._is_connected, self.slicer, self.clock.monotonic)
         self.listed = ListedNodes(self.image)
         self.fetch_sessions = FetchSessions(self.settings.max_incremental_fetch_session_cache_slots)
         self.metadata_entries = ImageCache(self.image)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import CLUSTER, DESCRIBE, GROUP, in_handler
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.list_groups import ListedGroup, ListGroupsRequest, ListGroupsResponse
@@ -15,6 +16,7 @@ async def list_groups(request: ListGroupsRequest, context: Context) -> ListGroup
     states = {state.lower() async for state in context.slicer.each(request.states_filter)}
     types = {group_type.lower() async for group_type in context.slicer.each(request.types_filter)}
     try:
+        context.node.failovers.check_listable(OFFSETS_TOPIC)
         groups = list(context.node.groups().groups())
     except KafkaError as error:
         return ListGroupsResponse(error_code=error.code)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, TRANSACTIONAL_ID, in_handler
 from walrusmq.broker.handlers.guards.response_sizes import ResponseSize
+from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
 from walrusmq.broker.server.handling import handles
 from walrusmq.broker.transactions.transaction import State
 from walrusmq.protocol.errors import ErrorCode, KafkaError
@@ -38,6 +39,7 @@ async def _list(request: ListTransactionsRequest, context: Context) -> ListTrans
     pattern = await slicer.run(compile_pattern(text)) if text else None
     unknown = [name async for name in slicer.each(states) if name not in STATE_NAMES]
     response = ListTransactionsResponse(unknown_state_filters=unknown)
+    context.node.failovers.check_listable(TRANSACTIONS_TOPIC)
     now_ms = coordinator.shards.now_ms()
     async for key, found in size.each(await slicer.run(coordinator.transactions()), slicer):
         if (

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import time
 from collections import defaultdict
 from dataclasses import dataclass, field
 from types import SimpleNamespace
@@ -128,7 +129,9 @@ class FakeNode:
         )
         self.store.was_offered = lambda *_: False
         self.disconnected: set[int] = set()
-        self.failovers = FailoverWaits(self.image, lambda node_id: node_id not in self.disconnected, self.slicer)
+        self.failovers = FailoverWaits(
+            self.image, lambda node_id: node_id not in self.disconnected, self.slicer, time.monotonic
+        )
         self.listed = ListedNodes(self.image)
         self._locks: dict[tuple[int, str], asyncio.Lock] = defaultdict(asyncio.Lock)
         self.metadata_entries: ImageCache[Any] = ImageCache(self.image)

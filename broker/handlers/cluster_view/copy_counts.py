@@ -154,9 +154,7 @@ def count_copies(image: ClusterImage, config_of: ConfigOf) -> Steps[CopyCounts]:
     counts, copies = CopyCounts(), Copies(image)
     placed: Counter[tuple[int, ...]] = Counter()
     # Some segments may still be in an earlier folder of the object store, and have to be copied from there.
-    is_moving = bool(
-        image.store_lineage.origins or image.store_lineage.former_folder
-    )  # other folders may have its segments
+    is_moving = bool(image.store_lineage.origins or image.store_lineage.former_folder)
     for topic in list(image.topics.values()):
         config = config_of(topic)
         by_copies: dict[int, Sums] = {}

@@ -1,6 +1,7 @@
 """Holds answers back while a partition is about to get a new leader.
 
 A failover takes a fraction of a second. A client that is told of a dead leader, or of none, backs off for longer.
+Listings of groups and transactions are refused meanwhile, because they would be incomplete.
 """
 
 from __future__ import annotations
@@ -9,12 +10,16 @@ import asyncio
 import contextlib
 from collections.abc import Callable, Iterable
 
-from walrusmq.broker.metadata.commands import RolloverReason, RolloverSegment
-from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
+from walrusmq.broker.metadata.commands import EndSession, RegisterNode, RolloverReason, RolloverSegment
+from walrusmq.broker.metadata.image import ClusterImage, ImageReplaced, PartitionImage
+from walrusmq.protocol.errors import CoordinatorLoadInProgress
 from walrusmq.runtime.time_slicer import TimeSlicer
 
 MAX_WAIT_S = 0.8
 """The longest wait. It counts from the last change in any node's state, so a lasting outage delays no responses."""
+REFUSE_LISTINGS_S = 10.0
+"""How long after a node's start or death a listing may be refused. A failover that takes longer is an outage, during
+which a listing has what is available, as in Kafka."""
 RECHECK_S = 0.1
 """How often a wait checks its partition again. It can also end without a failover, as when the leader reconnects."""
 
@@ -22,10 +27,19 @@ RECHECK_S = 0.1
 class FailoverWaits:
     """Lets a request wait for the end of a failover, but never for longer than `MAX_WAIT_S`."""
 
-    def __init__(self, image: ClusterImage, is_connected: Callable[[int], bool], slicer: TimeSlicer) -> None:
+    def __init__(
+        self,
+        image: ClusterImage,
+        is_connected: Callable[[int], bool],
+        slicer: TimeSlicer,
+        monotonic: Callable[[], float],
+    ) -> None:
         self._image = image
         self._is_connected = is_connected
         self._slicer = slicer
+        self._monotonic = monotonic
+        self._sessions_changed_s = float("-inf")
+        """When the metadata last showed that a node has started or died. Either can fence a partition's leader."""
         self._nodes: object = None
         """The nodes' states at the last check, for detecting a change."""
         self._until_s = 0.0
@@ -74,7 +88,22 @@ class FailoverWaits:
         if partition is not None and self._needs_leader(partition):
             await self.wait([partition])
 
+    def check_listable(self, topic_name: str) -> None:
+        """Raise CoordinatorLoadInProgress while a partition of this coordinator's topic is between two leaders.
+
+        A client lists groups or transactions by asking every node for its own. No node would report those of such a
+        partition, and the list would look complete. A crashed leader that isn't fenced yet needs no check: it is still
+        among the brokers, so the client's request to it fails.
+        """
+        image, topic = self._image, self._image.topics_by_name.get(topic_name)
+        if topic is None or self._monotonic() >= self._sessions_changed_s + REFUSE_LISTINGS_S:
+            return
+        if any(image.is_fenced(each) and self._needs_leader(each) for each in topic.partitions):
+            raise CoordinatorLoadInProgress(f"a partition of {topic_name} is about to get a new leader")
+
     def _follow(self, index: int, command: object, result: object) -> None:
-        if isinstance(command, RolloverSegment) and command.reason == RolloverReason.LEADER_LOST:
+        if isinstance(command, RegisterNode | EndSession | ImageReplaced):
+            self._sessions_changed_s = self._monotonic()
+        elif isinstance(command, RolloverSegment) and command.reason == RolloverReason.LEADER_LOST:
             self._changed.set()
             self._changed = asyncio.Event()

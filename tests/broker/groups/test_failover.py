@@ -13,9 +13,13 @@ from support.group_members import commit, committed, fetch_error, loaded, make_c
 from support.waiting import until
 
 from walrusmq.broker.coordination.state_log import state_partition
-from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
+from walrusmq.broker.handlers.cluster_view import failover_waits
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
+from walrusmq.broker.replication.failover import Failover
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
+from walrusmq.protocol.messages.list_groups import ListGroupsRequest
+from walrusmq.protocol.messages.list_transactions import ListTransactionsRequest
 
 pytestmark = pytest.mark.slow
 
@@ -41,6 +45,43 @@ async def test_a_member_keeps_its_generation_and_offsets_when_its_coordinator_is
         async with await Wire.to(nodes[found.node_id]) as wire:
             assert (await member.heartbeat(wire), await committed(wire, group)) == (0, (5, ""))
             assert await commit(wire, group, 6, group_instance_id="i", **named) == 0
+
+
+async def test_listings_are_refused_during_a_failover_but_not_during_a_lasting_outage(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    may_fail_over, try_closing = asyncio.Event(), Failover._try_closing
+
+    async def held(*arguments):
+        await may_fail_over.wait()
+        return await try_closing(*arguments)
+
+    async def errors(node) -> set[int]:
+        async with await Wire.to(node) as wire:
+            return {(await wire.ask(each, 1)).error_code for each in (ListGroupsRequest(), ListTransactionsRequest())}
+
+    def have_leaders(node, topic: str) -> bool:
+        return all(map(node.image.has_leader, node.image.topics_by_name[topic].partitions))
+
+    monkeypatch.setattr(Failover, "_try_closing", held)
+    monkeypatch.setattr(failover_waits, "REFUSE_LISTINGS_S", 1000)
+    async with copied_topic(tmp_path, transaction_state_log_num_partitions=3, **SETTINGS) as nodes:
+        node, topics = nodes[1], (OFFSETS_TOPIC, TRANSACTIONS_TOPIC)
+        coordinators = node.services.groups(), node.services.transactions()
+        for coordinator, topic in zip(coordinators, topics, strict=True):
+            await coordinator.leader_for("any")
+            await known_to_all(list(nodes.values()), topic)
+        await nodes.kill(3)
+        await until(lambda: not any(have_leaders(node, topic) for topic in topics))
+        await until(lambda: not any(each.is_loading for each in coordinators))
+        assert await errors(node) == {ErrorCode.COORDINATOR_LOAD_IN_PROGRESS}
+        with monkeypatch.context() as later:
+            later.setattr(failover_waits, "REFUSE_LISTINGS_S", 0)
+            assert await errors(node) == {ErrorCode.NONE}
+        may_fail_over.set()
+        await until(lambda: all(have_leaders(node, topic) for topic in topics))
+        await until(lambda: not any(each.is_loading for each in coordinators))
+        assert await errors(node) == {ErrorCode.NONE}
 
 
 async def test_a_load_that_a_later_one_has_replaced_serves_nothing(tmp_path: Path) -> None:
