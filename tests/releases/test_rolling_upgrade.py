@@ -42,7 +42,9 @@ def test_a_rolling_upgrade_loses_nothing_and_one_command_gives_the_topics_copies
         admin.create_topic("t", partitions=PARTITIONS, configs={"walrus.segment.entries": "50"})
         admin.reset_group("idle", "earliest", "t")
         idle = admin.group_offsets("idle")
-        with stock_traffic("confluent-kafka", nodes.bootstrap, "t") as traffic:
+        # Until the upgrade ends, offsets have one copy, so a coordinator may have to wait for a restarting node's
+        # segment. librdkafka retries a commit only twice, which a restart on a busy machine outlasts.
+        with stock_traffic("confluent-kafka", nodes.bootstrap, "t", retries_while_loading=True) as traffic:
             for node in nodes.nodes.values():
                 traffic.goes_on()
                 with pytest.raises(BrokerError, match=r"feature level|before replication"):

@@ -25,6 +25,8 @@ class Traffic:
 
     bootstrap: str
     topic: str
+    retries_while_loading: bool = False
+    """Whether confluent-kafka repeats a commit that has failed with COORDINATOR_LOAD_IN_PROGRESS."""
     acknowledged: list[int] = field(default_factory=list)
     consumed: list[int] = field(default_factory=list)
     commits: int = 0
@@ -65,9 +67,20 @@ def _confluent_consumes(traffic: Traffic) -> None:
         if messages := consumer.consume(100, 0.1):
             assert [each.error() for each in messages if each.error()] == []
             traffic.consumed += [int(each.value()) for each in messages]
-            consumer.commit(asynchronous=False)
+            eventually(lambda: _confluent_commits(consumer, traffic))
             traffic.commits += 1
     consumer.close()
+
+
+def _confluent_commits(consumer: confluent_kafka.Consumer, traffic: Traffic) -> bool:
+    try:
+        consumer.commit(asynchronous=False)
+    except confluent_kafka.KafkaException as error:
+        is_loading = error.args[0].code() == confluent_kafka.KafkaError.COORDINATOR_LOAD_IN_PROGRESS
+        if not (is_loading and traffic.retries_while_loading):
+            raise
+        return False
+    return True
 
 
 def _kafka_python_produces(traffic: Traffic) -> None:
@@ -123,9 +136,9 @@ CLIENTS = {
 
 
 @contextmanager
-def stock_traffic(client: str, bootstrap: str, topic: str) -> Iterator[Traffic]:
+def stock_traffic(client: str, bootstrap: str, topic: str, *, retries_while_loading: bool = False) -> Iterator[Traffic]:
     """At the end, assert that the client raised nothing, and that each record came once and in order."""
-    traffic = Traffic(bootstrap, topic)
+    traffic = Traffic(bootstrap, topic, retries_while_loading)
     with ThreadPoolExecutor(2) as threads:
         producing, consuming = running = [threads.submit(work, traffic) for work in CLIENTS[client]]
         traffic.check = lambda: next((each.result() for each in running if each.done() and each.exception()), None)
