@@ -52,6 +52,7 @@ class DiskHealth:
         self.files = WatchedFiles(files)
         self.folder = folder
         self.fault: DiskFault | None = None
+        # The parts that react to the disk's health are built on `files`, so they set these callbacks afterwards.
         self.on_fault: Callable[[], None] = lambda: None
         self.on_recovery: Callable[[], None] = lambda: None
         self.on_unreadable: Callable[[str, str], None] = lambda path, reason: None
