@@ -1,4 +1,16 @@
-"""A node: one data folder, its listeners, and everything in between. One process can run several."""
+"""A node: one data folder, its listeners, and everything in between. One process can run several.
+
+``walrusmq serve``, the test kit and programs that embed a broker all use `Node`. Its life has three stages:
+
+1. The constructor builds the components, from the disk up to the ports. Where a lower component must call a higher
+   one that doesn't exist yet, it gets a function that finds the higher one when it is called.
+2. `Node.start` opens the data folder and the metadata log, registers with the cluster, opens the partitions, and
+   only then accepts clients. Each step pushes its own cleanup onto one exit stack.
+3. `Node.stop` finishes the requests in progress, and unwinds that stack. Components therefore stop in the reverse
+   order of their start, and a failed start closes exactly what it had opened.
+
+The *image* is this node's in-memory copy of the cluster's metadata, built by applying the metadata log.
+"""
 
 from __future__ import annotations
 
@@ -74,13 +86,13 @@ logger = logging.getLogger("walrusmq.node")
 #: The time limit for a shutdown, whatever clients, the cluster and the disk do. The waits below leave part of it for
 #: the disk.
 MAX_STOP_S = 2.7
-#: After this part of that time, no further log is synced. The journal has their records.
-STOP_SYNCS_SHARE = 0.7
+#: After this fraction of `MAX_STOP_S`, a shutdown syncs no more segment files. Their records are safe in the journal.
+STOP_SYNCS_FRACTION = 0.7
 #: How long a shutdown waits for requests in progress, and for their responses to be sent.
 STOP_GRACE_S = 1.0
-#: How long a stop waits until rollovers are recorded; the next start finishes the others.
+#: How long a shutdown waits for pending rollovers to reach the metadata log. The next start finishes any that remain.
 ROLLOVERS_GRACE_S = 0.4
-#: A shorter lease has no time to spare, so heartbeats don't slow down in an idle cluster.
+#: Raft's heartbeats slow down in an idle cluster only if ``lease.ms`` is at least this long.
 MIN_IDLE_LEASE_MS = 3_000
 #: How long a shutdown tries to notify the other nodes, which needs a majority.
 LEAVE_TIMEOUT_S = 0.8
@@ -89,16 +101,11 @@ LEAVE_TIMEOUT_S = 0.8
 class Node:
     """A broker in the running event loop: ``async with Node(settings) as node``, or ``start`` and ``stop``.
 
-    ``start`` raises OSError for an address that can't be listened on, SettingError for bad TLS files, and the errors of
-    ``data_folder`` for a folder that can't be used. A test may give it ``files``, a ``clock``, a ``bucket``, and a
-    ``new_route`` that injects faults.
-
-    Args:
-        settings: The node's settings, from ``Settings.load``. The node keeps its own copy.
-        files: Replaces the operating system's file calls, for tests.
-        clock: Replaces the system's clock, for tests.
-        new_route: Connects each request type to its handler. Tests replace it to inject faults.
-        bucket: Replaces the object store that the settings name, for tests.
+    :param settings: The node's settings, from `Settings.load`. The node works on a copy.
+    :param files: The file system. Tests pass one that injects disk faults.
+    :param clock: The source of wall-clock and monotonic time. The default is the system's clock.
+    :param new_route: Builds the route (codecs and handler) of one version of an API. Tests use it to inject faults.
+    :param bucket: An object store to use instead of connecting to ``remote.storage.url``, which must still be set.
     """
 
     def __init__(
@@ -114,8 +121,10 @@ class Node:
         self.settings = copy.copy(settings)
         settings = self.settings
         self.clock: Clock = clock if clock is not None else SystemClock()
+        #: The clock for the timeouts of peers and clients. It doesn't count time in which this process was paused.
         self.awake = AwakeClock(self.clock.monotonic)
         self.files: Files = files if files is not None else OsFiles()
+        #: A placeholder until the data folder is open. It is filled in place, because the components share it.
         self.me = NodeIdentity(-1, "")
         self.image = ClusterImage()
         self.lifecycle = Lifecycle()
@@ -131,7 +140,7 @@ class Node:
         #: Whether `stop` has returned while the disk still blocks the shutdown.
         self.is_stuck = False
         self.deadlines = Deadlines(when_needed=self._watch_deadlines)
-        #: For the small files that a start must write, even on a full disk.
+        #: Frees reserved space if the disk is full, so that a start can always write its few small files.
         self._urgent_files = Reserve(os.path.join(os.path.abspath(settings.data_dir), "metadata"), self.files).files
         self._folder = DataFolder(settings.data_dir, self._urgent_files)
         self._outvoted = OutvotedMarker(str(self._folder.path), self._urgent_files)
@@ -172,8 +181,9 @@ class Node:
             from walrusmq.broker.object_store import assembly
 
             self.object_store = assembly.ObjectStore(parts, self.store, partitions, str(self._folder.path), bucket)
+        #: The cleanup of everything that has been started so far.
         self._opened = contextlib.AsyncExitStack()
-        self._coordinators = coordinators = Coordinators(parts, self._opened)
+        self._coordinators = coordinators = Coordinators(parts, lambda: self.services, self._opened)
         self.services = Services(
             me=self.me,
             settings=self.settings,
@@ -203,7 +213,7 @@ class Node:
             unstored_age_ms=lambda: int(self.object_store.backlog.age_s * 1000) if self.object_store else -1,
             own_problems=lambda: self.monitoring.readiness.for_doctor(partitions.rollovers),
         )
-        coordinators.attach(self.services)
+        self.cluster.register_handlers(coordinators.peer_handlers)
         self.registry = SchemaRegistry(parts, self.services, self._opened)
         self.cluster.register_handlers(self.services.gateway_tokens.peer_handlers)
         new_route = partial(checked_route, self.services, new_route)
@@ -218,12 +228,18 @@ class Node:
             gateway=lambda: self.gateway, encryption=self.encryption,
             object_store=self.object_store,
         )  # fmt: skip
+        #: Exists only after the start has read the node's identity, which Raft needs.
         self.log: MetadataLog
+        #: Runs only while requests are waiting, so it doesn't wake an idle node.
         self._deadline_timer: asyncio.TimerHandle | None = None
         self._was_started = False
+        #: Whether the partitions are open. From then on, a changed setting is applied as soon as it is committed.
         self._has_opened = False
+        #: Closes the client ports after the cluster has removed this node.
         self._withdrawing: asyncio.Task[None] | None = None
+        #: The shutdown. It is created once, and every call of `stop` waits for the same task.
         self._stopping: asyncio.Task[None] | None = None
+        #: The loop time at which a shutdown stops waiting for clients. All its waits share this one deadline.
         self._answer_until_s = 0.0
 
     async def __aenter__(self) -> Node:
@@ -244,7 +260,11 @@ class Node:
         return str(Address(*self.listen_address))
 
     async def start(self) -> None:
-        """Open the data folder, recover what is in it, register, and serve. Raises RuntimeError the second time."""
+        """Open the data folder, recover what is in it, register, and serve.
+
+        Raises OSError if an address can't be listened on, SettingError for bad TLS files, an error from
+        ``data_folder`` if the folder can't be used, and RuntimeError if the node has been started before.
+        """
         if self._was_started:
             raise RuntimeError("a node starts only once: create a new Node with the same settings")
         self._was_started = True
@@ -255,6 +275,17 @@ class Node:
             raise
 
     async def _start(self) -> None:
+        await self._check_settings()
+        await self._open_folder()
+        restored = await self._open_metadata()
+        await self._bind_ports()
+        await self._register()
+        await self._create_users_and_topics()
+        await self._open_partitions(restored)
+        await self._accept_clients()
+
+    async def _check_settings(self) -> None:
+        """Load certificates and keys. This comes first, so that a mistake in them leaves the data folder untouched."""
         settings = self.settings
         for level, line in settings.notes:
             logger.log(level, "%s", line)
@@ -262,6 +293,10 @@ class Node:
         self.encryption.start()
         self._opened.push_async_callback(self.encryption.stop)
         await logins.start_logins(settings, self.services.logins, self._opened)
+
+    async def _open_folder(self) -> None:
+        """Lock the data folder, and read the node's identity. With a new folder, join, found or restore a cluster."""
+        settings = self.settings
         may_have_cluster = settings.join or listening_time_s(settings)
         identity = self._folder.open(
             settings.node_id, settings.cluster_id, may_found=not may_have_cluster, restore=settings.restore
@@ -288,10 +323,22 @@ class Node:
             await self.cluster.listen()
         if settings.restore is not None and identity.has_joined:
             logger.info("nothing is restored: this node has joined cluster %s", identity.cluster_id)
+
+    async def _open_metadata(self) -> Restored:
+        """Replay the metadata log into the image. Returns which parts of the data folder came from a backup."""
+        settings = self.settings
         self.image.subscribe(self._follow)
         restored = await self._open_logs()
         self._refuse_missing_metadata()
         logins.hide_credentials(settings, self.image, os.path.join(self._folder.path, "metadata"))
+        return restored
+
+    async def _bind_ports(self) -> None:
+        """Bind the ports before the node registers, because the registration publishes their real numbers.
+
+        Clients aren't accepted yet. The HTTP port answers from here on, so probes can watch a slow start.
+        """
+        settings = self.settings
         self._opened.push_async_callback(self._stop_listener)
         self.addresses = self._ports.bind()
         self.listen_address = self.listener.ports[0].address
@@ -299,20 +346,35 @@ class Node:
             self.gateway_address = self._ports.bind_gateway(settings.gateway_listen)
         self._opened.push_async_callback(self.monitoring.stop)
         self.http_address = await self.monitoring.start()
+
+    async def _register(self) -> None:
+        """Record this start in the metadata log. The later steps rely on the image having caught up to that entry."""
         await set_aside_if_outvoted(self._parts, self.store, self._outvoted)
         await self.cluster.register({port.key: port.address for port in self.listener.ports})
         record_use(self._urgent_files, self.store.folder)
         await end_draining(self.me, self.image, self.proposer)
-        # in a cluster, a node learns which of its log entries are committed while it registers
+        # Registering may have applied further entries of the metadata log, including changes of settings.
         self.apply_changed_settings()
         feature_levels = FeatureLevels(self.image, self.proposer)
         await feature_levels.start()
         self._opened.push_async_callback(feature_levels.stop)
+
+    async def _create_users_and_topics(self) -> None:
+        """Create the users and topics that the settings ask for.
+
+        The users of ``--add-scram`` and ``first.user`` are only created in a cluster without users. So users that are
+        no longer listed are removed before them, and listed users are added after them.
+        """
+        settings = self.settings
         await listed_users.remove_unlisted(settings, self.image, self.proposer, self.files)
         await prepared.make_formatted_users(settings, self.proposer)
         await logins.make_first_user(settings, self.image, self.proposer)
         await listed_users.set_listed(settings, self.image, self.proposer, self.files)
         await prepared.make_listed_topics(settings, self.image, self.proposer)
+
+    async def _open_partitions(self, restored: Restored) -> None:
+        """Recover the partitions, and then start the components that read them or keep their state in topics."""
+        settings = self.settings
         await self.partitions.open(restored, self._folder, self._opened)
         self._has_opened = True
         self.partitions.follow_image()
@@ -323,6 +385,10 @@ class Node:
         if settings.schema_registry and settings.schema_registry_listen is not None:
             await self.registry.open(settings.schema_registry_listen)
         self.partitions.start_background_work(self._opened)
+
+    async def _accept_clients(self) -> None:
+        """Start serving. This comes last, so that no client's request finds a component that hasn't started."""
+        settings = self.settings
         self.monitoring.loop_lag.start()
         self._opened.callback(self.monitoring.loop_lag.stop)
         for listener in self._ports.listeners:
@@ -334,7 +400,10 @@ class Node:
         self.lifecycle.is_serving = True
 
     async def drain(self) -> None:
-        """Before `stop`, hand over all partitions and wait until the others suffice, within ``drain.on.stop.ms``."""
+        """Before `stop`, hand over all partitions and wait until the cluster can do without this node.
+
+        This takes at most ``drain.on.stop.ms``.
+        """
         if self.settings.drain_on_stop_ms and len(self.image.nodes) > 1:
             from walrusmq.broker.assembly.draining import Drain
 
@@ -371,19 +440,22 @@ class Node:
 
     async def _stop(self) -> None:
         self.lifecycle.is_stopping = True
-        self.store.limit_stop(MAX_STOP_S * STOP_SYNCS_SHARE + self.settings.store_stop_s)
+        self.store.limit_stop(MAX_STOP_S * STOP_SYNCS_FRACTION + self.settings.store_stop_s)
         self._answer_until_s = asyncio.get_running_loop().time() + (0 if self.lifecycle.is_killed else STOP_GRACE_S)
         may_lead = self.lifecycle.is_serving and not (self.lifecycle.is_killed or self.lifecycle.is_aside)
+        # Move leadership while the node still serves, so that its responses can send clients to the new leaders.
         if may_lead and len(self.image.live_nodes) > 1:
             await self.partitions.move_active()
         self.lifecycle.is_serving = False
         if self.gateway is not None:  # first, because its requests need the node's own port
             await self.gateway.stop(self._answer_grace_s() / 2)
         self.listener.stop_accepting()
+        # Answer the waiting fetches now, or they would use up the whole grace period.
         self.services.end_waits()
         await self._dispatcher.finish(self._answer_grace_s())
         if self._withdrawing is not None:
             await self._withdrawing
+        # Upload after the last request has appended its records, and before the logs are closed.
         if may_lead and self.object_store is not None and self.failure is None:
             await self.object_store.store_all()
         await self._opened.aclose()
@@ -393,7 +465,7 @@ class Node:
 
     @property
     def node_id(self) -> int:
-        """Its id in the cluster; -1 until it has started."""
+        """The id of this node, or -1 until the node has started."""
         return self.me.node_id
 
     @property
@@ -422,7 +494,7 @@ class Node:
         return self.lifecycle.has_failed
 
     def _withdraw(self) -> None:
-        """Stop serving clients, because the cluster has removed this node. It keeps voting until it is expelled."""
+        """Stop serving clients, because the cluster has removed this node. It still votes in Raft until `_expelled`."""
         if not self.lifecycle.is_serving:
             return
         logger.warning("%s", RemovedFromCluster(self.node_id))
@@ -431,7 +503,10 @@ class Node:
         self._withdrawing = asyncio.get_running_loop().create_task(self._close_ports(), name="withdrawing")
 
     def hang_up_without_lease(self) -> None:
-        """From another thread, while the event loop is blocked: send clients elsewhere once other nodes may lead."""
+        """Disconnect all clients if the lease has expired, so that they look for the new leaders.
+
+        A watchdog thread calls this while the disk blocks the event loop.
+        """
         if not self.store.resources.lease.is_valid:
             for listener in self._ports.listeners:
                 listener.hang_up_all()
@@ -520,7 +595,7 @@ class Node:
         if self.log.is_new:
             self._run.record_empty_metadata()
         if len(self.log.core.configuration.members) > 1 and self._folder.stamps.give_up_missing_topics():
-            self.store.treat_as_restored()  # the other nodes can refill it
+            self.store.treat_as_restored()  # the other nodes have replicas of the missing topics
             restored = restored._replace(topics=True)
         await self.cluster.find_members()
         self.apply_changed_settings()
@@ -535,7 +610,7 @@ class Node:
         self.lifecycle.fail(error)
 
     def _follow(self, index: int, command: Any, result: Any) -> None:
-        """Apply the settings, rules and users that a command or a snapshot has changed."""
+        """Apply the settings, ACLs, quotas and users that a command or a snapshot has changed."""
         is_for_nodes = isinstance(command, SetConfigs) and command.resource_type == ResourceType.BROKER
         if isinstance(command, ImageReplaced):
             if self.services.logins is not None:
@@ -547,7 +622,7 @@ class Node:
             self._ports.follow_rules(has_new_quotas=isinstance(command, SetQuotas))
         elif isinstance(command, DeleteCredential | SetCredentials) and self.services.logins is not None:
             self.services.logins.revoke_removed(command.name)
-            if self.lifecycle.is_serving:  # and not replaying its log
+            if self.lifecycle.is_serving:  # a change that is replayed at the start is not new
                 changed = command.credentials if isinstance(command, SetCredentials) else [command]
                 self.services.logins.credentials_changed(command.name, {each.mechanism for each in changed})
         elif self._has_opened and is_for_nodes and command.name in (ALL_NODES, str(self.me.node_id)):
@@ -555,6 +630,7 @@ class Node:
 
     async def _stop_log(self) -> None:
         is_killed = self.lifecycle.is_killed
+        # Rollovers and leaving the cluster both write to the metadata log, so it stops after them.
         await self.rollovers.finish(0.0 if is_killed else ROLLOVERS_GRACE_S)
         if not is_killed:
             await self.cluster.leave(LEAVE_TIMEOUT_S)

@@ -84,7 +84,7 @@ class FieldRun:
         if item is not None:
             self.items.append(item)
 
-    def take(self) -> tuple[str, list[str]]:
+    def pop_all(self) -> tuple[str, list[str]]:
         """Return what was collected, and empty the run."""
         taken = self.format, self.items
         self.format, self.items = "", []

@@ -215,7 +215,7 @@ class _DecoderWriter:
 
     def _flush(self) -> None:
         """Write code that reads the fields in the run."""
-        format, targets = self.run.take()
+        format, targets = self.run.pop_all()
         if format == "B":
             self.source.line(f"{targets[0]} = buffer[p]")
             self.source.line("p += 1")

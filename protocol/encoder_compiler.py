@@ -157,13 +157,13 @@ class _EncoderWriter:
 
     def _flush(self) -> None:
         """Write code for the fields in the run."""
-        format, items = self.run.take()
+        format, items = self.run.pop_all()
         if format:
             self.source.line(f"o.append({self._pack(format, items)})")
 
     def _flush_with(self, condition: str, format: str, item: str | None, otherwise: str) -> None:
         """Write the run and one more item. If the item's short form applies, it becomes part of the run."""
-        run, items = self.run.take()
+        run, items = self.run.pop_all()
         more = [] if item is None else [item]
         if not run:
             short = f"BYTE[{item}]" if item else self._pack(format, more)

@@ -10,7 +10,7 @@ from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from walrusmq.protocol.errors import CoordinatorNotAvailable
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
     from contextlib import AsyncExitStack
 
     from walrusmq.broker.cluster.peer_handlers import PeerHandler
@@ -26,19 +26,19 @@ if TYPE_CHECKING:
 class Coordinators:
     """Starts each coordinator once, when it is first needed. Each start adds its stop to the node's exit stack."""
 
-    def __init__(self, parts: NodeParts, opened: AsyncExitStack) -> None:
+    def __init__(self, parts: NodeParts, services: Callable[[], Services], opened: AsyncExitStack) -> None:
+        """``services`` is a function, because `Services` is built afterwards from the methods of this object."""
         self.started_groups: GroupCoordinator | None = None
         self.started_transactions: TransactionCoordinator | None = None
         self._transaction_peers: TransactionPeers | None = None
         self._share_store: ShareStore | None = None
         self._parts = parts
         self._opened = opened
-        self._services: Services
+        self._find_services = services
 
-    def attach(self, services: Services) -> None:
-        """Let other nodes reach the coordinators. Called before the node starts."""
-        self._services = services
-        services.cluster.register_handlers(self._peer_handlers)
+    @property
+    def _services(self) -> Services:
+        return self._find_services()
 
     def start(self) -> None:
         """Start those that have something to load or to end, once the partitions are open."""
@@ -131,7 +131,8 @@ class Coordinators:
             raise CoordinatorNotAvailable("the node is starting or stopping")
         return self.share_store()
 
-    def _peer_handlers(self) -> Mapping[type, PeerHandler]:
+    def peer_handlers(self) -> Mapping[type, PeerHandler]:
+        """The handlers for other nodes' requests about transactions and share groups."""
         from walrusmq.broker.transactions.traffic import peer_handlers
         from walrusmq.protocol.messages.internal.change_share_states import ChangeShareStatesRequest
         from walrusmq.protocol.messages.internal.describe_ends import DescribeEndsRequest

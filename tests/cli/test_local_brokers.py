@@ -14,7 +14,7 @@ from walrusmq.broker.settings import Settings
 from walrusmq.cli import local_brokers
 from walrusmq.cli.bootstrap import BOOTSTRAP_VARIABLE
 from walrusmq.cli.commands import Failed
-from walrusmq.cli.local_brokers import find, noted
+from walrusmq.cli.local_brokers import find, published
 
 FIND_WHEN_READY = """
 import os, sys
@@ -48,7 +48,7 @@ def test_the_default_address_is_used_if_no_broker_runs() -> None:
 
 def test_the_nodes_of_the_only_cluster_are_found_while_they_run() -> None:
     with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as two:
-        with noted(address_of(one), "c"), noted(address_of(two), "c"):
+        with published(address_of(one), "c"), published(address_of(two), "c"):
             assert set(find().split(",")) == {address_of(one), address_of(two)}
         assert find() == local_brokers.USUAL
 
@@ -56,9 +56,9 @@ def test_the_nodes_of_the_only_cluster_are_found_while_they_run() -> None:
 def test_the_cluster_that_was_started_in_this_folder_wins(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as two:
         monkeypatch.setattr(local_brokers, "USUAL", address_of(one))
-        with noted(address_of(one), "c"):
+        with published(address_of(one), "c"):
             monkeypatch.chdir(tmp_path)
-            with noted(address_of(two), "d"):
+            with published(address_of(two), "d"):
                 assert find() == address_of(two)
 
 
@@ -67,14 +67,14 @@ def test_the_default_address_wins_over_a_cluster_from_another_folder(
 ) -> None:
     with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as usual:
         monkeypatch.setattr(local_brokers, "USUAL", address_of(usual))
-        with noted(address_of(one), "c"):
+        with published(address_of(one), "c"):
             monkeypatch.chdir(tmp_path)
             assert find() == address_of(usual)
 
 
 def test_several_clusters_require_the_bootstrap_option() -> None:
     with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as two:
-        first, second = noted(address_of(one), "c"), noted(address_of(two), "d")
+        first, second = published(address_of(one), "c"), published(address_of(two), "d")
         with first, second, pytest.raises(Failed) as told:
             find()
     assert "2 clusters are running on this machine: choose one with --bootstrap " in str(told.value)
@@ -82,7 +82,7 @@ def test_several_clusters_require_the_bootstrap_option() -> None:
 
 def test_the_note_of_a_killed_broker_is_ignored_and_removed(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as one:
-        killed = noted(address_of(one), "c")
+        killed = published(address_of(one), "c")
         killed.__enter__()
     assert find() == local_brokers.USUAL
     assert not list(tmp_path.glob("walrusmq/*"))
@@ -90,7 +90,7 @@ def test_the_note_of_a_killed_broker_is_ignored_and_removed(tmp_path: Path) -> N
 
 def test_an_unwritable_runtime_folder_is_not_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_RUNTIME_DIR", "/nowhere")
-    with noted("127.0.0.1:1", "c"):
+    with published("127.0.0.1:1", "c"):
         assert find() == local_brokers.USUAL
 
 

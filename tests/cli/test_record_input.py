@@ -27,7 +27,7 @@ RPK = b'{\n  "topic": "t",\n  %s,\n  "timestamp": 1700000000000,\n  "partition":
 def read(data: bytes, syntax: Syntax = JSON, size: int = CHUNK_BYTES) -> list[Sent]:
     reader = LineReader(syntax)
     chunks = [data[at : at + size] for at in range(0, len(data), size)]
-    return [sent for chunk in (*chunks, b"") for _, sent in reader.take(chunk)]
+    return [sent for chunk in (*chunks, b"") for _, sent in reader.feed(chunk)]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-32"])

@@ -37,8 +37,8 @@ def test_a_run_gathers_formats_and_is_empty_once_taken() -> None:
     run = FieldRun()
     run.add("h", "a")
     run.add("x")
-    assert run.take() == ("hx", ["a"])
-    assert run.take() == ("", [])
+    assert run.pop_all() == ("hx", ["a"])
+    assert run.pop_all() == ("", [])
 
 
 def test_the_minimum_size_of_a_construct_is_known() -> None:

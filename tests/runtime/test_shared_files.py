@@ -137,7 +137,7 @@ def test_a_removal_waits_for_a_reader(tmp_path, other, remove):
 def test_a_command_finds_a_broker_whose_note_is_being_renamed(tmp_path, other, monkeypatch):
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
     monkeypatch.setattr(local_brokers, "_listens", lambda address: True)
-    with local_brokers.noted("127.0.0.1:7", "cluster"):
+    with local_brokers.published("127.0.0.1:7", "cluster"):
         other.take(tmp_path / "walrusmq" / "7.json")
         assert local_brokers.find() == "127.0.0.1:7"
 

@@ -52,7 +52,13 @@ def bootstrap_option(function: Callable[..., Any], *other_flags: str) -> Callabl
     """Add ``--bootstrap``. The command receives the addresses as one string, which also carries the login and TLS."""
     for flag, details in reversed(SECURITY_OPTIONS.items()):
         function = click.option(
-            flag, cls=Option, section="Login and TLS", is_eager=True, expose_value=False, callback=_noted, **details
+            flag,
+            cls=Option,
+            section="Login and TLS",
+            is_eager=True,
+            expose_value=False,
+            callback=_store_in_context,
+            **details,
         )(function)
     return click.option(
         "-b",
@@ -68,7 +74,12 @@ def bootstrap_option(function: Callable[..., Any], *other_flags: str) -> Callabl
 
 def named_cluster_options(name: str, role: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """Add ``--from``, ``--from-user`` and so on, for a command with two clusters. `named_cluster` reads them."""
-    shared: dict[str, Any] = {"cls": Option, "expose_value": False, "callback": _noted, "section": f"The {role}"}
+    shared: dict[str, Any] = {
+        "cls": Option,
+        "expose_value": False,
+        "callback": _store_in_context,
+        "section": f"The {role}",
+    }
     meaning = f"Brokers of the {role}. Default: {BOOTSTRAP_VARIABLE}, or the cluster on this machine."
 
     def add(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -92,7 +103,7 @@ def named_cluster(name: str, other: str) -> str:
     return _servers(text, properties, {**options, IS_NAMED: "true"})
 
 
-def _noted(ctx: click.Context, option: click.Parameter, value: str | bool | None) -> None:
+def _store_in_context(ctx: click.Context, option: click.Parameter, value: str | bool | None) -> None:
     if value and (text := unquoted(str(value))):  # an env file may leave quotes, or only a carriage return
         ctx.meta.setdefault(SECURITY, {})[option.name] = text
 

@@ -353,8 +353,8 @@ class Reading:
             if not self._follows:
                 ends = await self._consumer.end_offsets(self._consumer.assignment())
                 self._ends = ends | self._partitions.counted_from
-            async with _running(self._print(maximum)) as printing, _running(self._look_after()) as looking:
-                done, _ = await asyncio.wait([printing, looking], return_when=asyncio.FIRST_COMPLETED)
+            async with _running(self._print(maximum)) as printing, _running(self._monitor()) as monitoring:
+                done, _ = await asyncio.wait([printing, monitoring], return_when=asyncio.FIRST_COMPLETED)
                 for task in done:
                     task.result()
         except asyncio.CancelledError:
@@ -406,7 +406,7 @@ class Reading:
             for where, end in self._ends.items()
         )
 
-    async def _look_after(self) -> None:
+    async def _monitor(self) -> None:
         from walrusmq.client import ClientError
 
         loop = asyncio.get_running_loop()

@@ -130,7 +130,7 @@ async def _findings(bootstrap: str) -> AsyncIterator[Finding]:
             nodes = (await admin.describe_cluster()).nodes
             ports: dict[int, list[Entrance]] = {}
             for node in nodes:
-                for finding in await _look_at(admin, node, ports):
+                for finding in await _check_node(admin, node, ports):
                     is_whole &= finding.verdict is not Verdict.BAD
                     yield finding
                 if (served := await served_by(node.host, node.port, bootstrap)) is not None:
@@ -314,7 +314,7 @@ def versions(cluster: DescribeClusterResponse) -> Finding:
     return Finding(Verdict.GOOD, f"{count(len(cluster.details), 'node')} of version {found.pop()}")
 
 
-async def _look_at(admin: Admin, node: Node, ports: dict[int, list[Entrance]]) -> list[Finding]:
+async def _check_node(admin: Admin, node: Node, ports: dict[int, list[Entrance]]) -> list[Finding]:
     """Ask a node itself, at the address that it advertises. Its ports are added to ``ports``."""
     began = time.time()
     request = DescribeClusterRequest(include_details=True)

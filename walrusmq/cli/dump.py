@@ -47,7 +47,7 @@ def dump(paths: tuple[Path, ...], with_records: bool, exports: bool, as_json: bo
     is_intact = True
     is_brief = all(path.is_dir() for path in paths) and not with_records
     for path in paths:
-        _note_journal(path)
+        _warn_about_journal(path)
     logs = [log for path in paths for log in _logs(path)]
     if exports:
         return _export(logs)
@@ -97,7 +97,7 @@ def _export(logs: list[Path]) -> int:
     return FAILED if problems else 0
 
 
-def _note_journal(path: Path) -> None:
+def _warn_about_journal(path: Path) -> None:
     """After a power loss, a log may look short or damaged although nothing is lost."""
     try:
         notes = [

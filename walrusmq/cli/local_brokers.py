@@ -22,7 +22,7 @@ logger = logging.getLogger("walrusmq.serve")
 
 
 @contextlib.contextmanager
-def noted(listen: str, cluster_id: str) -> Iterator[None]:
+def published(listen: str, cluster_id: str) -> Iterator[None]:
     """Record this broker's address while it runs. The broker still runs if that fails."""
     note = JsonFile(str(_file_of(listen)))
     try:

@@ -164,7 +164,7 @@ async def _send_input(syntax: Syntax, target: Target, deliveries: Deliveries) ->
             deliveries.check()
             if chunk is None:
                 continue
-            for number, sent in lines.take(chunk):
+            for number, sent in lines.feed(chunk):
                 its_need = 0 if sent.partition is None else sent.partition + 1
                 if not records or its_need > needed:
                     needed = max(needed, its_need)

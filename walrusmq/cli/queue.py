@@ -80,12 +80,16 @@ async def get(topic: str, cursor: str, as_json: bool, bootstrap: str) -> int:
     printer = Printer(json_line if as_json else usual_line(), cursor)
     has_turn = asyncio.Event()
 
-    def take_turn(partitions: Collection[TopicPartition]) -> None:
+    def on_assigned(partitions: Collection[TopicPartition]) -> None:
         if partitions:
             has_turn.set()
 
     async with printer.consuming(
-        bootstrap, topic, group_protocol="classic", on_assigned=take_turn, unreachable_timeout_ms=UNREACHABLE_TIMEOUT_MS
+        bootstrap,
+        topic,
+        group_protocol="classic",
+        on_assigned=on_assigned,
+        unreachable_timeout_ms=UNREACHABLE_TIMEOUT_MS,
     ) as consumer:
         try:
             await asyncio.wait_for(has_turn.wait(), TURN_TIMEOUT_S)

@@ -87,7 +87,7 @@ class DumpReader:
         """Whether an object has begun, and hasn't ended."""
         return bool(self._begun)
 
-    def take(self, line: bytes) -> Sent | None:
+    def parse(self, line: bytes) -> Sent | None:
         """The record that ends with this line, if one does. Raises BadRecord."""
         if not self._begun:
             line = line.removeprefix("\ufeff".encode())  # each of several joined files may have a byte order mark

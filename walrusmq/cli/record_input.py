@@ -49,7 +49,7 @@ class LineReader:
         self._first_line = 0
         """Where the latest record begins."""
 
-    def take(self, chunk: bytes) -> Iterator[tuple[int, Sent]]:
+    def feed(self, chunk: bytes) -> Iterator[tuple[int, Sent]]:
         """Yield each complete record with the number of its last line. An empty chunk is the end. Raises BadInput."""
         lines, dump = self._lines, self._dump
         try:
@@ -58,7 +58,7 @@ class LineReader:
                     raise BadInput("the lines end in CR alone: save them with LF, or send one record with --file")
                 if dump is None or not dump.is_amid_record:
                     self._first_line = lines.count
-                if (sent := self._from_text(line) if dump is None else dump.take(line)) is not None:
+                if (sent := self._from_text(line) if dump is None else dump.parse(line)) is not None:
                     yield lines.count, sent
             if dump is not None and not chunk:
                 dump.finish()
@@ -123,19 +123,19 @@ class Input:
         """
         reader, partitions = LineReader(syntax), 0
 
-        def take(chunk: bytes) -> int:
-            return max((sent.partition + 1 for _, sent in reader.take(chunk) if sent.partition is not None), default=0)
+        def partitions_in(chunk: bytes) -> int:
+            return max((sent.partition + 1 for _, sent in reader.feed(chunk) if sent.partition is not None), default=0)
 
         if self.is_file:
             start = os.lseek(self._descriptor, 0, os.SEEK_CUR)
             while chunk := await self.read():
-                partitions = max(partitions, take(chunk))
+                partitions = max(partitions, partitions_in(chunk))
             os.lseek(self._descriptor, start, os.SEEK_SET)
-            return max(partitions, take(b""))
+            return max(partitions, partitions_in(b""))
         if not os.isatty(self._descriptor):
             await self._read_ahead()
         for chunk in self._ahead:
-            partitions = max(partitions, take(chunk))
+            partitions = max(partitions, partitions_in(chunk))
             await asyncio.sleep(0)
         return partitions
 

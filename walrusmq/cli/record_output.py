@@ -47,7 +47,7 @@ class Output:
         if sys.stdout is None:
             raise Failed("standard output is closed")
         self.written_bytes = 0
-        self._wanted_bytes = self._taken_bytes = 0
+        self._wanted_bytes = self._consumed_bytes = 0
         try:
             self._descriptor: int | None = sys.stdout.fileno()
         except io.UnsupportedOperation:  # a program that calls `main` has replaced it
@@ -83,12 +83,12 @@ class Output:
             self.written_bytes += size_bytes
             at += size_bytes
 
-    def taken_bytes(self) -> int:
+    def consumed_bytes(self) -> int:
         """How much was written, less what was still in the pipe when the system last said. Windows never says."""
         unread_bytes = 0 if self._pipe is None else system.unread_bytes(self._pipe)
         if unread_bytes is not None:
-            self._taken_bytes = self.written_bytes - unread_bytes
-        return self._taken_bytes
+            self._consumed_bytes = self.written_bytes - unread_bytes
+        return self._consumed_bytes
 
     async def wait_for_reader(self) -> None:
         """Give a pipe's reader a moment to take the rest. Raises BrokenPipeError if it has left without it."""
@@ -96,7 +96,7 @@ class Output:
         deadline = loop.time() + READER_TIMEOUT_S
         while True:
             has_left = self._has_reader_left(0)
-            if self.taken_bytes() >= self.written_bytes:
+            if self.consumed_bytes() >= self.written_bytes:
                 return
             if has_left:
                 raise BrokenPipeError
@@ -178,7 +178,7 @@ class Printer:
             raise Failed(str(error)) from None
         finally:
             if self._group is not None:  # records without a line must stay uncommitted too
-                self._drop_delivered(self.output.taken_bytes())
+                self._drop_delivered(self.output.consumed_bytes())
                 ends = [*accumulate(map(len, lines), initial=self.output.written_bytes)][1:]
                 where = TopicPartition(records[0].topic, records[0].partition)
                 self._printed.append(Printed(where, [record.offset for record in records], ends))
@@ -186,7 +186,7 @@ class Printer:
 
     async def commit(self) -> None:
         """Commit the records that the output's reader has taken so far. A failure is only reported."""
-        await self._try_to_commit(self.output.taken_bytes())
+        await self._try_to_commit(self.output.consumed_bytes())
 
     async def _commit_last(self) -> None:
         from walrusmq.client import ClientError

@@ -46,7 +46,7 @@ class DecodingLine:
         from walrusmq.schemas.formats import MissingExtra
 
         if len(self._loaded) >= MAX_SCHEMAS:
-            self._note("many", record, f"the records name more than {MAX_SCHEMAS:,} schemas")
+            self._warn_once("many", record, f"the records name more than {MAX_SCHEMAS:,} schemas")
             return
         try:
             if self._deserializer is None:
@@ -74,7 +74,7 @@ class DecodingLine:
                 try:
                     value = self._deserializer(data, record.headers, is_key=part == "key", as_json=True)
                 except ValueError as error:
-                    self._note(named, record, f"its {part} seems to name schema {named}, but: {error}")
+                    self._warn_once(named, record, f"its {part} seems to name schema {named}, but: {error}")
                 else:
                     decoded[part] = json_text(value)
         if self._line is json_line:
@@ -82,7 +82,7 @@ class DecodingLine:
             return json_line(record)[:-1] + b"".join(more) + b"}"
         return self._line(record._replace(**decoded))
 
-    def _note(self, kind: object, record: Record, why: str) -> None:
+    def _warn_once(self, kind: object, record: Record, why: str) -> None:
         if kind not in self._told and (len(self._told) < MAX_NOTES or kind == "many"):
             self._told.add(kind)
             more = " (further notes are left out)" if len(self._told) == MAX_NOTES else ""

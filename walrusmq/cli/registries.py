@@ -36,14 +36,14 @@ def registry_options(default: str) -> Callable[[Callable[..., Any]], Callable[..
 
     def add(function: Callable[..., Any]) -> Callable[..., Any]:
         for flag, (metavar, meaning) in reversed(options.items()):
-            shared: dict[str, Any] = {"cls": Option, "expose_value": False, "callback": _noted}
+            shared: dict[str, Any] = {"cls": Option, "expose_value": False, "callback": _store_in_context}
             function = click.option(flag, section="Schema registry", metavar=metavar, help=meaning, **shared)(function)
         return function
 
     return add
 
 
-def _noted(ctx: click.Context, option: click.Parameter, value: str | None) -> None:
+def _store_in_context(ctx: click.Context, option: click.Parameter, value: str | None) -> None:
     if value is not None:
         ctx.meta.setdefault(_GIVEN, {})[str(option.name).removeprefix("registry_")] = unquoted(value)
 

@@ -21,7 +21,7 @@ from walrusmq.broker.settings import Settings
 from walrusmq.broker.settings.listeners import CLIENT_LISTENER, LISTEN
 from walrusmq.cli import FAILED, REMOVED
 from walrusmq.cli.blocked_loop import watch_loop
-from walrusmq.cli.local_brokers import noted
+from walrusmq.cli.local_brokers import published
 from walrusmq.cli.log_lines import log_to_stderr
 from walrusmq.cli.paths import TypedPath
 from walrusmq.cli.ready_file import JsonFile, Readiness
@@ -59,7 +59,7 @@ HAS_STARTED = "walrusmq.has_started"
 NO_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 
 
-def _take_dev_node(ctx: click.Context, _: click.Parameter, folder: str | None) -> Callable[[], None] | None:
+def _preset_dev_node(ctx: click.Context, _: click.Parameter, folder: str | None) -> Callable[[], None] | None:
     """Take the settings of a node of `walrusmq dev`. Returns a function that blocks until that command ends."""
     if folder is None or ctx.resilient_parsing:
         return None
@@ -73,7 +73,7 @@ def _take_dev_node(ctx: click.Context, _: click.Parameter, folder: str | None) -
 @settings_command("serve", examples=EXAMPLES)
 @click.option("--json", "as_json", is_flag=True, help="Print the ready line as JSON.")
 @click.option("--stop-at-eof", is_flag=True, hidden=True)
-@click.option("--dev-node", "wait_for_dev", type=TypedPath(), callback=_take_dev_node, hidden=True)
+@click.option("--dev-node", "wait_for_dev", type=TypedPath(), callback=_preset_dev_node, hidden=True)
 def serve(settings: Settings, as_json: bool, stop_at_eof: bool, wait_for_dev: Callable[[], None] | None) -> int:
     """Run a broker.
 
@@ -133,7 +133,7 @@ async def _until_stopped(node: Node, ready_file: JsonFile | None, as_json: bool)
     """Report that the node is ready. Then wait for a signal, or until the node gives up."""
     allocator = asyncio.create_task(_manage_freed_memory())
     try:
-        with noted(str(Address(*node.listen_address)), node.cluster_id):
+        with published(str(Address(*node.listen_address)), node.cluster_id):
             try:
                 if ready_file:  # after the note, because a script may run a command as soon as this file exists
                     ready_file.write(_readiness(node))

@@ -104,7 +104,7 @@ class Show:
         self._tasks += map(asyncio.create_task, work)
         while True:
             with contextlib.suppress(ClientError):  # the node that was asked is dead, or has no majority
-                await self._look()
+                await self._report_changes()
             await asyncio.sleep(LOOK_EVERY_S)
 
     async def _set_up(self) -> None:
@@ -140,7 +140,7 @@ class Show:
                     self._restart(node)
                 else:
                     node.kill()
-                    self._note_end(node, f"killed node {key}. Press {key} to bring it back", None)
+                    self._record_exit(node, f"killed node {key}. Press {key} to bring it back", None)
         for node_id, node in list(self._nodes.items()):
             if node_id in self._down:
                 if (at_s := self._down[node_id]) is not None and time.monotonic() > at_s:
@@ -150,13 +150,15 @@ class Show:
                     del self._nodes[node_id], self._details[node_id]
                     self._tell(end)
                 else:
-                    self._note_end(node, f"{end}. It is back in {BACK_AFTER_S:.0f} s", time.monotonic() + BACK_AFTER_S)
+                    self._record_exit(
+                        node, f"{end}. It is back in {BACK_AFTER_S:.0f} s", time.monotonic() + BACK_AFTER_S
+                    )
             elif node_id in self._starting and (details := node.readiness()) is not None:
-                self._note_return(node_id, details)
+                self._record_restart(node_id, details)
             if node.log.stat().st_size > MAX_LOG_BYTES:
                 node.log.write_bytes(b"")
 
-    def _note_end(self, node: DevNode, event: str, back_at_s: float | None) -> None:
+    def _record_exit(self, node: DevNode, event: str, back_at_s: float | None) -> None:
         if self._ready_file is not None:
             self._ready_file.remove()
         local_brokers.forget(node.addresses["listen"])
@@ -175,7 +177,7 @@ class Show:
         del self._down[node.node_id]
         self._starting.add(node.node_id)
 
-    def _note_return(self, node_id: int, details: dict[str, Any]) -> None:
+    def _record_restart(self, node_id: int, details: dict[str, Any]) -> None:
         self._starting.remove(node_id)
         self._details[node_id] = details
         self._awaits_repair = True
@@ -183,7 +185,7 @@ class Show:
         if self._ready_file is not None and not self._down and not self._starting:
             self._ready_file.write(list(self._details.values()))
 
-    async def _look(self) -> None:
+    async def _report_changes(self) -> None:
         """Say which segments have opened since the last look, and when a repair is complete."""
         for now in await self._admin.describe_segments(traffic.TOPIC):
             if now.end_offset is not None or now.number <= (before := self._open.setdefault(now.partition, now)).number:

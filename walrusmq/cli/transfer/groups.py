@@ -46,10 +46,10 @@ class Groups:
                 if any(
                     where in partitions for where in await self._source.call(self._source.share_group_offsets(name))
                 ):
-                    self._progress.note(f"share group {name} isn't copied: it starts anew on the target")
+                    self._progress.notify(f"share group {name} isn't copied: it starts anew on the target")
             except SideFailed as failure:
                 if failure.code != ErrorCode.GROUP_ID_NOT_FOUND:
-                    self._progress.note(f"share group {name} isn't copied, and can't be read: {failure.message}")
+                    self._progress.notify(f"share group {name} isn't copied, and can't be read: {failure.message}")
 
         if names is None:
             protocols = await self._source.call(self._source.list_group_protocols())
@@ -76,7 +76,7 @@ class Groups:
     async def name_active(self, partitions: Collection[TopicPartition], copied: Mapping[str, Offsets]) -> None:
         """Leave out the groups that still read these partitions on the source, or have committed since ``copied``."""
 
-        async def look(name: str) -> None:
+        async def check_group(name: str) -> None:
             try:
                 members = (await self._source.call(self._source.describe_group(name))).members
             except SideFailed as failure:
@@ -91,7 +91,7 @@ class Groups:
         if self._names is None or self._names:
             states = await self._source.call(self._source.list_groups())
             active = {name for name, state in states.items() if state not in ("Empty", "Dead")} - self.left_out.keys()
-            await for_each(active if self._names is None else active.intersection(self._names), look)
+            await for_each(active if self._names is None else active.intersection(self._names), check_group)
         known = dict(self.left_out)  # last, since a member may have committed and left just now
         for name, offsets in (await self.read(partitions)).items():
             if offsets != copied.get(name) and name not in known:
@@ -144,4 +144,4 @@ class Groups:
 
     def _leave_out(self, name: str, why: str) -> None:
         self.left_out[name] = why
-        self._progress.note(f"group {name} isn't up to date: {why}")
+        self._progress.notify(f"group {name} isn't up to date: {why}")

@@ -158,14 +158,14 @@ class Journal:
         async with self._lock:
             await self._read_to(offset)
             if self._end == offset:
-                self._take(mark, offset)
+                self._apply(mark, offset)
 
     async def _read_to(self, end: int) -> None:
         async for offset, mark in self._marks(self._end, end):
-            self._take(mark, offset)
+            self._apply(mark, offset)
         self._end = max(self._end, end)
 
-    def _take(self, mark: Mark, offset: int) -> None:
+    def _apply(self, mark: Mark, offset: int) -> None:
         chain = self.chains.get(mark.key)
         if mark.number == (0 if chain is None else chain.last.number + 1):
             if mark.key in self._claimed and mark.run != self.run:

@@ -182,7 +182,7 @@ class PartitionCopy:
                 await self._delete(keys)
                 deleted += len(keys)
         if deleted:
-            self._progress.note(
+            self._progress.notify(
                 f"{self.where}: deleted {count(deleted, 'key')} whose tombstones the source has removed"
             )
         while self._mark.has_unchecked_keys or self._mark.is_repair:
@@ -241,7 +241,7 @@ class PartitionCopy:
                     raise self._refused(error, offsets[0]) from error
                 problem = error
             await self._target.call(backoff.wait(f"writing to {self.where}", problem))
-            await self.look_at_target()
+            await self.check_target()
             position = self.position
             done = sum(offset < position for offset in offsets)
             offsets, records = offsets[done:], records[done * FIELDS :]
@@ -285,7 +285,7 @@ class PartitionCopy:
         if self._mark.room or self._read_to > self._mark.source_offset:
             await self._add_mark([], source_offset=self.position)
 
-    async def look_at_target(self) -> None:
+    async def check_target(self) -> None:
         """Find out how many records have arrived. Raises Failed if the target has others too, or has lost some."""
         start = (await self._target.offsets([self.where], EARLIEST, READ_UNCOMMITTED))[self.where]
         end = (await self._target.offsets([self.where], LATEST, READ_UNCOMMITTED))[self.where]

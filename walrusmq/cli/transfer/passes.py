@@ -116,7 +116,7 @@ class Transfer:
         arrived = await self._target.offsets(self._copies, LATEST, READ_UNCOMMITTED)
         for where, copy in self._copies.items():
             if arrived[where] != copy.target_end:
-                await copy.look_at_target()
+                await copy.check_target()
             if stable[where] > copy.position:
                 self._progress.fail(f"{where.topic} is still being written on the source: run this again for the rest")
             elif ends[where] > copy.position:
@@ -130,7 +130,9 @@ class Transfer:
             if ours.is_compacted and not theirs.is_compacted:
                 self._progress.fail(f"{name} is compacted only on the target, so it loses records there: {START_AGAIN}")
             elif ours.expires_before(theirs):
-                self._progress.note(f"{name} deletes records sooner on the target: check its retention and its policy")
+                self._progress.notify(
+                    f"{name} deletes records sooner on the target: check its retention and its policy"
+                )
         starts = await self._target.offsets(self._copies, EARLIEST, READ_UNCOMMITTED)
         firsts = {}
         for where, copy in self._copies.items():
@@ -169,7 +171,7 @@ class Transfer:
         await asyncio.sleep(self._alone_at_s - time.monotonic())
         arrived = await self._target.offsets(copies, LATEST, READ_UNCOMMITTED)
         unsure = [copy for where, copy in copies.items() if arrived[where] != copy.target_end]
-        await for_each(unsure, PartitionCopy.look_at_target)
+        await for_each(unsure, PartitionCopy.check_target)
         ends = await self._source.offsets(copies, LATEST, READ_COMMITTED)
         ranges = {where: (copy.position, ends[where]) for where, copy in copies.items()}
         for where, (position, end) in ranges.items():
@@ -216,7 +218,7 @@ class Transfer:
         """Check all topics before changing any. Then set up those that are new, or have new partitions."""
         theirs, ours = await self._source_topics(), await self._target_topics()
         for name in self.topics.keys() - theirs.keys():  # only with --all
-            self._progress.note(f"{name} was deleted on the source, and stays on the target")
+            self._progress.notify(f"{name} was deleted on the source, and stays on the target")
             del self.topics[name]
             self._copies = {where: copy for where, copy in self._copies.items() if where.topic != name}
         for name, known in self.topics.items():

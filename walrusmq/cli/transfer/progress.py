@@ -71,7 +71,7 @@ class CopyProgress:
             self._status, self._told_s = line, time.monotonic()
             self.say(line)
 
-    def note(self, line: str) -> None:
+    def notify(self, line: str) -> None:
         """Say what isn't carried over, once."""
         if line not in self.notes:
             self.say(line)
@@ -81,7 +81,7 @@ class CopyProgress:
     def fail(self, line: str) -> None:
         """Name a difference that this run can't make right. It goes on with the rest, and exits with an error."""
         self.has_failed = True
-        self.note(line)
+        self.notify(line)
 
     def say(self, line: str) -> None:
         """Print a line. The copy goes on if nobody reads it."""

@@ -231,7 +231,7 @@ class SchemaCopy:
         if all((value or None) == (ours.get(key) or None) for key, value in theirs.items()):
             return
         if is_shared:
-            self._progress.note(
+            self._progress.notify(
                 "the registries' global settings differ. The target's stay, since it has other subjects"
             )
             return

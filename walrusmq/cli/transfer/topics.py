@@ -98,7 +98,7 @@ async def make_room(
         progress.say(f"created {name} with {count(partitions, 'partition')}")
         has, had = len(made.partitions[0].replicas), len(topic.partitions[0].replicas)
         if has < had:
-            progress.note(f"{name} has {count(has, 'replica')} on the target, and {had} on the source")
+            progress.notify(f"{name} has {count(has, 'replica')} on the target, and {had} on the source")
     return made
 
 
@@ -109,18 +109,20 @@ async def copy_settings(source: Side, target: Side, name: str, progress: CopyPro
     wanted = {}
     for setting, value in (_to_copy(theirs, ours) | _for_old_records(ours)).items():
         if setting in ABOUT_NODES:
-            progress.note(f"{name}: {setting}={value} isn't copied, since it is about the source's nodes")
+            progress.notify(f"{name}: {setting}={value} isn't copied, since it is about the source's nodes")
         elif setting not in ours or ours[setting].is_default:
             wanted[setting] = value
         elif ours[setting].value != value:
-            progress.note(f"{name} keeps its own {setting}={ours[setting].value} on the target, instead of {value}")
+            progress.notify(f"{name} keeps its own {setting}={ours[setting].value} on the target, instead of {value}")
     if wanted and await _refusal(target, name, wanted):
         for setting, value in wanted.items():
             if reason := await _refusal(target, name, {setting: value}):
-                progress.note(f"{name}: the target refuses {setting}={value}: {reason}")
+                progress.notify(f"{name}: the target refuses {setting}={value}: {reason}")
     for setting in FOR_OLD_RECORDS.keys() & theirs.keys() & ours.keys():
         if (value := theirs[setting].value or "") != FOR_OLD_RECORDS[setting]:
-            progress.note(f"{name}: set {setting}={value} after the switch. Until then, records keep their timestamps")
+            progress.notify(
+                f"{name}: set {setting}={value} after the switch. Until then, records keep their timestamps"
+            )
 
 
 def _to_copy(theirs: Mapping[str, Config], ours: Mapping[str, Config]) -> dict[str, str]:

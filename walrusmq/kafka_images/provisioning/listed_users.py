@@ -31,9 +31,9 @@ FILE_NAME = "listed-users.json"
 
 async def remove_unlisted(settings: Settings, image: ClusterImage, proposer: Proposer, files: Files) -> None:
     """Remove the credentials that an earlier list has made. Raises KafkaError, OSError, SettingError."""
-    noted = _noted(settings, files)
-    for name in sorted(image.users.by_name.keys() - settings.listed_users.keys()) if noted else ():
-        stale = [each for each in image.users.by_name.get(name, {}).values() if _mark(name, each) in noted]
+    stored = _stored_hashes(settings, files)
+    for name in sorted(image.users.by_name.keys() - settings.listed_users.keys()) if stored else ():
+        stale = [each for each in image.users.by_name.get(name, {}).values() if _hash(name, each) in stored]
         for credential in stale:
             with contextlib.suppress(ResourceNotFound):  # another node has been faster
                 await proposer.propose(DeleteCredential(name=name, mechanism=credential.mechanism))
@@ -51,9 +51,11 @@ async def set_listed(settings: Settings, image: ClusterImage, proposer: Proposer
         if credentials := await asyncio.to_thread(_changed_credentials, password.text, stored):
             await proposer.propose(setting(name, credentials))
             logger.info("set the password of %r, whom Kafka's settings list", name)
-    marks = {_mark(name, each) for name in settings.listed_users for each in image.users.by_name.get(name, {}).values()}
-    if marks != _noted(settings, files):
-        write_durably(files, _path(settings), json.dumps(sorted(marks)).encode() + b"\n")
+    hashes = {
+        _hash(name, each) for name in settings.listed_users for each in image.users.by_name.get(name, {}).values()
+    }
+    if hashes != _stored_hashes(settings, files):
+        write_durably(files, _path(settings), json.dumps(sorted(hashes)).encode() + b"\n")
     others = sorted(image.users.by_name.keys() - {*settings.listed_users, settings.first_user})
     if settings.listed_users and others:
         logger.warning(
@@ -70,7 +72,7 @@ def _changed_credentials(password: str, stored: dict[ScramMechanism, Credential]
     ]
 
 
-def _mark(name: str, credential: Credential) -> str:
+def _hash(name: str, credential: Credential) -> str:
     return hashlib.sha256(name.encode(errors="surrogatepass") + b"\0" + credential.salt).hexdigest()
 
 
@@ -78,7 +80,7 @@ def _path(settings: Settings) -> str:
     return os.path.join(os.path.abspath(settings.data_dir), FILE_NAME)
 
 
-def _noted(settings: Settings, files: Files) -> set[str]:
+def _stored_hashes(settings: Settings, files: Files) -> set[str]:
     try:
         return set(json.loads(read_whole(files, _path(settings)) or b"[]"))
     except (ValueError, TypeError, RecursionError):

@@ -129,7 +129,7 @@ class KafkaSetup:
         """Whether a setting is given, here or in our own way."""
         return name in self.own or name in self.entries
 
-    def take(self, name: str) -> Entry | None:
+    def consume(self, name: str) -> Entry | None:
         """Remove an entry that the caller puts to use. Raises SettingError."""
         entry = self.entries.pop(name, None)
         if entry is not None:

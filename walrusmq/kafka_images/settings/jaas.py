@@ -49,14 +49,14 @@ def read_sections(text: str) -> dict[str, list[Module]]:
     sections: dict[str, list[Module]] = {}
     while tokens:
         name = _word(tokens, _BARE_NAME)
-        if name is None or not _take(tokens, "{"):
+        if name is None or not _consume(tokens, "{"):
             raise UnreadableText("must consist of sections such as KafkaServer { ... }; and comments begin with //")
         if name.lower() in sections:
             raise UnreadableText("has two sections with the same name: remove one")
         sections[name.lower()] = _modules(tokens)
-        if not _take(tokens, "}"):
+        if not _consume(tokens, "}"):
             raise UnreadableText("has a section that doesn't end with };")
-        _take(tokens, ";")
+        _consume(tokens, ";")
     if not sections:  # taking it for an empty list would remove all listed users
         raise UnreadableText("is empty")
     return sections
@@ -101,7 +101,7 @@ def _tokens(text: str) -> deque[str]:
 def _modules(tokens: deque[str]) -> list[Module]:
     modules = []
     while tokens and tokens[0] != "}":
-        if _take(tokens, ";"):
+        if _consume(tokens, ";"):
             continue
         name, flag = _word(tokens, _BARE_NAME), _word(tokens, _BARE_NAME)
         if name is None or flag is None or flag.lower() not in FLAGS:
@@ -111,16 +111,16 @@ def _modules(tokens: deque[str]) -> list[Module]:
 
 
 def _options(tokens: deque[str]) -> Iterable[tuple[str, str]]:
-    while not _take(tokens, ";"):
+    while not _consume(tokens, ";"):
         if not tokens or tokens[0] == "}":
             raise UnreadableText("has a login module that doesn't end with a semicolon, so a part may be missing")
-        name, has_sign, value = _word(tokens, _BARE_NAME), _take(tokens, "="), _word(tokens, _BARE_VALUE)
+        name, has_sign, value = _word(tokens, _BARE_NAME), _consume(tokens, "="), _word(tokens, _BARE_VALUE)
         if name is None or not has_sign or value is None:
             raise UnreadableText(f"{OPTIONS_ADVICE}, and comments begin with //")
         yield name, value
 
 
-def _take(tokens: deque[str], sign: str) -> bool:
+def _consume(tokens: deque[str], sign: str) -> bool:
     return bool(tokens and tokens[0] == sign and tokens.popleft())
 
 

@@ -26,14 +26,14 @@ def imply_advertised_listener(setup: KafkaSetup) -> None:
     """``advertised.host.name`` and ``advertised.port`` count only without listeners, as in Kafka before 3.0."""
     if any(map(setup.has, ("listeners", "advertised.listeners", "advertised.listener"))):
         setup.drop("advertised.host.name", "advertised.port")
-    elif host := setup.take("advertised.host.name"):
-        port = setup.take("advertised.port")
+    elif host := setup.consume("advertised.host.name"):
+        port = setup.consume("advertised.port")
         setup.imply("advertised.listener", f"{unquoted(host.text)}:{unquoted(port.text) if port else 9092}", host)
 
 
 def listed_topics(setup: KafkaSetup) -> list[ListedTopic]:
     """The topics in ``KAFKA_CREATE_TOPICS``. Raises SettingError."""
-    separator, entry = setup.take("create.topics.separator"), setup.take("create.topics")
+    separator, entry = setup.consume("create.topics.separator"), setup.take("create.topics")
     if entry is None:
         return []
     text = unquoted(entry.text)

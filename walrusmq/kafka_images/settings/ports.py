@@ -74,7 +74,7 @@ def name_advertised_hosts(setup: KafkaSetup, host: str | None) -> None:
     if kept:
         setup.rewrite("advertised.listeners", ",".join(kept))
     else:
-        setup.take("advertised.listeners")
+        setup.consume("advertised.listeners")
 
 
 def _parsed(text: str) -> tuple[NamedAddress, ...]:

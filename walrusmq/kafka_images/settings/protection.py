@@ -163,7 +163,7 @@ def _translate_tls(setup: KafkaSetup, ports: list[Port], *, is_tls_between_nodes
     if setup.is_bitnamis:
         _translate_bitnamis_tls(setup, ports)
     for store in STORES:
-        if entry := setup.take(f"ssl.{store}.filename"):
+        if entry := setup.consume(f"ssl.{store}.filename"):
             setup.imply(f"ssl.{store}.location", os.path.join(SECRETS_FOLDER, unquoted(entry.text)), entry)
     prefixes = ["", *(_prefix(each) for each in ports)]
     asked = {setup.text(f"{prefix}ssl.client.auth").lower() for prefix in prefixes}
@@ -173,7 +173,7 @@ def _translate_tls(setup: KafkaSetup, ports: list[Port], *, is_tls_between_nodes
         _translate_store(setup, prefix, "truststore", is_needed=needs_ca)
     if "ssl.certificate.location" in setup.own:  # the password was that of the old key
         setup.drop("ssl.key.password", "ssl.key.credentials")
-    elif entry := setup.take("ssl.key.credentials"):
+    elif entry := setup.consume("ssl.key.credentials"):
         setup.imply("ssl.key.password", secret_in(os.path.join(SECRETS_FOLDER, unquoted(entry.text)), entry), entry)
 
 
@@ -187,7 +187,7 @@ def _translate_store(setup: KafkaSetup, prefix: str, store: str, *, is_needed: b
     if is_replaced or not is_needed:
         setup.drop(name)
     elif kind.upper() == "PEM":
-        entry = setup.take(name)
+        entry = setup.consume(name)
         assert entry is not None
         setup.imply(prefix + ours, entry.text, entry)
     else:
@@ -197,17 +197,17 @@ def _translate_store(setup: KafkaSetup, prefix: str, store: str, *, is_needed: b
 def _translate_bitnamis_tls(setup: KafkaSetup, ports: list[Port]) -> None:
     """Its files have fixed names, and clients need a certificate unless a variable says otherwise."""
     cause = _listeners(setup)
-    auth = setup.take("tls.client.auth") or cause._replace(text="required")
+    auth = setup.consume("tls.client.auth") or cause._replace(text="required")
     if any(each.protocol == "SSL" for each in ports):
         setup.imply("ssl.client.auth", auth.text, auth)
     for port in ports:
-        if entry := setup.take(f"tls.{dotted(port.name)}.client.auth"):
+        if entry := setup.consume(f"tls.{dotted(port.name)}.client.auth"):
             setup.imply(f"{_prefix(port)}ssl.client.auth", entry.text, entry)
-    if entry := setup.take("certificate.password"):
+    if entry := setup.consume("certificate.password"):
         setup.imply("ssl.key.password", entry.text, entry)
-    kind = setup.take("tls.type")
+    kind = setup.consume("tls.type")
     ending = "pem" if kind is not None and unquoted(kind.text).upper() == "PEM" else "jks"
-    truststore = setup.take("tls.truststore.file")
+    truststore = setup.consume("tls.truststore.file")
     for store in STORES:
         path = _bitnamis_file(f"certs/kafka.{store}.{ending}")
         if store == "truststore" and truststore is not None:
@@ -236,7 +236,7 @@ def _translate_logins(setup: KafkaSetup, ports: list[Port]) -> dict[str, str]:
     if not ports:
         return {}
     for_all = setup.entries.get(MECHANISMS)
-    mechanisms = [setup.take(_prefix(each) + MECHANISMS) or for_all for each in ports]
+    mechanisms = [setup.consume(_prefix(each) + MECHANISMS) or for_all for each in ports]
     choices = {frozenset(mechanisms_in(unquoted(each.text)) if each else ()) for each in mechanisms}
     if first := next(filter(None, mechanisms), None):
         if len(choices) > 1:
@@ -256,7 +256,7 @@ def _translate_logins(setup: KafkaSetup, ports: list[Port]) -> dict[str, str]:
 
 
 def _bitnamis_users(setup: KafkaSetup) -> dict[str, str]:
-    users, passwords = setup.take("client.users"), setup.take("client.passwords")
+    users, passwords = setup.consume("client.users"), setup.take("client.passwords")
     cause = users or passwords
     if cause is None:
         return {}
@@ -270,7 +270,7 @@ def _jaas_file(setup: KafkaSetup) -> dict[str, Section]:
     """The sections of the JAAS file that the JVM would be given, by dotted name."""
     paths = re.findall(r"""-Djava\.security\.auth\.login\.config==?["']?([^\s"']+)""", setup.text("opts"))
     path = paths[-1] if paths else _bitnamis_file("kafka_jaas.conf")  # as in the JVM, the last one wins
-    cause = setup.take("opts") if paths else _listeners(setup)
+    cause = setup.consume("opts") if paths else _listeners(setup)
     if path is None or cause is None:
         return {}
     named = f"the JAAS file {shown(path)} ({cause.where})"
@@ -287,7 +287,7 @@ def _jaas_file(setup: KafkaSetup) -> dict[str, Section]:
 def _jaas_users(setup: KafkaSetup, port: Port, sections: dict[str, Section]) -> dict[str, str]:
     """The options ``user_NAME="PASSWORD"`` that apply to a listener."""
     in_file = sections.get(f"{dotted(port.name)}.kafkaserver") or sections.get("kafkaserver")
-    inline = setup.take(f"{_prefix(port)}plain.sasl.jaas.config")
+    inline = setup.consume(f"{_prefix(port)}plain.sasl.jaas.config")
     others = [name for each in WITHOUT_USERS if (name := f"{_prefix(port)}{each}.sasl.jaas.config") in setup.entries]
     for name in others:
         _plain_users(setup, _inline(setup, setup.entries[name]))

@@ -167,7 +167,7 @@ def _settle(setup: KafkaSetup, known: Mapping[str, Setting]) -> dict[str, Entry]
     for name, entry in list(setup.entries.items()):
         fate = Fate.OVERRIDDEN if KAFKAS_NAMES.get(name, name) in setup.own else _fate(name, known)
         if fate is Fate.TAKEN:
-            setup.take(name)
+            setup.consume(name)
         setup.settle(entry, fate)
         if fate is Fate.TAKEN or (fate is Fate.NO_EFFECT and name in SETTINGS_WITHOUT_EFFECT):
             settings[name] = entry
