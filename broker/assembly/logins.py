@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.metadata.users import setting
-from walrusmq.broker.server.login_rules import LoginRules, TokenRules
 from walrusmq.broker.settings import SettingError, Settings
 from walrusmq.broker.settings.logins import (
     KEYS,
@@ -29,6 +28,7 @@ from walrusmq.runtime.files import keep_to_owner
 from walrusmq.runtime.saved_text import UnreadableText, read_password
 
 if TYPE_CHECKING:
+    from walrusmq.broker.server.login_rules import LoginRules
     from walrusmq.broker.server.logins import Logins
 
 logger = logging.getLogger("walrusmq.logins")
@@ -48,6 +48,8 @@ def new_logins(settings: Settings, image: ClusterImage, metrics: Metrics) -> Log
 
 def login_rules(settings: Settings) -> LoginRules:
     """A change at run time can choose among the mechanisms, but can't leave none, or bring tokens without keys."""
+    from walrusmq.broker.server.login_rules import LoginRules, TokenRules
+
     at_start = mechanisms_in(settings.value_at_start(MECHANISMS))
     possible = possible_mechanisms(settings.value_at_start(MECHANISMS))
     enabled = tuple(name for name in mechanisms_in(settings.sasl_enabled_mechanisms) if name in possible)

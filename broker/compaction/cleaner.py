@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.runtime.background import import_in_thread
 from walrusmq.runtime.tasks import Tasks
 
 if TYPE_CHECKING:
@@ -120,6 +121,11 @@ class Cleaner:
         return not elsewhere
 
     async def _compact(self, requested: list[tuple[Partition, Compaction]]) -> None:
+        if self._rounds is None:
+            if not any(partition.chain.sealed for partition, _ in requested):
+                return  # only sealed segments are compacted, so the code for it isn't needed yet
+            await import_in_thread("walrusmq.broker.compaction.compaction_rounds")
+            await import_in_thread("walrusmq.broker.repair.assembly")  # `_changes` needs it
         rounds = self._loaded_rounds()
         rounds.forget_closed()
         due = [

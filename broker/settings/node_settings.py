@@ -47,7 +47,7 @@ from walrusmq.runtime.address import Address
 logger = logging.getLogger("walrusmq.settings")
 
 
-@dataclasses.dataclass(slots=True, kw_only=True, eq=False, repr=False)
+@dataclasses.dataclass(slots=True, kw_only=True, init=False, eq=False, repr=False)
 class Settings(
     declared.IdentitySettings,
     declared.AddressSettings,
@@ -102,6 +102,14 @@ class Settings(
     _protection: Protection | None = None
     _at_start: dict[str, Any] = dataclasses.field(default_factory=dict)
     _origins: dict[str, tuple[Source, str]] = dataclasses.field(default_factory=dict)
+
+    def __init__(self, **values: Any) -> None:
+        # Compiling the dataclass's own constructor, with a parameter for each setting, would slow every start down.
+        for field in dataclasses.fields(self):
+            default = field.default if field.default_factory is dataclasses.MISSING else field.default_factory()
+            setattr(self, field.name, values.pop(field.name, default))
+        if values:
+            raise TypeError(f"Settings() got an unexpected keyword argument {next(iter(values))!r}")
 
     @classmethod
     def load(

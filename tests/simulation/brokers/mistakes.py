@@ -277,7 +277,7 @@ SEALED_SEGMENTS = (
         checks.HOLDERS,
         (
             Edit(
-                "broker.node:Node._start",
+                "broker.node:Node._register",
                 "await self.cluster.register(",
                 "self.partitions.sealed.inventory.catch_up(); await self.cluster.register(",
             ),

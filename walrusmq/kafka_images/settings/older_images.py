@@ -33,7 +33,7 @@ def imply_advertised_listener(setup: KafkaSetup) -> None:
 
 def listed_topics(setup: KafkaSetup) -> list[ListedTopic]:
     """The topics in ``KAFKA_CREATE_TOPICS``. Raises SettingError."""
-    separator, entry = setup.consume("create.topics.separator"), setup.take("create.topics")
+    separator, entry = setup.consume("create.topics.separator"), setup.consume("create.topics")
     if entry is None:
         return []
     text = unquoted(entry.text)

@@ -256,7 +256,7 @@ def _translate_logins(setup: KafkaSetup, ports: list[Port]) -> dict[str, str]:
 
 
 def _bitnamis_users(setup: KafkaSetup) -> dict[str, str]:
-    users, passwords = setup.consume("client.users"), setup.take("client.passwords")
+    users, passwords = setup.consume("client.users"), setup.consume("client.passwords")
     cause = users or passwords
     if cause is None:
         return {}
