@@ -1,13 +1,15 @@
-"""One node of the broker. ``node`` and ``assembly`` build it from the packages, which share the ``node_parts``.
+"""One node of the broker. ``node`` and ``assembly`` build it, and pass the common ``node_parts`` to each package.
 
-- A request arrives in ``server``, which also checks logins, and is answered by a file in ``handlers``. ``security``
-  decides what a client may do, and how fast. ``gateway``, ``overview`` and ``monitoring`` serve the other ports.
-- Records: ``partitions`` has those that this node leads. ``replication`` copies open segments and does failovers,
-  ``repair`` looks after the copies of sealed segments, and ``compaction`` compacts them. ``partition_services`` builds
-  these four. ``object_store`` keeps sealed segments in a bucket, and ``restore`` founds a cluster from one.
-- Coordinators: ``groups`` and ``transactions``, inside the shell in ``coordination``. ``shares`` hands out a
-  partition's records to the members of share groups, and writes dead letters. ``registry`` stores schemas.
-- The node itself: its part in the ``cluster``, the cluster's ``metadata``, its ``settings`` and its ``data_folder``.
+- A request arrives in ``server``, which also authenticates clients, and is answered by a file in ``handlers``.
+  ``security`` enforces ACLs and quotas. ``gateway``, ``overview`` and ``monitoring`` serve the other ports.
+- ``partitions`` manages the partitions that this node leads. ``replication`` replicates open segments and handles
+  failovers, ``repair`` restores missing replicas of sealed segments, and ``compaction`` compacts sealed segments.
+  ``partition_services`` builds these four packages' components.
+- ``object_store`` keeps sealed segments in a bucket, and ``restore`` creates a cluster from such a bucket.
+- ``groups`` and ``transactions`` are the coordinators, and ``coordination`` is the I/O code that they have in common.
+  ``shares`` delivers records to share groups, and writes dead letters. ``registry`` stores schemas.
+- ``cluster`` handles the node's membership, and ``metadata`` holds the cluster's state. ``settings`` loads the
+  configuration, and ``data_folder`` locks and identifies the node's folder.
 
 Each package's ``__init__.py`` says what its files do. ``setting_names`` keeps an import of the first release working.
 """

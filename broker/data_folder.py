@@ -38,7 +38,7 @@ KAFKAS_IDENTITY_NAME = "meta.properties"
 RESTORING_NAME = "restoring"
 #: Folders that exist only after a node has run here.
 DATA_NAMES = ("metadata", "topics")
-#: The first release wrote none of these, and every later one does.
+#: Files that every release except the first one writes. Their absence identifies a folder of the first release.
 LATER_NAMES = (USE_FILE, "metadata/reserve", f"metadata/{STAMP_FILE}")
 #: What a new folder may hold: leftovers of an interrupted first start, and entries that the file system creates. Names
 #: that begin with a dot (snapshots, mount helpers) may be there too.
@@ -93,13 +93,13 @@ class NodeIdentity:
     has_zero_epochs: bool = False
     """Whether the cluster came straight from the first release. See `ClusterImage.has_zero_epochs`."""
     replaces: tuple[int, int] | None = None
-    """The id and the last incarnation of the dead node in whose place this one has joined."""
+    """The id and the last incarnation of the dead node that this node replaced when it joined."""
     given_node_id: int | None = None
-    """The ``node.id`` with which it joined, if it got another id because that one had been used."""
+    """The configured ``node.id``, if that id had been used before and the cluster assigned a different one."""
     restored_from: str | None = None
-    """The URL of the snapshot from which it has founded its cluster."""
+    """The URL of the snapshot from which this node restored its cluster."""
     lost_nodes: tuple[int, ...] = ()
-    """The nodes that a recovery of this folder has given up. Their machines may return with the same ``node.id``."""
+    """The nodes that ``node recover`` dropped from the cluster. Their machines may return with the same id."""
     marks_gaps: bool = field(default=True, compare=False)
     """Whether the legal gaps in the folder's open logs are marked. False in a folder from before 0.5.0."""
     incarnation: int = field(default=-1, compare=False)
@@ -128,9 +128,10 @@ class DataFolder:
     ) -> NodeIdentity | None:
         """Create the folder if needed, lock it, and return its identity.
 
-        Omitted ids default to the stored ones, or in a new folder to node 1 and a random cluster id. Without
-        ``may_found``, a new folder has no identity until `keep`. Nor has it with the URL of a ``restore``, and then any
-        other folder must come from there or from a join. Raises DataFolderError.
+        Omitted ids default to the stored ones, or in a new folder to node 1 and a random cluster id. For a new folder,
+        this returns None if ``may_found`` is false or ``restore`` is given: the identity then comes from joining or
+        restoring a cluster. With ``restore``, a used folder must have been restored from that URL, or have joined a
+        cluster. Raises DataFolderError.
         """
         assert self._lock_fd is None, "the data folder is already open"
         try:
@@ -160,7 +161,7 @@ class DataFolder:
         return identity
 
     def _check_restore(self, stored: NodeIdentity | None, url: str | None) -> None:
-        """Clear what an interrupted restore has left."""
+        """Delete the remains of an interrupted restore, and check that the folder suits the restore's ``url``."""
         marker = str(self.path / RESTORING_NAME)
         if stored is None and self._files.exists(marker):
             if url is None:
@@ -182,7 +183,7 @@ class DataFolder:
             )
 
     def begin_restore(self, identity: NodeIdentity) -> None:
-        """Mark a new folder, before its data is written. Raises OSError."""
+        """Mark a new folder as being restored, so that an interruption is detected. Raises OSError."""
         self._write_identity(identity, RESTORING_NAME)
 
     def finish_restore(self) -> None:
@@ -193,7 +194,10 @@ class DataFolder:
         self._files.sync_folder(str(self.path))
 
     def _detect_first_release(self, identity: NodeIdentity) -> None:
-        """Record that the first release has used the folder last, before this one's files hide that."""
+        """If the first release was the last to use this folder, record that in ``node.json``.
+
+        This must happen before any of `LATER_NAMES` is written.
+        """
         files, metadata = self._files, str(self.path / "metadata")
         if identity.has_zero_epochs or any(files.exists(str(self.path / name)) for name in LATER_NAMES):
             return
@@ -214,7 +218,7 @@ class DataFolder:
                     raise
 
     def find_restored(self) -> Restored:
-        """Which parts of the open folder are copies. Raises OSError."""
+        """Detect which parts of the open folder were restored from a backup or copied. Raises OSError."""
         return self.stamps.check(had_lock=self._had_lock)
 
     def keep(self, identity: NodeIdentity) -> None:
@@ -244,7 +248,7 @@ class DataFolder:
         names = self._files.listdir(str(self.path))
         if IDENTITY_NAME in names or self._is_restoring(names):
             return
-        if KAFKAS_IDENTITY_NAME in names:  # Kafka wouldn't start again if we put a folder of our own into its one
+        if KAFKAS_IDENTITY_NAME in names:  # Kafka refuses to start if its data folder contains unknown subfolders.
             raise ForeignFolder(
                 f"{self.path} holds Apache Kafka's data, which WalrusMQ can't read and hasn't touched: give this node "
                 "a new volume, or another folder as data.dir. `walrusmq copy` brings topics over from a running "
@@ -271,7 +275,7 @@ class DataFolder:
         path = str(self.path / RESTORING_NAME)
         try:
             return _parse_identity(read_file(self._files, path, MAX_IDENTITY_BYTES), path).restored_from is not None
-        except (FolderFormatError, IsADirectoryError):  # it isn't ours
+        except (FolderFormatError, IsADirectoryError):  # some other program's file has that name
             return False
 
     def _lock(self) -> None:
@@ -293,7 +297,8 @@ class DataFolder:
         try:
             native.pwrite(fd, f"{os.getpid()}\n".encode(), 0)
         except OSError as error:
-            if error.errno not in NO_SPACE:  # the number only serves the message above, and a full disk needs a start
+            # The process id is only used in the message above, and a node must be able to start on a full disk.
+            if error.errno not in NO_SPACE:
                 raise
 
     def _read_identity(self) -> NodeIdentity | None:

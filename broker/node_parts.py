@@ -1,4 +1,4 @@
-"""What the node gives to the packages that build their own parts."""
+"""The components and callbacks that `Node` passes to the constructors of the broker's packages."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from walrusmq.runtime.time_slicer import TimeSlicer
 
 
 class NodeParts(NamedTuple):
-    """The parts that nearly all others need."""
+    """The basic components of a node, which nearly every other component needs."""
 
     me: NodeIdentity
     settings: Settings
@@ -32,19 +32,19 @@ class NodeParts(NamedTuple):
     encryption: Encryption
     disk: DiskHealth
     awake: AwakeClock
-    """The clock of Raft, and of every other timer that judges a peer or a client."""
+    """The clock for Raft and for timeouts of peers and clients. It skips time in which this process was paused."""
 
 
 class ClusterCallbacks(NamedTuple):
-    """How the cluster reaches the layers above it."""
+    """The functions through which the ``cluster`` package calls the layers above it, which it may not import."""
 
     holdings: Callable[[], Coroutine[Any, Any, tuple[int, int]]]
     """Counts the entries and bytes that this node holds."""
     live_until: Callable[[float], None]
-    """Is told how long this node may believe that it is live, by ``clock.monotonic``; ``inf`` while it is alone."""
+    """Called with the time (``clock.monotonic``) at which the node's lease expires, or ``inf`` on a single node."""
     withdraw: Callable[[], None]
     """Called when the cluster has removed this node: it must stop serving clients."""
     expelled: Callable[[], None]
-    """Called later, when its vote is no longer needed: it can then exit."""
+    """Called after ``withdraw``, when Raft no longer needs the node's vote. The node can then exit."""
     turn_clients_away: Callable[[bool], None]
-    """Called with True when the node steps aside, and with False when it is back."""
+    """Called with True when the node must refuse clients for a while, as with a failing disk, and then with False."""

@@ -212,6 +212,7 @@ def help_as_markdown(text: str) -> str:
         return code or (f"`{flag}`" if flag else f"\\{special}")
 
     text = re.sub(r"\[(\d+)<=x<=(\d+)\]", r"Allowed: \1 to \2.", inspect.cleandoc(text))
+    text = re.sub(r"\[x>=(\d+)\]", r"Allowed: \1 or more.", text)
     text = re.sub(r"\x08\n((?:.+\n?)+)", lambda block: f"```text\n{block[1].rstrip()}\n```\n", text)  # click's verbatim
     return re.sub(r"(```[^`]+```|`[^`]+`)|(--[a-z][\w-]*)|([*<\\])", convert, text)
 

@@ -47,7 +47,7 @@ NODE_INFO = Metric(
 )
 READY = Metric("walrus_ready", Kind.GAUGE, "Whether the node serves clients: 1 or 0. /readyz has the reasons.")
 CATCHING_UP = Metric(
-    "walrus_catching_up", Kind.GAUGE, "Whether the node has started, and still waits for its copies: 1 or 0."
+    "walrus_catching_up", Kind.GAUGE, "Whether the node is still restoring its replicas after a start: 1 or 0."
 )
 
 REQUESTS = Metric("walrus_requests_total", Kind.COUNTER, "Requests by API.", ("api",))
@@ -101,7 +101,7 @@ LOGINS = Metric("walrus_logins_total", Kind.COUNTER, "Logins of client connectio
 FAILED_LOGINS = Metric(
     "walrus_failed_logins_total",
     Kind.COUNTER,
-    "Failed logins on all ports, by mechanism. It is none if the client chose none that is enabled.",
+    "Failed logins on all ports, by mechanism. The label is none if the client chose no enabled mechanism.",
     ("mechanism",),
 )
 
@@ -130,7 +130,7 @@ CERTIFICATE_EXPIRY = Metric(
 TLS_FILES_REFUSED = Metric(
     "walrus_tls_files_refused",
     Kind.GAUGE,
-    "Whether changed TLS files can't be used, so the old ones still are: 1 or 0.",
+    "Whether changed TLS files were rejected, so that the old ones stay in use: 1 or 0.",
 )
 INTERNAL_CONNECTIONS_REFUSED = Metric(
     "walrus_internal_connections_refused_total",
@@ -203,7 +203,7 @@ BYTES_APPENDED = Metric(
 FORWARDED = Metric(
     "walrus_forwarded_total",
     Kind.COUNTER,
-    "Batches and reads that this node passed on to a partition's leader, because their client had come here.",
+    "Batches and reads that this node received from clients, and forwarded to the partition's leader.",
     ("api",),
 )
 DROPPED_RECORDS = Metric(
@@ -233,10 +233,15 @@ SLOW_WRITES = Metric("walrus_slow_writes_total", Kind.COUNTER, "Writes of batche
 DISK_FREE = Metric("walrus_disk_free_bytes", Kind.GAUGE, "Free space on the disk that holds the data folder.")
 DISK_SIZE = Metric("walrus_disk_size_bytes", Kind.GAUGE, "The size of the disk that holds the data folder.")
 DISK_SICK = Metric(
-    "walrus_disk_sick", Kind.GAUGE, "Whether the disk hangs or fails, with the call that showed it.", ("folder", "call")
+    "walrus_disk_sick",
+    Kind.GAUGE,
+    "Whether the disk hangs or fails, labelled with the failing system call.",
+    ("folder", "call"),
 )
 OUTVOTED = Metric(
-    "walrus_outvoted", Kind.GAUGE, "Whether the node has set aside records that its cluster has forgotten."
+    "walrus_outvoted",
+    Kind.GAUGE,
+    "Whether the node has set aside records that are missing from its cluster's metadata.",
 )
 
 RETENTION_SEGMENTS = Metric(
@@ -305,22 +310,26 @@ DAMAGED_COPIES = Metric(
 STORE_UPLOADS = Metric(
     "walrus_store_uploads_total", Kind.COUNTER, "Segments that this node has put into the object store, and verified."
 )
-STORE_UPLOADED_BYTES = Metric("walrus_store_uploaded_bytes_total", Kind.COUNTER, "The size of those segments.")
+STORE_UPLOADED_BYTES = Metric(
+    "walrus_store_uploaded_bytes_total", Kind.COUNTER, "Bytes of segments that this node has uploaded."
+)
 STORE_DOWNLOADED_BYTES = Metric(
     "walrus_store_downloaded_bytes_total",
     Kind.COUNTER,
     "Bytes that this node has read from the object store: for consumers, for copies, and to verify them.",
 )
 STORE_DELETED_OBJECTS = Metric(
-    "walrus_store_deleted_objects_total", Kind.COUNTER, "Objects that this node has deleted, since nothing named them."
+    "walrus_store_deleted_objects_total",
+    Kind.COUNTER,
+    "Objects that this node has deleted, because nothing referred to them.",
 )
 STORE_FAILURES = Metric("walrus_store_failures_total", Kind.COUNTER, "Times that this node's use of the store failed.")
 STORE_FAILING = Metric("walrus_store_failing", Kind.GAUGE, "Whether this node's use of the object store fails: 1 or 0.")
 STORE_CACHE = Metric("walrus_store_cache_bytes", Kind.GAUGE, "The size of this node's cache of stored segments.")
 STORED_SEGMENTS = Metric("walrus_stored_segments", Kind.GAUGE, "The cluster's segments that are in the object store.")
-STORED_BYTES = Metric("walrus_stored_bytes", Kind.GAUGE, "The size of those segments.")
+STORED_BYTES = Metric("walrus_stored_bytes", Kind.GAUGE, "The size of the cluster's segments in the object store.")
 STORE_BACKLOG = Metric(
-    "walrus_store_backlog_bytes", Kind.GAUGE, "The size of the cluster's sealed segments that its folder still lacks."
+    "walrus_store_backlog_bytes", Kind.GAUGE, "The size of the cluster's sealed segments that are waiting for upload."
 )
 STORE_UNSTORED_AGE = Metric(
     "walrus_store_unstored_age_seconds",
@@ -328,7 +337,9 @@ STORE_UNSTORED_AGE = Metric(
     "The age of the oldest record that a restore would lose: in any sealed segment, or in an open one on this node.",
 )
 STORE_UNSTORED_LATE = Metric(
-    "walrus_store_unstored_late", Kind.GAUGE, "Whether that age is 10 minutes over remote.storage.seal.ms (1 or 0)."
+    "walrus_store_unstored_late",
+    Kind.GAUGE,
+    "Whether a record has waited for upload 10 minutes longer than remote.storage.seal.ms (1 or 0).",
 )
 STORE_SNAPSHOT_AGE = Metric(
     "walrus_store_snapshot_age_seconds",
@@ -336,11 +347,15 @@ STORE_SNAPSHOT_AGE = Metric(
     "On the controller: the age of the newest snapshot of the metadata in the object store. 0 on other nodes.",
 )
 STORE_SNAPSHOT_LATE = Metric(
-    "walrus_store_snapshot_late", Kind.GAUGE, "Whether that age is over three intervals, and over two minutes (1 or 0)."
+    "walrus_store_snapshot_late",
+    Kind.GAUGE,
+    "Whether the newest snapshot is older than both three snapshot intervals and two minutes (1 or 0).",
 )
 OPEN_TRANSACTIONS = Metric("walrus_open_transactions", Kind.GAUGE, "Open transactions that this node coordinates.")
 OLDEST_TRANSACTION = Metric(
-    "walrus_oldest_transaction_seconds", Kind.GAUGE, "How long the oldest of them has been open. 0 if there is none."
+    "walrus_oldest_transaction_seconds",
+    Kind.GAUGE,
+    "How long the oldest transaction that this node coordinates has been open. 0 if there is none.",
 )
 ENDED_TRANSACTIONS = Metric(
     "walrus_ended_transactions_total",
@@ -351,7 +366,7 @@ ENDED_TRANSACTIONS = Metric(
 HELD_BACK = Metric(
     "walrus_held_back_entries",
     Kind.GAUGE,
-    "Entries in this node's partitions that committed readers can't read yet, because of open transactions.",
+    "Entries in this node's partitions that read_committed consumers can't read yet, because of open transactions.",
 )
 HANGING_TRANSACTIONS = Metric(
     "walrus_hanging_transactions_total",

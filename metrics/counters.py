@@ -19,7 +19,7 @@ from typing import Any
 from walrusmq.metrics import catalogue
 from walrusmq.metrics.catalogue import CATALOGUE, Metric
 
-#: These series are there from the start. Prometheus misses the first event of a series that begins at 1.
+#: These label values are exported from the start, as 0. Prometheus misses the first event of a series that begins at 1.
 ROLLOVER_REASONS = (
     "entries",
     "bytes",
@@ -62,7 +62,7 @@ class Distribution:
 
 
 STARTED_AT_S = time.time()
-"""Stands for the start of the process where the system doesn't say."""
+"""Used as the start time of the process on systems that don't report it."""
 
 LabelValues = tuple[str, ...]
 Value = float | Distribution

@@ -1,6 +1,6 @@
 """Renders a node's metrics in Prometheus' text format.
 
-Importing this module imports prometheus_client, which takes longer than the rest of a start: wait for the first scrape.
+This module imports prometheus_client, which is slow to import. The node therefore loads it at the first scrape.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ class _PortableProcess(Collector):
             peak_bytes, max_files = usage
             yield GaugeMetricFamily("process_resident_memory_bytes", "The peak of resident memory.", peak_bytes)
             yield GaugeMetricFamily("process_max_fds", "The limit on open file descriptors.", max_files)
-        with suppress(OSError):  # this system doesn't list them, or there is none left to do so
+        with suppress(OSError):  # the system has no /dev/fd, or no descriptor is free to read it
             yield GaugeMetricFamily("process_open_fds", "Open file descriptors.", len(os.listdir("/dev/fd")))
 
 

@@ -52,7 +52,7 @@ UNDER_REPLICATED = Metric(
     "Whether the open segment has fewer live copies than it should: 1 or 0.",
     _PARTITION,
 )
-# Strimzi's dashboard takes these two from Kafka itself, and only sums them up.
+# Strimzi's dashboard expects these two metrics from Kafka itself, not kafka_exporter. It only uses their sums.
 AT_MIN_ISR = Metric(
     "kafka_cluster_partition_atminisr",
     Kind.GAUGE,
@@ -106,7 +106,7 @@ TRANSACTION_OPEN_SECONDS = Metric(
 TOPIC_HELD_BACK = Metric(
     "walrus_topic_held_back_entries",
     Kind.GAUGE,
-    "Entries of a topic that committed readers can't read yet, because of open transactions.",
+    "Entries of a topic that read_committed consumers can't read yet, because of open transactions.",
     ("topic",),
 )
 GROUP_PROTOCOL = Metric(

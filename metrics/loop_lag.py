@@ -17,7 +17,7 @@ class LoopLag:
     __slots__ = ("_due", "_loop", "_pause_s", "_previous_max", "_timer", "_window_end", "_window_max", "last_seconds")
 
     def __init__(self, pause_s: Callable[[float], float] = lambda interval_s: interval_s) -> None:
-        """``pause_s`` may adjust the interval, so that the timer fires together with others."""
+        """``pause_s`` may adjust the interval, so that this timer fires together with the node's other timers."""
         self._pause_s = pause_s
         self.last_seconds = 0.0
         """The lag of the last tick."""

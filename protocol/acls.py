@@ -14,7 +14,7 @@ CLUSTER_NAME = "kafka-cluster"
 
 
 class ResourceType(IntEnum):
-    """What a rule is about. Only filters have ANY."""
+    """The type of resource that a rule applies to. ANY is only valid in filters."""
 
     ANY = 1
     TOPIC = 2
@@ -26,7 +26,7 @@ class ResourceType(IntEnum):
 
 
 class PatternType(IntEnum):
-    """How a rule's name is read. Only filters have ANY, and MATCH, which finds the rules that apply to a name."""
+    """How a rule's name is matched. ANY and MATCH are only valid in filters: MATCH finds all rules covering a name."""
 
     ANY = 1
     MATCH = 2
@@ -35,7 +35,7 @@ class PatternType(IntEnum):
 
 
 class Operation(IntEnum):
-    """What a client does. Only filters have ANY."""
+    """The operation that a rule allows or denies. ANY is only valid in filters."""
 
     ANY = 1
     ALL = 2
@@ -65,7 +65,7 @@ class Operation(IntEnum):
 
 
 class Permission(IntEnum):
-    """What a rule does. Only filters have ANY."""
+    """Whether a rule allows or denies. ANY is only valid in filters."""
 
     ANY = 1
     DENY = 2

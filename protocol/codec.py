@@ -17,7 +17,7 @@ Written = TypeVar("Written", contravariant=True)
 class Decode(Protocol[Read]):
     """Read a message that begins at ``position``. Returns the message and where it ends.
 
-    With ``left``, raise TooManyElements if it has more elements and tagged fields.
+    ``left`` limits the number of array elements and tagged fields. A message with more raises TooManyElements.
     """
 
     def __call__(self, buffer: Any, position: int = 0, left: int = ...) -> tuple[Read, int]: ...
@@ -30,7 +30,7 @@ class DecodeInSteps(Protocol[Read]):
 
 
 class EncodeParts(Protocol[Written]):
-    """Append the bytes of a message to ``parts``. With ``left``, raise LongMessage if it has more elements."""
+    """Append a message's bytes to ``parts``. Raises LongMessage if it has more than ``left`` array elements."""
 
     def __call__(self, message: Written, parts: list[Any], left: int = ...) -> None: ...
 
@@ -44,9 +44,8 @@ class EncodeInSteps(Protocol[Written]):
 class Codec(Generic[T]):
     """Reads and writes one kind of message in one version.
 
-    ``decode`` and ``encode_parts`` are functions, each compiled when it is first looked up. So are
-    their forms for long messages, ``…_in_steps``: generator functions that yield after each element, so that their
-    caller can pause.
+    ``decode`` and ``encode_parts`` are compiled on first use. For long messages, ``decode_in_steps`` and
+    ``encode_in_steps`` are generators that yield after each array element, so that the event loop can run in between.
     """
 
     def __init__(self, cls: type[T], version: int) -> None:

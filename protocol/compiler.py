@@ -1,8 +1,8 @@
-"""What the compilers of decoders and encoders share: building source code, and grouping fields into ``struct`` calls.
+"""Helpers for the compilers of decoders and encoders: building source code, and grouping fields for ``struct``.
 
-Compiled code does the same as the construct that it is made from, about forty times faster: adjacent fields of fixed
-width are one call of a precompiled ``struct.Struct``, together with the length or count that follows them; objects are
-made without their constructor; calls are inlined where possible.
+The compiled code behaves like the ``construct`` layout that it is generated from, but is about forty times faster. It
+handles a *run* of adjacent fixed-width fields with one precompiled ``struct.Struct``, creates objects without calling
+their constructors, and inlines calls where possible.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Straight-line decoders: from a layout to the source of a function that reads a message out of a buffer.
+"""Generates the Python function that decodes a message, from its layout (see ``layout``). `Codec` uses this.
 
-In the source ``buffer`` is what is read, ``limit`` its end, ``p`` the position, ``n`` a length or count just read, and
-``left`` how many elements and tagged fields the message may still have.
+In the generated code, ``buffer`` is the input, ``limit`` is its end, ``p`` is the position, and ``n`` is the length or
+count just read. ``left`` is how many more array elements and tagged fields the message may have.
 
-Reading 100,000 elements takes a tenth of a second. So there is a second form of each decoder, a generator that yields
-after each element: whoever runs it can do something else in between.
+Decoding 100,000 elements takes a tenth of a second. So each decoder has a second form: a generator that yields after
+each element, which lets the event loop run in between.
 """
 
 from __future__ import annotations
@@ -214,7 +214,7 @@ class _DecoderWriter:
             self.source.line(f"{target} = {self.source.constant(field.type.__name__, field.type)}()")
 
     def _flush(self) -> None:
-        """Write code that reads the fields in the run."""
+        """Write code that reads the pending fixed-width fields with one ``struct`` call."""
         format, targets = self.run.pop_all()
         if format == "B":
             self.source.line(f"{targets[0]} = buffer[p]")
@@ -228,7 +228,7 @@ class _DecoderWriter:
             self.source.line(f"p += {struct.calcsize('>' + format)}")
 
     def _length(self, construct: Prefixed) -> None:
-        """Write code that reads a length or count into ``n``. The first byte of a compact one belongs to the run."""
+        """Write code that reads a length or count into ``n``, together with the pending fixed-width fields."""
         self.run.add("B" if construct.compact else format_character(construct.plain_length), "n")
         self._flush()
         if construct.compact:

@@ -1,8 +1,8 @@
-"""Straight-line encoders: from a layout to the source of a function that writes a message.
+"""Generates the Python function that encodes a message, from its layout (see ``layout``). `Codec` uses this.
 
-In the source ``o`` is a list of the bytes so far, ``n`` a length or count, ``s`` content about to be written, and
-``left`` how many elements may still be written in one go. For longer messages, each encoder has a second form: a
-generator that yields after each element.
+In the generated code, ``o`` is the list of output bytes, ``n`` is a length or count, and ``s`` is the content to write
+next. ``left`` is how many more array elements may be written without a pause. For longer messages, each encoder has a
+second form: a generator that yields after each element.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ def compile_stepped_encoder(layout: StructAdapter, label: str) -> SteppedEncoder
 
 
 def explain(layout: StructAdapter, message: Any, error: Exception) -> UnencodableMessage:
-    """Find out what can't be written, by building the message with construct."""
+    """Get a precise error for a message that failed to encode, by encoding it again with ``construct``."""
     try:
         build(layout, message)
     except UnencodableMessage as named:
@@ -156,13 +156,17 @@ class _EncoderWriter:
                 raise TypeError(f"can't generate an encoder for {construct!r}")
 
     def _flush(self) -> None:
-        """Write code for the fields in the run."""
+        """Write code that packs the pending fixed-width fields with one ``struct`` call."""
         format, items = self.run.pop_all()
         if format:
             self.source.line(f"o.append({self._pack(format, items)})")
 
     def _flush_with(self, condition: str, format: str, item: str | None, otherwise: str) -> None:
-        """Write the run and one more item. If the item's short form applies, it becomes part of the run."""
+        """Write code for the pending fields and one more item.
+
+        If ``condition`` holds at run time, the item is packed with them. If not, the expression ``otherwise`` encodes
+        it.
+        """
         run, items = self.run.pop_all()
         more = [] if item is None else [item]
         if not run:
@@ -194,7 +198,7 @@ class _EncoderWriter:
                 self.source.line("raise ValueError('the version has no such field')")
 
     def _differs(self, field: Any, expression: str) -> str:
-        """A condition: the value isn't the default. Structs are compared by identity first, as most share it."""
+        """An expression for "the value isn't the default". Most structs are the shared default, so it tests ``is``."""
         default = self.source.constant("default", field.default)
         if is_declared(field.type) and field.default is not None:
             return f"{expression} is not {default} and {expression} != {default}"

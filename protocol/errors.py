@@ -20,7 +20,7 @@ class TooManyElements(MalformedMessage):
 
 
 class LongMessage(Exception):
-    """A message has more elements than the writer writes in one go."""
+    """A message has too many elements to encode without pausing. The caller should encode it in steps."""
 
 
 class UnencodableMessage(ValueError):
@@ -324,7 +324,7 @@ class UnsupportedSaslMechanism(KafkaError):
 
 
 class IllegalSaslState(KafkaError):
-    """A step of a login came out of turn."""
+    """A SASL request arrived in the wrong state of the authentication."""
 
     code = ErrorCode.ILLEGAL_SASL_STATE
 

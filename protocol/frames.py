@@ -42,11 +42,11 @@ _PLAIN_RESPONSE_HEADER = struct.Struct(">i")
 _FLEXIBLE_RESPONSE_HEADER = struct.Struct(">ix")
 
 _header_codecs: dict[tuple[int, ...], Codec[RequestHeader]] = {}
-"""By API key and version. Only existing versions are cached, so that clients can't fill it."""
+"""The codecs of request headers, by API key and version. Unknown versions aren't cached, which bounds its size."""
 
 
 class FileHandle(Protocol):
-    """An open file that may be closed under a reader unless it is pinned."""
+    """An open file in a cache. The cache may close it at any time, unless it is pinned."""
 
     fd: int
     has_failed: bool
@@ -89,7 +89,7 @@ class FrameReader:
     def __init__(self, receive_buffer: memoryview, max_bytes: int, allocate: Callable[[int], Any] = bytearray) -> None:
         self.max_bytes = max_bytes
         self.start: bytes | memoryview = b""
-        """What has arrived of the current frame, with its size, unless it has its own buffer."""
+        """The bytes received of the current frame, including its size field. Empty once it has its own buffer."""
         self.announced_bytes = 0
         """How much the next call of `buffer` will allocate."""
         self._receive_buffer = receive_buffer
@@ -108,7 +108,10 @@ class FrameReader:
         return self._receive_buffer[: self._missing_bytes or read_bytes]
 
     def frames(self, count: int) -> Iterator[memoryview]:
-        """The frames that ``count`` new bytes complete, without sizes. They stay valid. Raises MalformedMessage."""
+        """Yield the frames that ``count`` new bytes complete, without their size fields. Raises MalformedMessage.
+
+        The yielded views remain valid after later reads.
+        """
         if self._missing_bytes:
             self._missing_bytes -= count
             if not self._missing_bytes:
@@ -126,7 +129,7 @@ class FrameReader:
         self.start = bytes(data)
 
     def skip(self) -> None:
-        """Spend no memory on the frame that has begun. It comes out empty."""
+        """Discard the current frame instead of buffering it. `frames` yields an empty view in its place."""
         self._frame = None
         if self.announced_bytes:
             self._await_rest()

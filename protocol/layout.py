@@ -1,9 +1,9 @@
 """Builds a plain construct from a declaration and a version. This is the reference for the wire format.
 
-``layout(ProduceRequest, 9)`` parses bytes to a ``ProduceRequest`` and builds them again, using only construct. A
-declared class becomes a ``StructAdapter`` (Container to object and back) around a ``construct.Struct`` whose members
-are, in the order of the declaration, the fields of the version, ``Absent`` for those that it hasn't got, and in
-flexible versions ``TaggedFields`` at the end. The compiler walks the same tree and generates fast code.
+``layout(ProduceRequest, 9)`` parses and builds a ``ProduceRequest`` using only the ``construct`` library. Each declared
+class becomes a ``construct.Struct`` inside a `StructAdapter`, which converts to and from objects. The struct's members
+are the declared fields in order, with `Absent` for fields that the version lacks. Flexible versions end with
+`TaggedFields`. The compilers walk this same tree to generate fast code.
 """
 
 from __future__ import annotations
@@ -204,7 +204,7 @@ def _resolve_type(field: Field, version: int, flexible: bool) -> Any:
 
 
 def _resolve_element(element: Any, version: int, flexible: bool, compact: bool) -> Any:
-    # Nullability is the array's, never its elements'.
+    # An array may be nullable, but its elements never are.
     if is_declared(element):
         return _resolve_struct(element, version, flexible)
     return _resolve_plain(element, compact, nullable=False)

@@ -14,8 +14,8 @@ from typing import Any, Generic, TypeVar
 
 T = TypeVar("T")
 
-#: This many elements in wire form count as one towards the limit on what is decoded or encoded in one go. A
-#: higher number would let requests pass as short whose elements must count towards the listener's memory.
+#: This many packed elements count as one towards the limit on elements that are handled without a pause. With a higher
+#: number, large requests would count as short, and so escape the listener's memory accounting.
 PACKED_PER_ELEMENT = 2
 #: The limit on cached splitters. Each takes 32 bytes for an element.
 MAX_SPLITTERS = 64
@@ -27,7 +27,7 @@ class EncodedElement(bytes):
     __slots__ = ()
 
     records = b""
-    """It never holds records, so code that adds up or releases a response's records needn't tell it apart."""
+    """Always empty. With this attribute, code that measures or releases a response's records needs no special case."""
 
 
 class PackedArray(Generic[T]):

@@ -36,7 +36,7 @@ MAX_STRING_BYTES = 0x7FFF
 MAX_LENGTH = 0x7FFF_FFFF
 """Lengths and counts are 31 bits in every form."""
 MAX_ERROR_TEXT_BYTES = 1000
-"""The limit on an error message. One that quotes a 32 KB name wouldn't fit into a string."""
+"""The limit on an error message. A message that quotes a 32 KB name wouldn't otherwise fit into a string."""
 UVARINT_BYTES = 5
 VARLONG_BYTES = 10
 
@@ -50,7 +50,7 @@ Float64 = Float64b
 
 
 def read_uvarint(buffer: Any, position: int, max_bytes: int = UVARINT_BYTES) -> tuple[int, int]:
-    """Read seven bits a byte, lowest first, from anything that indexes to bytes; return the value and its end.
+    """Read an unsigned varint (seven bits per byte, lowest first). Returns the value and its end position.
 
     Raises MalformedMessage for more than 32 bits in five bytes (64 in ten), IndexError if the buffer ends.
     """
@@ -90,7 +90,7 @@ def remaining_bytes(stream: BytesIO) -> int:
     return stream.getbuffer().nbytes - stream.tell()
 
 
-# construct has no types: to mypy its classes are Any, which can't be subclassed without saying so.
+# construct has no type annotations, so mypy needs a `type: ignore` on each subclass.
 class UnsignedVarint(Construct):  # type: ignore[misc]
     """An unsigned integer, seven bits a byte, of at most ``bits``."""
 
@@ -118,7 +118,7 @@ class UnsignedVarint(Construct):  # type: ignore[misc]
 
 
 class SignedVarint(UnsignedVarint):
-    """A signed integer, zigzag (0, -1, 1, -2 … as 0, 1, 2, 3 …), then as unsigned."""
+    """A signed integer, zigzag-encoded (0, -1, 1, -2 … become 0, 1, 2, 3 …) and written as an unsigned varint."""
 
     def _parse(self, stream: BytesIO, context: Any, path: str) -> int:
         value = super()._parse(stream, context, path)
@@ -147,7 +147,11 @@ class UuidBytes(Construct):  # type: ignore[misc]
 
 
 class Prefixed(Construct):  # type: ignore[misc]
-    """Something with its length before it: ``plain_length`` with -1 for null, or compact: length + 1, 0 for null."""
+    """A length-prefixed value.
+
+    The plain form has a fixed-width length, with -1 for null. The compact form has the length plus one as a varint,
+    with 0 for null.
+    """
 
     plain_length: Any = Int32
     max_length = MAX_LENGTH
@@ -255,7 +259,10 @@ class Blob(Prefixed):
 
 
 class RecordBytes(Blob):
-    """Record batches as they are: a memoryview when read, anything with a length when written (in parts)."""
+    """Opaque record batches.
+
+    They are decoded as a memoryview, and ``encode_parts`` accepts any object with a length.
+    """
 
     def _parse_content(self, length: int, stream: BytesIO, context: Any, path: str) -> memoryview:
         return memoryview(stream_read(stream, length, path))
@@ -273,7 +280,7 @@ class Array(Prefixed):
         self.is_repetitive = is_repetitive
 
     def with_element(self, element: Any) -> Array:
-        """The same array of an element that has been resolved for a version."""
+        """A copy of this array type, whose element type has been resolved for one version."""
         form: Array = copy.copy(self)
         form.element = element
         return form

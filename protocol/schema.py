@@ -101,7 +101,7 @@ class Field:
 
     @property
     def is_shared(self) -> bool:
-        """Whether all messages may hold the same default: not if it is a list or holds one, since those can change."""
+        """Whether messages can share one default object. They can't if it is or contains a list, which is mutable."""
         if self.declared_default is not MISSING:
             return True
         if is_declared(self.type):

@@ -40,7 +40,7 @@ class ScramMechanism(IntEnum):
         return hashlib.pbkdf2_hmac(self.digest, password.encode(errors="surrogateescape"), salt, iterations)
 
     def client_key(self, salted_password: bytes) -> bytes:
-        """What a client proves that it has."""
+        """SCRAM's ClientKey. A client authenticates by proving that it knows this key."""
         return hmac.digest(salted_password, b"Client Key", self.digest)
 
 
@@ -49,7 +49,7 @@ SCRAM_MECHANISMS = {each.sasl_name: each for each in ScramMechanism}
 
 @dataclass(frozen=True, slots=True)
 class Credential:
-    """What a broker keeps of a password. It is enough to check a login, but not to make one."""
+    """The stored form of a password. It lets the broker verify a client, but isn't enough to impersonate one."""
 
     mechanism: ScramMechanism
     iterations: int

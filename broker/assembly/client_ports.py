@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class ClientPorts:
-    """One `Listener` serves all named listeners. The gateway is a second one."""
+    """Owns the `Listener` that serves all named listeners, and the gateway, which is a second `Listener`."""
 
     def __init__(self, services: Services, dispatcher: Dispatcher, encryption: Encryption) -> None:
         self._services, self._settings = services, services.settings
@@ -83,7 +83,7 @@ class ClientPorts:
             self.reads.started.forget(connection)
 
     async def stop_forwarding(self) -> None:
-        """Close the links on which the listener's clients read from other nodes."""
+        """Close the connections on which this node forwards its clients' reads to other nodes."""
         if self.reads.started is not None:
             await self.reads.started.stop()
 
@@ -101,13 +101,14 @@ class ClientPorts:
             self.gateway.handling.forget_routes()
         for listener in self.listeners:
             for connection in listener.connections:
-                if connection.login is None or connection.login.has_logged_in:  # else it may take SASL's messages
+                # during authentication, this shortcut may be handling SASL messages
+                if connection.login is None or connection.login.has_logged_in:
                     connection.repeated = None
                 if has_new_quotas:
                     connection.unmute()
 
     def abort(self) -> None:
-        """Stop accepting, and close all connections without sending what is left."""
+        """Stop accepting, and close all connections without sending their buffered responses."""
         for listener in self.listeners:
             listener.stop_accepting()
             for connection in list(listener.connections):
@@ -115,7 +116,7 @@ class ClientPorts:
 
 
 def buffered_bytes(settings: Settings) -> int:
-    """The memory for requests that wait: the setting, or what the machine has room for."""
+    """The memory limit for buffers: ``max.buffered.bytes``. Its default is reduced to fit the container."""
     requested = settings.max_buffered_bytes
     return requested if settings.is_given("max.buffered.bytes") else room_for_buffers(requested)
 

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class Coordinators:
-    """Starts each coordinator once, when it is first needed. Each start adds its stop to the node's exit stack."""
+    """Starts each coordinator when it is first needed, and registers its shutdown on the node's exit stack."""
 
     def __init__(self, parts: NodeParts, services: Callable[[], Services], opened: AsyncExitStack) -> None:
         """``services`` is a function, because `Services` is built afterwards from the methods of this object."""
@@ -41,12 +41,13 @@ class Coordinators:
         return self._find_services()
 
     def start(self) -> None:
-        """Start those that have something to load or to end, once the partitions are open."""
+        """Start the coordinators that have state to load or transactions to finish. The partitions must be open."""
         if OFFSETS_TOPIC in self._parts.image.topics_by_name:
             self.groups()
         self._start_transactions()
         self._parts.image.subscribe(self._follow)
-        if any(each.log.transactions.open for each in self._services.led):  # a restore may have lost their coordinator
+        # Open transactions must be resolved even if a restore has lost the coordinator's topic.
+        if any(each.log.transactions.open for each in self._services.led):
             self.transaction_peers()
 
     def _follow(self, index: int, command: object, result: object) -> None:
@@ -54,7 +55,10 @@ class Coordinators:
             self._start_transactions()
 
     def _start_transactions(self) -> None:
-        """Start their coordinator once it has a topic: it must end transactions even if no client asks this node."""
+        """Start the transaction coordinator if its topic exists.
+
+        Transactions must time out even if no client contacts this node.
+        """
         if not self._parts.lifecycle.is_stopping and TRANSACTIONS_TOPIC in self._parts.image.topics_by_name:
             self.transactions()
 
@@ -92,7 +96,10 @@ class Coordinators:
         return self.started_transactions
 
     def transaction_peers(self) -> TransactionPeers:
-        """What carries tickets and markers."""
+        """The link between partition leaders and transaction coordinators.
+
+        It carries commit and abort markers, and tickets: a coordinator's permission to append a transaction's batches.
+        """
         if self._transaction_peers is None:
             from walrusmq.broker.transactions.traffic import TransactionPeers
 
@@ -104,7 +111,7 @@ class Coordinators:
         return self._transaction_peers
 
     def share_store(self) -> ShareStore:
-        """What connects partitions' leaders with the coordinators of share groups."""
+        """The link through which partition leaders store the state of share groups at the groups' coordinators."""
         if self._share_store is None:
             from walrusmq.broker.groups.share_store import ShareStore
 
@@ -119,7 +126,7 @@ class Coordinators:
         return self._share_store
 
     def start_deliveries(self) -> Deliveries:
-        """Start what hands out the records of share groups."""
+        """Start the component that delivers records to the members of share groups."""
         from walrusmq.broker.shares.deliveries import Deliveries
 
         deliveries = Deliveries(self._parts, self._services.led, self.share_store())

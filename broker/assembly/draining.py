@@ -1,7 +1,8 @@
-"""The setting ``drain.on.stop.ms``: before it stops, a node drains itself and waits until the cluster can spare it.
+"""Graceful shutdown (``drain.on.stop.ms``), which `Node.drain` runs.
 
-Nodes that are told to stop together take turns, in the order of their drain marks in the metadata log. If all live
-nodes are draining, the whole cluster is being stopped, and none of them waits.
+To drain, a node marks itself as draining in the metadata log, moves its partitions to other nodes, and waits until the
+cluster has a majority and enough replicas without it. Nodes that are told to stop together take turns, in the order of
+those marks. If all live nodes are draining, the whole cluster is being stopped, and no node waits.
 """
 
 from __future__ import annotations
@@ -27,14 +28,17 @@ logger = logging.getLogger("walrusmq.node")
 
 CHECK_EVERY_S = 0.25
 NO_MAJORITY_S = 5.0
-"""Longer than an election. After this long without a lease, the node serves nobody, so it has no reason to stay."""
+"""A node stops draining after this long without a lease, since it can't serve anyway. An election takes less."""
 HAND_OVER_PATIENCE_S = 20.0
 """If no partition has moved for this long, the remaining ones fail over when the node stops."""
 WARN_EVERY_S = 30.0
 
 
 def is_vote_needed(node_id: int, voters: Set[int], staying: Set[int]) -> bool:
-    """Whether the ``staying`` nodes lack a majority that the other voters would have if all of them were up."""
+    """Whether this node should stay because the ``staying`` nodes alone aren't a majority of the voters.
+
+    This is false with only one or two voters: the rest could never be a majority, so waiting wouldn't help.
+    """
     majority = len(voters) // 2 + 1
     return node_id in voters and len(voters & staying) < majority <= len(voters) - 1
 
@@ -52,7 +56,7 @@ def count_dependent_partitions(node_id: int, staying: Set[int], image: ClusterIm
             in_sync = sum(each in staying for each in opened.in_sync)
             depends = node_id in opened.in_sync and in_sync < min(opened.min_insync, other_copies)
             has_moved = partition.open.leader != node_id
-            # A coordinator's segments follow its leader, even if they have only one copy.
+            # The sealed segments of a coordinator's topic move to the new leader, even with a single replica.
             is_copied = other_copies or (has_moved and topic.name in (OFFSETS_TOPIC, TRANSACTIONS_TOPIC))
             for part in batches(partition.sealed[:] if is_copied else [], SEGMENTS_PER_STEP):
                 held = (each.holders for each in part if each.size_bytes and not each.stored_key)

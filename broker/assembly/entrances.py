@@ -1,4 +1,7 @@
-"""Says who can get in at each port of a node, for its log and for ``walrusmq doctor``."""
+"""Describes each port of a node as an `Entrance`: its address, the authentication it requires, and how exposed it is.
+
+The node logs warnings from these descriptions when it starts, and ``walrusmq doctor`` shows them.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,11 @@ _SETTINGS = {LISTEN: LISTEN, GATEWAY: "gateway.listen"}
 
 
 def entrances(settings: Settings, bound: Mapping[str, HostPort | None], *, needs_secret: bool) -> list[Entrance]:
-    """``bound`` has the real addresses, by the names of the listeners, `GATEWAY`, `HTTP`, `INTERNAL`, `REGISTRY`."""
+    """Describe all ports.
+
+    ``bound`` has the addresses that were really bound. Its keys are the names of listeners, `GATEWAY`, `HTTP`,
+    `INTERNAL` and `REGISTRY`.
+    """
     found = [*_for_clients(settings), _for_http(settings), _for_nodes(settings, needs_secret=needs_secret)]
     if (registry := bound.get(REGISTRY)) is not None:
         found.append(_for_registry(settings, Address(*registry)))
@@ -29,7 +36,10 @@ def entrances(settings: Settings, bound: Mapping[str, HostPort | None], *, needs
 
 
 def report_open_ports(found: list[Entrance]) -> None:
-    """Name the ports that let anybody in, unless the node has no protection and only its own machine reaches them."""
+    """Warn about ports that require no authentication.
+
+    A node that has no security settings and listens only on loopback gets no warning.
+    """
     for_clients = [each for each in found if each.name not in (HTTP, INTERNAL, REGISTRY)]
     if open_ones := [each.address for each in for_clients if each.advice and each.exposure >= Exposure.MACHINE]:
         logger.warning("anybody who reaches %s gets in without a login: see docs/logins.md", " or ".join(open_ones))

@@ -1,4 +1,4 @@
-"""Sets up a node's logins from its settings, makes the first user, and says which settings protect nothing."""
+"""Sets up SASL authentication, creates the first user, and warns about security settings that have no effect."""
 
 from __future__ import annotations
 
@@ -33,12 +33,12 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger("walrusmq.logins")
 
-#: ApiVersions and the messages of SCRAM must fit.
+#: The lowest size limit for requests before authentication. ApiVersions and SCRAM's messages must fit into it.
 LEAST_FRAME_BYTES = 1024
 
 
 def new_logins(settings: Settings, image: ClusterImage, metrics: Metrics) -> Logins | None:
-    """None if no port needs a login."""
+    """Build the component that authenticates clients. Returns None if no port uses SASL."""
     if not settings.has_logins:
         return None
     from walrusmq.broker.server.logins import Logins
@@ -47,7 +47,11 @@ def new_logins(settings: Settings, image: ClusterImage, metrics: Metrics) -> Log
 
 
 def login_rules(settings: Settings) -> LoginRules:
-    """A change at run time can choose among the mechanisms, but can't leave none, or bring tokens without keys."""
+    """Build the rules for authentication from the current settings.
+
+    The mechanisms can change at run time, but OAUTHBEARER only works if it was enabled at the start, when its keys are
+    set up. If a change leaves no usable mechanism, the mechanisms from the start apply.
+    """
     from walrusmq.broker.server.login_rules import LoginRules, TokenRules
 
     at_start = mechanisms_in(settings.value_at_start(MECHANISMS))
@@ -105,9 +109,10 @@ async def make_first_user(settings: Settings, image: ClusterImage, proposer: Pro
 
 
 def hide_credentials(settings: Settings, image: ClusterImage, folder: str) -> None:
-    """Close the metadata log to other users of the machine, who could guess passwords with it.
+    """Make the metadata folder private, because its password hashes would allow offline guessing.
 
-    An unprotected node does so once the cluster has a user, since it gets the credentials too.
+    Credentials are replicated to every node. So a node without security settings does this too, as soon as the cluster
+    has a user.
     """
     is_hidden = False
 
@@ -126,7 +131,7 @@ def hide_credentials(settings: Settings, image: ClusterImage, folder: str) -> No
 
 
 def report_unused_settings(settings: Settings, image: ClusterImage) -> None:
-    """Log where a node protects less, or more, than its settings and the cluster's ACLs suggest."""
+    """Warn about security settings and ACLs that have no effect, or that lock every client out."""
     if settings.first_user is not None and not settings.has_logins:
         logger.warning("first.user is set, but no port asks for a login: add SASL_SSL://host:port to listeners")
     if settings.authorizer == "none":
@@ -138,7 +143,7 @@ def report_unused_settings(settings: Settings, image: ClusterImage) -> None:
 
 
 def _report_unenforced_acls(image: ClusterImage) -> None:
-    """Log once that there are rules, now or when another node has added the first."""
+    """Warn once that this node ignores the cluster's ACLs: now, or when the first ACL is added."""
     was_logged = False
 
     def check(*_: object) -> None:
@@ -154,7 +159,7 @@ def _report_unenforced_acls(image: ClusterImage) -> None:
 def _first_password(settings: Settings) -> str:
     """The password of ``first.user``. Raises SettingError."""
     if settings.first_password is not None:
-        return settings.first_password.text.rstrip("\r\n")  # from an env file, or a secret that echo wrote
+        return settings.first_password.text.rstrip("\r\n")  # env files and `echo` often add a line ending
     path = settings.first_password_file or ""
     try:
         return read_password(path)
@@ -164,7 +169,10 @@ def _first_password(settings: Settings) -> str:
 
 
 def _refuse_incomplete_logins(settings: Settings) -> None:
-    """Raise SettingError if logins can't work like this. Kafka's settings aren't checked unless a port uses them."""
+    """Raise SettingError if the settings for authentication are incomplete.
+
+    The SASL settings are only checked if a port uses SASL.
+    """
     passwords = sum(each is not None for each in (settings.first_password, settings.first_password_file))
     if passwords != (settings.first_user is not None):
         raise SettingError("first.user goes together with exactly one of first.password and first.password.file")

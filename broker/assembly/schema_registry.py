@@ -1,4 +1,4 @@
-"""Starts a node's schema registry and its port. Nothing of it is imported before that."""
+"""Starts a node's schema registry and its HTTP port. The registry's code is imported only when it is needed."""
 
 from __future__ import annotations
 
@@ -22,13 +22,17 @@ if TYPE_CHECKING:
 
 
 class SchemaRegistry:
-    """A node without the port starts the rest when another node asks it, as the leader of ``_schemas``."""
+    """Owns the registry and its port.
+
+    A node without the port may still lead the topic ``_schemas``. It then starts the registry when another node
+    forwards a request.
+    """
 
     def __init__(self, parts: NodeParts, services: Services, opened: AsyncExitStack) -> None:
         self.started: Registry | None = None
         self.port: RegistryPort | None = None
         self.ids_before_reset: dict[str, int] = {}
-        """The highest ids of a topic that the test kit has deleted. Its clients may still know them."""
+        """The highest schema ids before the test kit deleted ``_schemas``. Clients may have cached them."""
         self._parts = parts
         self._services = services
         self._opened = opened
@@ -43,7 +47,7 @@ class SchemaRegistry:
 
     @property
     def shards(self) -> list[RegistryShard]:
-        """The one shard, if it is loaded here."""
+        """The registry's in-memory state: a list of one shard if this node has loaded it, and otherwise empty."""
         return [] if self.started is None else self.started.shards.loaded
 
     def check_extra(self) -> None:

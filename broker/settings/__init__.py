@@ -1,18 +1,15 @@
 """Settings of nodes and configs of topics. `Settings` holds a node's values, and `SETTINGS` describes each one.
 
-- ``declared`` and ``topic_defaults`` have the names, defaults and meanings, and ``node_settings`` loads the values.
-  ``topic_configs`` applies what a single topic overrides.
-- Kafka's other settings are accepted, but ``without_effect``.
-- ``group_configs`` has what a single group overrides, and ``client_metrics`` the subscriptions to metrics.
-- ``transaction_settings`` has those of the transaction coordinator, and ``share_settings`` those of share groups.
-- ``store_settings`` has those of the object store.
-- ``logins`` has those for SASL and the first user.
-- ``sources`` reads flags and variables, and ``settings_file`` files. ``typed_values`` turns forms such as ``7d`` and
-  ``1GB`` into Kafka's plain ones, and ``value_types`` parses those.
-- ``walrusmq.kafka_images.settings`` translates a ``server.properties`` and the variables of Kafka's images.
-- ``listeners`` works out the ports for clients, and ``principal_rules`` the user that a certificate stands for.
-- ``protection`` decides whether the node is protected, and who gets in where.
-- ``config_rows`` shows them to clients.
+- ``declared`` has the names, defaults and meanings of most settings. Further sections are in ``logins``,
+  ``share_settings``, ``transaction_settings``, ``store_settings`` and ``topic_defaults``.
+- ``without_effect`` lists the settings of Kafka that are accepted but do nothing.
+- ``node_settings`` loads and merges the values. ``sources`` reads flags and variables, and ``settings_file`` reads TOML
+  files. `walrusmq.kafka_images.settings` translates ``server.properties`` and ``KAFKA_*`` variables.
+- ``typed_values`` converts values such as ``7d`` and ``1GB`` to Kafka's plain form, which ``value_types`` parses.
+- ``topic_configs``, ``group_configs`` and ``client_metrics`` validate the configs of a topic, a group and a metrics
+  subscription. ``config_rows`` describes configs to clients.
+- ``listeners`` works out the ports for clients, and ``protection`` decides which authentication each port requires.
+  ``principal_rules`` maps a client's certificate to a user name.
 """
 
 from walrusmq.broker.settings.declared import LEAST_SECRET_CHARACTERS

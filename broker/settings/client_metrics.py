@@ -15,7 +15,7 @@ LEAST_INTERVAL_MS, MOST_INTERVAL_MS = 100, 3_600_000
 
 INTERVAL, MATCH, METRICS = "interval.ms", "match", "metrics"
 DEFAULTS = {INTERVAL: "300000", MATCH: "", METRICS: ""}
-#: What a pattern in ``match`` may test.
+#: The properties of a client that a pattern in ``match`` may refer to.
 SELECTORS = frozenset({
     "client_id", "client_instance_id", "client_software_name", "client_software_version", "client_source_address",
     "client_source_port",

@@ -46,7 +46,10 @@ class Synonym(NamedTuple):
 
 
 class ConfigRow(NamedTuple):
-    """A config with its effective value. ``synonyms`` begin with that value, then come those that it overrides."""
+    """A config with its effective value.
+
+    ``synonyms`` lists the effective value first, and then the values that it overrides.
+    """
 
     name: str
     value: str | None
@@ -76,7 +79,7 @@ def node_synonyms(name: str, settings: Settings) -> tuple[Synonym, ...]:
 
 
 def with_defaults(rows: Iterable[ConfigRow], defaults: Mapping[str, int]) -> list[ConfigRow]:
-    """The rows, with these values for configs that are set nowhere. Such defaults depend on the cluster's size."""
+    """Replace the declared defaults in ``rows`` with ``defaults``, which depend on the cluster's size."""
     return [_with_default(row, str(defaults[row.name])) if row.name in defaults else row for row in rows]
 
 
@@ -120,13 +123,13 @@ def describe_node(node_id: int, cluster_id: str, settings: Settings, reached_at:
 
 
 def registry_row(url: str) -> ConfigRow:
-    """Tells commands where the node's schema registry is, with the port that was bound."""
+    """A read-only row with the schema registry's real URL. Our commands use it to find the registry."""
     meaning = "Where this node's schema registry listens."
     return ConfigRow("schema.registry.listener", url, ConfigSource.DEFAULT, (), ConfigType.STRING, meaning, True)
 
 
 def describe_all_nodes(settings: Settings) -> list[ConfigRow]:
-    """What was set for all nodes at run time, by name."""
+    """The rows of the configs that were set for all nodes at run time, sorted by name."""
     rows = []
     for name, value in settings.for_all_nodes.items():
         setting = find_setting(name)
@@ -176,7 +179,7 @@ def _row(
 
 
 def _in_longer_units(settings: Settings) -> Iterator[ConfigRow]:
-    """Times in hours and minutes, for consoles that read those. Left out if they aren't whole numbers."""
+    """Rows such as ``log.retention.hours``, which some admin tools read. Fractional values are left out."""
     for name, ms_per_unit in MS_PER_UNIT.items():
         ours = KAFKAS_NAMES[name]
         age_ms: int = settings.value(ours)
@@ -193,7 +196,7 @@ def _same_as(ours: str, kafkas: str, value: str, config_type: ConfigType, settin
 
 
 def _listener_lists(settings: Settings, reached_at: HostPort) -> dict[str, str]:
-    """All that is open, and where this client would be told to reach it."""
+    """The values of ``listeners`` and ``advertised.listeners``, with the real ports, as this client sees them."""
     listening, advertised, ports = [], [], settings.real_ports
     for each in settings.client_listeners:
         name, port = PLAINTEXT if each.name == LISTEN else each.name, ports.get(each.name, reached_at[1])

@@ -39,7 +39,7 @@ from walrusmq.broker.settings.value_types import (
 from walrusmq.runtime.address import Address
 from walrusmq.runtime.process import share_of_segments
 
-#: A shorter secret could be brute-forced from one recorded hello.
+#: A shorter ``cluster.secret`` could be brute-forced from one recorded handshake between nodes.
 LEAST_SECRET_CHARACTERS = 16
 
 
@@ -80,13 +80,13 @@ class AddressSettings:
         ListenersText(AddressText(bare_port_host=LOOPBACK)),
         None,
         "Named addresses for Kafka clients, such as SSL://:9092,PLAINTEXT://localhost:9192. They replace listen, "
-        "unless that is given too, with another port. Unset: only listen is open.",
+        "unless you also set listen to a different port. Unset: only listen is open.",
     )
     advertised_listeners: tuple[NamedAddress, ...] | None = kafkas(
         ListenersText(AddressText(min_port=1)),
         None,
-        "Like advertised.listener, for each name in listeners. Unset: see advertised.listener, which is for listen, "
-        "or else for the first of listeners.",
+        "Like advertised.listener, for each name in listeners. Unset: advertised.listener applies to listen or, if "
+        "that isn't open, to the first listener.",
     )
     listener_security_protocol_map: str = kafkas(
         AnyText(ConfigType.STRING),
@@ -148,14 +148,14 @@ class ClusterSettings:
     join_or_found: bool = ours(
         Boolean(),
         False,
-        "With a new data folder, found the cluster if all nodes in join answer that they have none yet. Set this on "
-        "one node only. It then never founds a second cluster after it has lost its folder.",
+        "With a new data folder, create the cluster if no node in join belongs to one yet, and otherwise join. Set "
+        "this on one node only. It keeps that node from creating a second cluster if it loses its folder.",
     )
     cluster_secret: HiddenText | None = ours(
         SecretText(LEAST_SECRET_CHARACTERS),
         None,
         "The shared secret that nodes use to authenticate each other. Needed only if internal.listen can be reached "
-        "from other machines: otherwise a node with logins, required certificates or ACLs makes one. "
+        "from other machines: otherwise a node with logins, required certificates or ACLs generates its own secret. "
         "Set it in the environment or in a file: other users of the machine can see flags.",
     )
     lease_ms: int = ours(
@@ -172,18 +172,19 @@ class ClusterSettings:
     disk_timeout_ms: int = ours(
         Integer(500, 3_600_000),
         3_000,
-        "How long one call to the disk may take. After that the disk counts as sick, and in a cluster its node steps "
-        "aside until it works again.",
+        "How long one call to the disk may take. After that the disk counts as failing, and in a cluster the other "
+        "nodes take over until it works again.",
     )
     replica_lag_time_max_ms: int = kafkas(
         Integer(-MAX_INT64, MAX_INT64),
         2_000,
-        "How long a leader waits for a follower before it continues without it. At least 100 ms count.",
+        "How long a leader waits for a follower before dropping it from the in-sync replicas. A value below 100 "
+        "counts as 100.",
     )
     replica_rejoin_ms: int = ours(
         Integer(0, MAX_INT32),
         10_000,
-        "How long a node must be live before it follows open segments again. This doubles each time it lags.",
+        "How long a node must be live before it becomes a follower again. This doubles each time it lags.",
         is_changeable=True,
     )
     repair_delay_ms: int = ours(
@@ -215,8 +216,8 @@ class ClusterSettings:
     auto_leader_rebalance_enable: bool = kafkas(
         Boolean(),
         True,
-        "Move idle partitions after nodes join or leave, so that all nodes lead about the same number. "
-        "Those that don't rotate return to their first assigned node.",
+        "Move idle partitions after nodes join or leave, so that all nodes lead about the same number. Partitions "
+        "that don't rotate return to their first assigned node.",
     )
     segment_copy_bytes_per_second: int = ours(
         Integer(1, MAX_INT64),
@@ -301,8 +302,8 @@ class TlsSettings:
     gateway_security_protocol: str | None = ours(
         Choice(*PROTOCOLS),
         None,
-        "The protocol of gateway.listen. Unset: that of the first of listeners that needs a login or a certificate, or "
-        "else of the first.",
+        "The protocol of gateway.listen. Unset: the protocol of the first listener that authenticates clients, or "
+        "else of the first listener.",
     )
     http_security_protocol: Literal["PLAINTEXT", "SSL"] = ours(
         Choice("PLAINTEXT", "SSL"),
@@ -332,7 +333,7 @@ class AclSettings:
         "The principals that may do everything, whatever the ACLs say: User:admin;User:CN=ops.",
     )
     allow_everyone_if_no_acl_found: bool = kafkas(
-        Boolean(), False, "Whether everybody may use a topic, group or other resource that no ACL is about."
+        Boolean(), False, "Whether everybody may use a topic, group or other resource that has no ACL."
     )
 
 
@@ -410,8 +411,8 @@ class GroupSettings:
     max_groups_bytes: int = ours(
         Integer(1 << 20, MAX_INT64),
         536_870_912,
-        "The memory for consumer groups and committed offsets. Clients at one address may use at most half of what the "
-        "others leave free.",
+        "The memory for consumer groups and committed offsets. Clients at one address may use at most half of the "
+        "memory that other addresses leave free.",
     )
 
 
@@ -430,7 +431,8 @@ class RegistrySettings:
     schema_registry_listen: Address | None = ours(
         AddressText(bare_port_host=LOOPBACK),
         None,
-        "The address of the schema registry, which this turns on. Unset: port 8081, on the host of the first listener.",
+        "The address of the schema registry. Setting it also turns the registry on. Unset: port 8081, on the host of "
+        "the first listener.",
     )
     schema_registry_url: str | None = ours(
         EndpointText(),

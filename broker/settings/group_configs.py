@@ -21,7 +21,7 @@ _DURATION = r"[Pp](?=.)(?:[0-9]+[Dd])?(?:[Tt](?=.)(?:[0-9]+[Hh])?(?:[0-9]+[Mm])?
 
 
 class GroupConfig(NamedTuple):
-    """A config. Without a ``default``, the node's settings give one, and bounds.
+    """A group config. If ``default`` is None, three node settings supply its default and its bounds.
 
     For ``consumer.x`` they are ``group.consumer.x``, ``group.consumer.min.x`` and ``group.consumer.max.x``.
     """

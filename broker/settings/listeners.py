@@ -16,15 +16,17 @@ LISTEN = "listen"
 GATEWAY = "GATEWAY"
 """The name of the gateway's port in ``listener.name.gateway.ssl...``."""
 CLIENT_LISTENER = "CLIENT"
-"""The key of the usual plaintext listener. The releases without named listeners know only this one."""
+"""The `ClientListener.key` of the default plaintext listener, the only key that early releases know."""
 PROTOCOL_MAP = "listener.security.protocol.map"
-#: Read at the start only. Where they don't matter, clients may still set them at run time, as in Kafka.
+#: These settings are only read at the start. Kafka lets clients change them at run time, so we accept such a change on
+#: a node where they have no effect (see `is_plain`).
 READ_AT_START = (PROTOCOL_MAP, "ssl.client.auth", "ssl.enabled.protocols", "ssl.key.password")
 #: The settings that one listener can override, as ``listener.name.NAME.SETTING``.
 OVERRIDE = re.compile(
     r"listener\.name\.([\w.-]{1,100})\.(ssl\.(?:(?:certificate|key|ca)\.location|key\.password|client\.auth))"
 )
-#: A gateway that takes its protocol from a listener takes these too. Otherwise it would be a way around them.
+#: A gateway that inherits a listener's protocol also inherits these settings. Otherwise clients could use the gateway
+#: to avoid the check of their certificates.
 WHO_GETS_IN = ("ssl.client.auth", "ssl.ca.location")
 
 
@@ -36,7 +38,7 @@ class ClientListener(NamedTuple):
     address: Address
     advertised: Address | None
     key: str
-    """What nodes match each other's listeners by: `CLIENT_LISTENER`, or ``NAME:PROTOCOL``."""
+    """Identifies the corresponding listener on other nodes: `CLIENT_LISTENER`, or ``NAME:PROTOCOL``."""
 
     @property
     def setting(self) -> str:
@@ -45,7 +47,7 @@ class ClientListener(NamedTuple):
 
 
 class Settings(Protocol):
-    """What this file needs of a node's settings."""
+    """The part of `node_settings.Settings` that this module uses. Importing that class would be circular."""
 
     listen: Address
     listeners: tuple[NamedAddress, ...] | None
@@ -106,7 +108,7 @@ def client_listeners(settings: Settings) -> tuple[ClientListener, ...]:
 
 
 def follow_listeners(settings: Settings) -> None:
-    """Let ``listen`` and ``advertised.listener`` describe the main listener. Raises SettingError."""
+    """Set ``listen`` and ``advertised.listener`` to the main listener's addresses. Raises SettingError."""
     main, *others = settings.client_listeners
     settings.advertised_by_others = {each.key: each.advertised for each in others}
     if main.name != LISTEN:
@@ -149,7 +151,7 @@ def refuse_shared_addresses(settings: Settings) -> None:
 
 
 def override_name(name: str) -> str:
-    """A listener's name in the form in which overrides are kept. Flags and variables can't tell - from _."""
+    """Normalize a listener's name for looking up its overrides. Flags and variables can't tell ``-`` from ``_``."""
     return re.sub("[.-]", "_", name).upper()
 
 
@@ -174,7 +176,10 @@ def needs_certificate(settings: Settings, listener: str, protocol: str) -> bool:
 
 
 def followed_by_gateway(settings: Settings) -> ClientListener | None:
-    """The listener whose rules the gateway has by default: the first that asks who a client is, or else the first."""
+    """The listener whose security settings the gateway inherits by default.
+
+    This is the first named listener that authenticates its clients, or else simply the first named listener.
+    """
     named = [each for each in settings.client_listeners if each.name != LISTEN]
     asking = (
         each
@@ -192,7 +197,7 @@ def client_ports(settings: Settings) -> list[tuple[str, str]]:
 
 
 def is_plain(settings: Settings) -> bool:
-    """Whether the node has no TLS, no login and no listener with a name of its own."""
+    """Whether the node has no TLS, no SASL and no listener with a custom name."""
     usual = {(name, PLAINTEXT) for name in (LISTEN, PLAINTEXT, GATEWAY)}
     others = {settings.value(name) for name in ("http.security.protocol", "security.inter.broker.protocol")}
     return usual.issuperset(client_ports(settings)) and others == {PLAINTEXT}
@@ -222,14 +227,14 @@ def refuse_incomplete_tls(settings: Settings) -> None:
 
 
 def _is_listen_under_kafkas_name(settings: Settings, named: dict[str, Address]) -> bool:
-    """Whether ``listeners`` only repeats the port of ``listen``. Then the later source decides the host."""
+    """Whether ``listeners`` only repeats the port of ``listen``, and its source has no higher priority."""
     if list(named) != [PLAINTEXT] or _protocol(settings, PLAINTEXT) != PLAINTEXT:
         return False
     return 0 < settings.listen.port == named[PLAINTEXT].port and _lead(settings, LISTEN, "listeners") >= 0
 
 
 def _lead(settings: Settings, name: str, other: str) -> int:
-    """Positive if the setting's source wins over the other's, 0 if they have the same."""
+    """Compare the priority of two settings' sources: positive if ``name`` wins, 0 if the source is the same."""
     order = list(Source)
     return order.index(settings.source(name)) - order.index(settings.source(other))
 

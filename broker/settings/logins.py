@@ -1,4 +1,4 @@
-"""The settings for logins."""
+"""The settings for SASL authentication and for the first user."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ KEYS = "sasl.oauthbearer.jwks.endpoint.url"
 
 @section("Authentication")
 class LoginSettings:
-    """They apply to all ports whose protocol is SASL_PLAINTEXT or SASL_SSL."""
+    """These settings apply to all ports whose protocol is SASL_PLAINTEXT or SASL_SSL."""
 
     __slots__ = ()
 
@@ -46,7 +46,7 @@ class LoginSettings:
     sasl_enabled_mechanisms: str = kafkas(
         AnyText(ConfigType.LIST),
         ",".join(PASSWORD_MECHANISMS),
-        "How clients may log in, separated by commas. Besides those of the default, there is OAUTHBEARER.",
+        "The SASL mechanisms, separated by commas: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER.",
         is_changeable=True,
     )
     connections_max_reauth_ms: int = kafkas(
@@ -58,7 +58,8 @@ class LoginSettings:
     connection_failed_authentication_delay_ms: int = kafkas(
         Integer(0),
         100,
-        "How long a failed login takes. After many failures, all logins from that address take ten times as long.",
+        "How long the response to a failed authentication is delayed. After many failures, all logins from that "
+        "address take ten times as long.",
     )
     login_timeout_ms: int = ours(Integer(1), 5000, "How long a new connection has to log in.")
     sasl_server_max_receive_size: int = kafkas(
@@ -69,13 +70,15 @@ class LoginSettings:
     sasl_oauthbearer_jwks_endpoint_url: str | None = kafkas(
         AnyText(ConfigType.STRING),
         None,
-        "Where the public keys that sign tokens are: an https or http URL, or a file. It has a JWK set, or PEM.",
+        "The URL or file with the public keys that verify tokens, as a JWK set or in PEM format.",
     )
     sasl_oauthbearer_jwks_endpoint_refresh_ms: int = kafkas(
         Integer(-MAX_INT64, MAX_INT64), 3_600_000, "How long the keys from a URL are used before they are loaded again."
     )
     sasl_oauthbearer_expected_audience: str = kafkas(
-        AnyText(ConfigType.LIST), "", "A token must be for one of these audiences. Empty: it must name none."
+        AnyText(ConfigType.LIST),
+        "",
+        "A token must be for one of these audiences. Empty: a token must have no audience.",
     )
     sasl_oauthbearer_expected_issuer: str | None = kafkas(
         AnyText(ConfigType.STRING), None, "The issuer that a token must name. Unset: any."
@@ -94,5 +97,5 @@ def mechanisms_in(text: str) -> tuple[str, ...]:
 
 
 def possible_mechanisms(at_start: str) -> tuple[str, ...]:
-    """What a change at run time can choose from. Tokens need keys, which are only set up at the start."""
+    """The mechanisms that can be enabled at run time. OAUTHBEARER needs keys, which are only set up at the start."""
     return (*PASSWORD_MECHANISMS, *{TOKEN_MECHANISM}.intersection(mechanisms_in(at_start)))

@@ -1,4 +1,4 @@
-"""Loads the settings that are ``declared``, checks them together, and knows where each value came from."""
+"""Loads a node's settings from all sources, checks that they are consistent, and records each value's origin."""
 
 from __future__ import annotations
 
@@ -76,13 +76,13 @@ class Settings(
     given_as: dict[str, str] = dataclasses.field(default_factory=dict)
     #: The given values of Kafka's settings that have no effect here, by dotted name.
     without_effect: dict[str, Any] = dataclasses.field(default_factory=dict)
-    #: What single listeners override, by their name and then by dotted name.
+    #: The values of ``listener.name.NAME.SETTING``, by the listener's name and then by the setting's name.
     of_listeners: dict[str, dict[str, Any]] = dataclasses.field(default_factory=dict)
     #: The advertised address of each listener but the main one, by its key.
     advertised_by_others: dict[str, Address | None] = dataclasses.field(default_factory=dict)
-    #: The port that each listener has got, by name. The node sets this in its own copy.
+    #: The port that each listener was bound to, by name. The node sets this in its own copy of the settings.
     real_ports: dict[str, int] = dataclasses.field(default_factory=dict)
-    #: A listener that the program around the node has opened for itself. The log doesn't warn that it is open.
+    #: The name of a listener that the embedding program uses itself. The node doesn't warn that it is unprotected.
     hosts_listener: str | None = None
     #: The file that was read, if any.
     file: str | None = None
@@ -91,13 +91,14 @@ class Settings(
     for_this_node: dict[str, Any] = dataclasses.field(default_factory=dict)
     #: Cached rows for a topic without overrides (see `topic_configs.describe`).
     inherited_configs: tuple[Any, ...] = ()
-    #: The users that a set-up for Kafka lists, with their passwords.
+    #: The users in Kafka's JAAS settings or Bitnami's variables, with their passwords.
     listed_users: dict[str, HiddenText] = dataclasses.field(default_factory=dict)
-    #: The topics that it lists: see `kafka_images.settings.older_images.ListedTopic`.
+    #: The topics in ``KAFKA_CREATE_TOPICS``: see `kafka_images.settings.older_images.ListedTopic`.
     listed_topics: Sequence[tuple[str, int, int, str | None]] = ()
-    #: What the node logs about its settings when it starts: levels and lines.
+    #: Messages about the settings, with their log levels. The node logs them when it starts.
     notes: list[tuple[int, str]] = dataclasses.field(default_factory=list)
-    #: Guarding settings that were given, but empty: their source and its text.
+    #: Security settings that were given an empty value, with the source and the text. They are applied last, so that
+    #: they can't erase a value from another source.
     _blanks: dict[str, tuple[Source, str]] = dataclasses.field(default_factory=dict)
     _protection: Protection | None = None
     _at_start: dict[str, Any] = dataclasses.field(default_factory=dict)
@@ -118,7 +119,9 @@ class Settings(
         environ: Mapping[str, str] | None = None,
         file: str | None = None,
     ) -> Settings:
-        """Load settings. Flags win over environment variables, those over a TOML file, and that over the defaults.
+        """Load settings.
+
+        In order of priority, they come from flags, environment variables, a TOML file and defaults.
 
         A properties file and Kafka's variables come just above the defaults: see `kafka_images.settings`.
 
@@ -161,7 +164,7 @@ class Settings(
 
     @property
     def protection(self) -> Protection:
-        """What guards this node. Each port asks this."""
+        """The authentication that each port requires, and whether ACLs are enforced."""
         return self._protection or protection_of(self)
 
     @property
@@ -254,7 +257,7 @@ class Settings(
         self._set_all(read_settings_file(path), Source.FILE)
 
     def _load_kafka_setup(self, environ: Mapping[str, str], properties: str | None) -> None:
-        """Add what was written for Kafka, and the image's defaults, below what has been taken so far."""
+        """Add Kafka's properties and variables, and our container image's defaults. Our own settings have priority."""
         is_in_image = is_switched_on(environ, IMAGE_VARIABLE)
         reads_variables = is_switched_on(environ, SWITCH_VARIABLE, default=is_in_image)
         has_unread = not reads_variables and any(each.startswith("KAFKA_") for each in environ)
@@ -262,14 +265,14 @@ class Settings(
             return
         from walrusmq.kafka_images.settings.translation import translate, unread_variables
 
-        # The image's folder counts as a variable, so it wins over a TOML file.
+        # The container image's default data folder counts as a variable, so it wins over a TOML file.
         own = {name for name, source in self.sources.items() if source is not Source.FILE}
         of_listeners = {
             f"listener.name.{listener.lower().replace('_', '.')}.{name}"
             for listener, values in self.of_listeners.items()
             for name in values
         }
-        # Earlier images ignored WALRUS_LOG_DIRS, so the data may be in their own folder.
+        # Earlier container images ignored WALRUS_LOG_DIRS, so the data may be in the image's default folder.
         is_from_log_dirs = self.source("data.dir") is Source.ENVIRONMENT and "data.dir" in self.given_as
         if is_in_image and self.source("data.dir") is Source.FILE:
             line = f"data.dir ({self.origin('data.dir')}) has no effect in the image: set WALRUS_DATA_DIR"
@@ -304,11 +307,11 @@ class Settings(
             self.notes.append((logging.WARNING, line))
 
     def is_chosen(self, name: str) -> bool:
-        """Whether the user has given the setting, and not the image."""
+        """Whether the user has given the setting. A default of our container image doesn't count."""
         return self.is_given(name) and self.origin(name) != IMAGE_ORIGIN
 
     def _settle_protection(self) -> None:
-        """Decide what guards the node, now that all sources are merged. Raises SettingError."""
+        """Compute and check `protection`, now that all sources are merged. Raises SettingError."""
         for name, (source, text) in self._blanks.items():
             if source is not Source.KAFKAS_VARIABLE and not self.is_chosen(KAFKAS_NAMES.get(name, name)):
                 self._set(name, text, source, origin_in_words(name, source, self.file))
@@ -338,7 +341,7 @@ class Settings(
         try:
             setting = find_setting(name)
         except KeyError:
-            # the command line refuses unknown flags itself: this name is one that a program passes to `load`
+            # The command line rejects unknown flags itself, so an unknown "flag" came from a program that calls `load`.
             asked = None if source is Source.FLAG else source
             raise unknown_setting(name, asked, SETTINGS, self.file) from None
         if (value := read_value(setting, given_name, text, source, where)) is UNSET:

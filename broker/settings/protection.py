@@ -1,6 +1,7 @@
-"""Decides whether a node is protected, and who gets in at each of its ports.
+"""Decides which authentication each port requires.
 
-This is the one place for that decision. It is made from the merged settings, whatever their sources were.
+A node is *protected* if it uses SASL, requires client certificates, or enforces ACLs. This is the only place that
+decides so, and it uses the merged settings from all sources.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from walrusmq.broker.settings.sources import SettingError
 from walrusmq.runtime.address import Address, is_loopback
 from walrusmq.runtime.saved_text import unquoted
 
-#: Settings that have a say in who gets in. An empty value for one of them never replaces one from another source.
+#: The settings that affect access control. An empty value for one of them never replaces a value from another source.
 GUARDS = re.compile(
     r"(?s)(?:listener\.name\..+\.)?(?:ssl\.(?:client\.auth|ca\.|enabled\.|principal\.|truststore\.location)|sasl\.).*"
     r"|(?:advertised\.)?listeners?|listener\.security\..*|(?:(?:http|gateway|internal)\.)?listen|.*\.protocol"
@@ -24,7 +25,8 @@ GUARDS = re.compile(
 )
 
 _KAFKAS = "org.apache.kafka.common.security."
-#: Java code that would check logins, with those of Kafka's own values whose work a node does itself.
+#: Settings that select Java code for authentication, with the values whose behaviour we implement. Any other value is
+#: refused, since ignoring it could admit more clients.
 _CHECKS_TOKENS = {
     "sasl.oauthbearer.jwt.validator.class": (
         f"{_KAFKAS}oauthbearer.DefaultJwtValidator",
@@ -36,7 +38,7 @@ _NAMES_USERS = {"principal.builder.class": (f"{_KAFKAS}authenticator.DefaultKafk
 
 
 class ClientPort(NamedTuple):
-    """A listener or the gateway, and what it asks of a client."""
+    """A listener or the gateway, and the authentication that it requires."""
 
     name: str
     address: Address
@@ -45,19 +47,19 @@ class ClientPort(NamedTuple):
 
     @property
     def is_open(self) -> bool:
-        """Whether it lets anybody in."""
+        """Whether the port accepts clients without authentication."""
         return not (self.needs_login or self.needs_certificate)
 
 
 class Protection(NamedTuple):
-    """What guards a node. It is fixed at the start: no change at run time can lower it."""
+    """A node's access control. It is fixed at the start, so no change at run time can weaken it."""
 
     ports: tuple[ClientPort, ...]
     has_acls: bool
 
     @property
     def has_logins(self) -> bool:
-        """Whether clients log in on any port. Then viewers of the HTTP port do too."""
+        """Whether any port uses SASL. If so, the HTTP port requires authentication too."""
         return any(port.needs_login for port in self.ports)
 
     @property
@@ -74,7 +76,10 @@ class Protection(NamedTuple):
 
 
 def is_blank_guard(name: str, text: str) -> bool:
-    """Whether one of `GUARDS` has no value. Compose makes a lone comma of ``${A},${B}`` if it has neither."""
+    """Whether a setting in `GUARDS` is empty.
+
+    A lone comma counts as empty, because Compose expands ``${A},${B}`` to that if both variables are unset.
+    """
     return GUARDS.fullmatch(name) is not None and re.fullmatch(r"[,\s]*+", unquoted(text)) is not None
 
 
@@ -95,7 +100,7 @@ def protection_of(settings: Settings) -> Protection:
 
 
 def refuse_ignored_checks(settings: Settings, protection: Protection) -> None:
-    """Raise SettingError for Java code that would decide who gets in, or under which name."""
+    """Raise SettingError if a setting names custom Java code that would authenticate clients or name their users."""
     accepts_tokens = protection.has_logins and TOKEN_MECHANISM in mechanisms_in(settings.value(MECHANISMS))
     has_tls = any(protocol.endswith("SSL") for _, protocol in listening.client_ports(settings))
     for matters, table in (
@@ -112,9 +117,10 @@ def refuse_ignored_checks(settings: Settings, protection: Protection) -> None:
 
 
 def refuse_open_default(settings: Settings, blanks: Collection[str], *, is_default: bool) -> None:
-    """Raise SettingError if the settings ask for a protection, but the only listener is the open one of the default.
+    """Raise SettingError if the settings imply security, but the only listener is the unprotected default.
 
-    ``blanks`` are the settings that were given, but empty. On loopback, a merely missing ``listeners`` gets a warning.
+    ``blanks`` are the settings that were given an empty value. A node on loopback is only refused if ``listeners`` is
+    among them.
     """
     is_blank = "listeners" in blanks
     if settings.listeners or not is_default or (is_loopback(settings.listen.host) and not is_blank):
@@ -132,7 +138,10 @@ def refuse_open_default(settings: Settings, blanks: Collection[str], *, is_defau
 
 
 def maps_to_protection(protocol_map: str) -> bool:
-    """Whether a protocol map says more than that the names of protocols stand for themselves."""
+    """Whether a protocol map shows the intent to use TLS or SASL.
+
+    Kafka's default map doesn't: it only maps each protocol's name, including PLAINTEXT, to itself.
+    """
     protocols = dict(re.findall(r"(?<![\w-])([\w-]++)\s*+:\s*+(\w++)", protocol_map.upper()))
     return any(
         protocol != PLAINTEXT and (name != protocol or PLAINTEXT not in protocols)

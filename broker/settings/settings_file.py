@@ -17,7 +17,7 @@ MAX_DOTS_IN_LINE = 200
 
 #: A name, and a value without quotes, brackets or backslashes.
 _BARE_VALUE = re.compile(r"""([ \t]*+[\w."-]++[ \t]*+=[ \t]*+)([^\s"'\[{#=\\\u2018-\u201f][^"'\\]*+)""")
-#: What a line that TOML refuses looks like, and what to do about it. The first match applies.
+#: Patterns of common mistakes in a line of TOML, with advice for each. The first match applies.
 _ADVICE = (
     (r"[^\u2018-\u201f]*+[\u2018-\u201f]", "replace the curly quotes with straight ones"),
     (
@@ -77,7 +77,7 @@ def _parse(lines: list[str]) -> dict[str, Any]:
     try:
         return tomllib.loads(text, parse_float=_float)
     except tomllib.TOMLDecodeError:
-        if '"""' in text or "'''" in text:  # a line could be a part of such a string
+        if '"""' in text or "'''" in text:  # adding quotes could corrupt a line inside a multi-line string
             raise
     return tomllib.loads("\n".join(map(_with_quotes, lines)), parse_float=_float)
 

@@ -43,7 +43,7 @@ class ShareSettings:
         Integer(30_000, 3_600_000), 60_000, "The highest value of the group config share.record.lock.duration.ms."
     )
     group_share_delivery_count_limit: int = kafkas(
-        Integer(2, 10), 5, "How often a share group gets a record before it gives up."
+        Integer(2, 10), 5, "The maximum number of delivery attempts for a record in a share group."
     )
     group_share_min_delivery_count_limit: int = kafkas(
         Integer(2, 5), 2, "The lowest value of the group config share.delivery.count.limit."

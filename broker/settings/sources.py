@@ -31,7 +31,7 @@ MISTAKEN_PREFIX = "WALRUSMQ_"
 MISTAKEN_LIKENESS = 0.8
 #: Names the settings file. It isn't a setting, since a file can't name itself.
 CONFIG_VARIABLE = "WALRUS_CONFIG"
-#: Our image sets this. It brings the image's defaults, and turns on the next one.
+#: Our container image sets this variable. It enables the image's defaults, and makes `SWITCH_VARIABLE` default to true.
 IMAGE_VARIABLE = "WALRUS_IN_IMAGE"
 #: The origin of the image's defaults, in words.
 IMAGE_ORIGIN = "the image"
@@ -39,7 +39,7 @@ IMAGE_ORIGIN = "the image"
 SWITCH_VARIABLE = "WALRUS_KAFKA_VARIABLES"
 #: Tells client commands where the brokers are. The broker ignores it.
 BOOTSTRAP_VARIABLE = "WALRUS_BOOTSTRAP"
-#: The same for how they log in.
+#: These give client commands their credentials. The broker ignores them too.
 LOGIN_VARIABLES = ("WALRUS_COMMAND_CONFIG", "WALRUS_USER", "WALRUS_PASSWORD", "WALRUS_TLS_CA")
 #: Kafka's names for settings that have another name here. Both work.
 KAFKAS_NAMES = {
@@ -56,9 +56,9 @@ MS_PER_UNIT = {"log.retention.hours": 3_600_000, "log.retention.minutes": 60_000
 AUTHORIZERS = {"": "none", "org.apache.kafka.metadata.authorizer.StandardAuthorizer": "standard"}
 #: The authorizer of Kafka with ZooKeeper. It has the same rules.
 ACL_AUTHORIZER = "kafka.security.authorizer.AclAuthorizer"
-#: Releases in which these had no effect took any text. So a wrong value is ignored, with a warning.
+#: Earlier releases accepted any text for these settings. So an invalid value is ignored with a warning, not refused.
 ONCE_ANY_TEXT = ("group.consumer.migration.policy",)
-#: Why JAAS has no place here.
+#: The explanation that an error gives for rejecting a JAAS setting.
 OWN_USERS = "users are in the metadata log: see first.user and `walrusmq users`"
 #: Stands for a value that wasn't given.
 UNSET = object()
@@ -130,7 +130,7 @@ class Setting(NamedTuple):
 
     @property
     def is_secret(self) -> bool:
-        """Whether its value may not be shown."""
+        """Whether the value must be hidden in logs, errors and responses."""
         return self.type.config_type is ConfigType.PASSWORD
 
     def render(self, value: object) -> str | None:
@@ -204,7 +204,8 @@ def read_value(setting: Setting, given_name: str, text: str, source: Source, whe
     is_hidden = setting.is_secret or has_login
     reported = f"{given_name} is {HIDDEN if is_hidden else shown(text)} ({where})"
     plain = text if setting.is_secret else unquoted(text)
-    if given_name == "authorizer.class.name" and not plain:  # it must not turn off what another source has turned on
+    # An empty value must not disable an authorizer that another source has enabled.
+    if given_name == "authorizer.class.name" and not plain:
         return UNSET
     if setting.is_secret and source is Source.ENVIRONMENT and not unquoted(text):
         return UNSET
@@ -225,7 +226,7 @@ def read_value(setting: Setting, given_name: str, text: str, source: Source, whe
         )
         raise SettingError(f"{reported}{meaning}, but must be {setting.type.allowed}") from None
     if setting.name == "cluster.secret" and text != unquoted(text):
-        # Nodes that already run with this secret use all of it, and would refuse a node that tidies it.
+        # Don't strip the secret: running nodes use the whole text, and would reject a node that uses less of it.
         logger.warning("%s and has quotes, spaces or a line ending around it. They count as a part of it", reported)
     return value
 
@@ -276,7 +277,7 @@ def settings_file_path(text: str) -> str | None:
 
 
 def shown(text: str) -> str:
-    """A user's text for an error: in quotes, escaped, and cut if it is long or a secret has slipped into it."""
+    """Quote and escape a user's text for an error message. It is cut if it is long or seems to contain a secret."""
     slipped = _SLIPPED_SECRET.search(text, 0, MAX_SHOWN_CHARACTERS)
     end = slipped.end() if slipped else MAX_SHOWN_CHARACTERS
     return repr(text[:end]) + ("..." if len(text) > end else "")

@@ -18,11 +18,11 @@ STORE_URL = UrlText(
 
 MAX_SNAPSHOTS = 1_000
 STORE_STOP_S = 6.0
-"""What storing the last records may add to a stop. Docker kills a container after 10 s."""
+"""The extra time that a shutdown may take to upload the last records. Docker kills a container after 10 s."""
 
 
 class RestoreUrl(NamedTuple):
-    """The parts of ``restore``: the old cluster's URL, which may go on with /FOLDER/snapshots, and then with /NAME."""
+    """The parsed value of the setting ``restore``, which has the form ``ROOT[/FOLDER/snapshots[/NAME]]``."""
 
     root: str
     folder: str = ""
@@ -46,7 +46,7 @@ class KeyText(SecretText):
 
 
 class KeyIdText(KeyText):
-    """It goes into an HTTP header. obstore panics at what can't."""
+    """An access key id. It is checked here, because obstore panics if it isn't valid in an HTTP header."""
 
     def __init__(self) -> None:
         super().__init__(1)
@@ -60,7 +60,7 @@ class KeyIdText(KeyText):
 
 
 class EndpointText(UrlText):
-    """obstore panics at an address that it can't parse."""
+    """An HTTP or HTTPS URL. It is checked here, because obstore panics on a URL that it can't parse."""
 
     def __init__(self) -> None:
         pattern = r"(?a)https?://([\w-]+(\.[\w-]+)*\.?|\[[0-9A-Fa-f:.]+\])(:\d+)?(/[\w.-]+)*/?"
@@ -90,7 +90,7 @@ class StoreSettings:
     remote_storage_endpoint: str | None = ours(
         EndpointText(),
         None,
-        "The address of a store that isn't the cloud's own, such as SeaweedFS or R2. Unset: the cloud's own.",
+        "The URL of a compatible store, such as SeaweedFS or R2. Unset: the cloud provider's usual endpoint.",
     )
     remote_storage_region: str | None = ours(
         Text("a region's name", r"(?a)[\w-]+"), None, "The region of an S3 bucket. Unset: AWS_REGION, or us-east-1."
@@ -110,7 +110,7 @@ class StoreSettings:
     remote_storage_cache_bytes: int = ours(
         Integer(1 << 20, MAX_INT64),
         1 << 30,
-        "The room in the data folder for what consumers read from the object store.",
+        "The size of the local disk cache for segments that consumers read from the object store.",
         is_changeable=True,
     )
     remote_storage_delete_delay_ms: int = ours(
@@ -122,8 +122,8 @@ class StoreSettings:
     remote_storage_seal_ms: int = ours(
         Integer(0, MAX_INT64),
         600_000,
-        "A stored topic's segment is sealed, and so uploaded, at the latest this long after its first record, and when "
-        "its node stops. 0: only segment.ms and the sizes count.",
+        "The longest time from a segment's first record until it is sealed and uploaded. Segments are also uploaded "
+        "when their node stops. 0: only segment.ms and the size limits seal a segment.",
         is_changeable=True,
     )
     remote_snapshot_interval_ms: int = ours(
@@ -135,20 +135,20 @@ class StoreSettings:
     remote_snapshot_count: int = ours(
         Integer(1, MAX_SNAPSHOTS),
         12,
-        "How many of those snapshots are kept. The objects that they name stay as long.",
+        "How many snapshots are kept in the object store, together with the segments that they refer to.",
         is_changeable=True,
     )
     restore: str | None = ours(
         STORE_URL,
         None,
-        "Found a cluster from the newest snapshot in an object store. Give the old remote.storage.url. The "
-        "data folder must be empty, or have been restored from there. Unless remote.storage.url is set, the new "
-        "cluster stores its segments there too, in a folder of its own.",
+        "Create a cluster from the newest snapshot in an object store. Give the old remote.storage.url. The data "
+        "folder must be empty, or have been restored from there. Unless remote.storage.url is set, the new cluster "
+        "stores its segments there too, in a folder of its own.",
     )
     restore_ignore: str | None = ours(
         Text("names of folders, with commas between them", r"[\w.=-]+(,[\w.=-]+)*"),
         None,
-        "The folders in the object store that a restore passes over, such as that of a practice.",
+        "The folders in the object store that a restore ignores, such as the folder of a trial restore.",
     )
 
     @property
@@ -157,5 +157,5 @@ class StoreSettings:
 
     @property
     def store_stop_s(self) -> float:
-        """What a stop may take longer, to store the last records."""
+        """The extra time that a shutdown may take to upload the last records."""
         return STORE_STOP_S if self.remote_storage_url and self.remote_storage_seal_ms else 0.0

@@ -30,7 +30,8 @@ _UNSET_IN_KAFKA = frozenset(("flush.ms", "remote.storage.enable", "retention.ms"
 #: A short retention doesn't seal segments that are younger than this, or each batch would get its own segment.
 SHORTEST_SEGMENT_MS = 1000
 
-#: Nor does a small ``local.retention.bytes`` make segments smaller than this. Each becomes an object.
+#: A small ``local.retention.bytes`` doesn't shrink segments below this size, since each segment becomes one object in
+#: the object store.
 SMALLEST_STORED_BYTES = 1 << 20
 STORED = "remote.storage.enable"
 
@@ -108,7 +109,7 @@ def log_config(configs: Mapping[str, str], settings: Settings, *, is_reserved: b
             delete_retention_ms=values["delete.retention.ms"],
         )
     if is_reserved and STORED not in configs and settings.remote_storage_url and settings.remote_snapshot_interval_ms:
-        values[STORED] = True  # a restore needs the committed offsets, even if topics aren't stored by default
+        values[STORED] = True  # A restore needs the committed offsets, even if other topics aren't uploaded by default.
     is_stored = None if values[STORED] and settings.remote_storage_url is None else values[STORED]
     segment_bytes = _segment_bytes(values["segment.bytes"], retention_bytes)
     if is_stored and not is_reserved and values["local.retention.bytes"] >= 0:
@@ -178,12 +179,15 @@ def _durability(configs: Mapping[str, str], flush_messages: int, settings: Setti
 
 
 def _segment_bytes(size_bytes: int, retention_bytes: int) -> int:
-    """Only sealed segments are removed. So a segment may not be larger than its whole partition."""
+    """Cap the size of a segment at ``retention.bytes``, because retention only removes sealed segments."""
     return size_bytes if retention_bytes < 0 else max(min(size_bytes, retention_bytes), 1)
 
 
 def _segment_ms(age_ms: int, retention_ms: int, compaction: Compaction | None) -> int:
-    """Only sealed segments are removed or compacted. So none may stay open longer than its records may wait."""
+    """Cap the age of an open segment at the retention time and the maximum compaction lag.
+
+    Only sealed segments are removed or compacted.
+    """
     if retention_ms >= 0:
         age_ms = min(age_ms, max(retention_ms, SHORTEST_SEGMENT_MS))
     if compaction is not None:
@@ -233,7 +237,7 @@ def _inherited_row(config: TopicConfig, settings: Settings) -> ConfigRow:
 
 
 def _with_own(row: ConfigRow, own: str) -> ConfigRow:
-    """The same config of a topic that sets it."""
+    """Override an inherited row with the value that the topic sets itself."""
     config = find_topic_config(row.name)
     assert config is not None, "every config row has a definition"
     value, source = config.type.render(config.type.parse(own)), ConfigSource.TOPIC

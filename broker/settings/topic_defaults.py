@@ -19,8 +19,8 @@ from walrusmq.broker.settings.value_types import (
     WordList,
 )
 
-#: What applies while these settings aren't given, for the help and the manual. Their declared default is only the
-#: value for a single node.
+#: The real defaults of these settings depend on the number of nodes. The help and the manual show these texts, since
+#: the declared default is only right for a single node.
 EFFECTIVE_DEFAULTS = {
     "default.replication.factor": "3, or the number of nodes if that is lower",
     "offsets.topic.replication.factor": "3, or the number of nodes if that is lower",
@@ -66,7 +66,7 @@ class TopicDefaults:
         is_changeable=True,
     )
 
-    # Copies
+    # Replication
     min_insync_replicas: int = default_of(
         "min.insync.replicas",
         Integer(1),
@@ -78,7 +78,7 @@ class TopicDefaults:
         "unclean.leader.election.enable",
         Boolean(),
         False,
-        "Let a partition go on while every node that surely has all its records is down. Records may be lost.",
+        "Let an out-of-sync replica become the leader if all in-sync replicas are down. Records may be lost.",
     )
 
     # Records
@@ -208,7 +208,7 @@ class TopicDefaults:
         "min.cleanable.dirty.ratio",
         Decimal(1),
         0.5,
-        "The share of a compacted log that must be new before it is compacted again.",
+        "The fraction of a compacted log that must be new before it is compacted again.",
     )
     log_cleaner_min_compaction_lag_ms: int = default_of(
         "min.compaction.lag.ms",

@@ -30,11 +30,12 @@ class TransactionSettings:
     transaction_state_log_replication_factor: int = kafkas(
         Short(0),
         3,
-        "The number of copies for __transaction_state when it is created, as far as there are nodes. 0 means three.",
+        "The number of replicas of __transaction_state when it is created, limited by the number of nodes. 0 means "
+        "three.",
     )
     max_transactions_bytes: int = ours(
         Integer(1 << 20, MAX_INT64),
         268_435_456,
         "The memory for transactional ids and their open transactions. Clients at one address may use at most half of "
-        "what the others leave free. Beyond that, the ids that have been idle longest are forgotten.",
+        "the memory that other addresses leave free. Beyond that, the ids that have been idle longest are forgotten.",
     )

@@ -146,7 +146,7 @@ def _plain_integer(name: str, text: str) -> str:
 
 
 def _plain_choice(choice: Choice, word: str) -> str | None:
-    if choice is COMPRESSION_TYPE and word == "none":  # the producer's word for it
+    if choice is COMPRESSION_TYPE and word == "none":  # producers call it "none"
         return "uncompressed"
     meant = {word, _SYNONYMS.get(word)}
     if word in _BOOLEANS:

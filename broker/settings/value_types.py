@@ -206,11 +206,11 @@ class PathText(Text):
 
 
 class UrlText(Text):
-    """A URL. One that is refused may have a key in it, so errors don't show it."""
+    """A URL. An invalid URL may contain credentials, so errors don't show it."""
 
 
 class AnyText:
-    """Any string, even an empty one. The node doesn't use it."""
+    """Any string, even an empty one. If the node uses the value, it is checked at that place."""
 
     allowed = "any text"
 
@@ -322,7 +322,7 @@ class AddressesText:
 
 
 class AddressLimits:
-    """``ADDRESS:COUNT``, separated by commas. Names aren't looked up, so one can't be blocked."""
+    """``ADDRESS:COUNT``, separated by commas. Host names aren't resolved, so a count of 0 needs an IP address."""
 
     config_type = ConfigType.STRING
     allowed = "ADDRESS:COUNT, or several of these separated by commas, where a count of 0 needs an IP address"

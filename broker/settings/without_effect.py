@@ -178,7 +178,7 @@ _CONVERT = (
 )
 KEYSTORE_ADVICE = _CONVERT.format("ssl.certificate.location", "-nodes -out node.pem")
 TRUSTSTORE_ADVICE = _CONVERT.format("ssl.ca.location", "-nokeys -out ca.pem")
-#: Settings of which only the default is accepted, and why. Any other value promises something that isn't kept.
+#: Settings that must keep their default, with the reason. Any other value asks for behaviour that we don't provide.
 _ONLY_DEFAULT: tuple[tuple[str, ValueType, str], ...] = (
     (OWN_USERS, AnyText(ConfigType.CLASS), "sasl.server.callback.handler.class"),
     (OWN_USERS, AnyText(ConfigType.PASSWORD), "sasl.jaas.config*"),
@@ -263,7 +263,7 @@ TOPIC_CONFIGS_WITHOUT_EFFECT: dict[str, TopicConfig] = {
         for value_type, table in _OF_TOPICS_ALONE.items()
         for setting in _settings(value_type, table)
     },
-    # It has an effect, but like the others here, none on the topic's log.
+    # This config does affect share groups. It is listed here because it has no effect on the topic's log.
     TAKES_DEAD_LETTERS: TopicConfig(
         TAKES_DEAD_LETTERS, Boolean(), None, "Whether share groups may write dead letters to the topic.", "false"
     ),

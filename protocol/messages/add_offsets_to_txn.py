@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message
 
 @message(api_key=25, kind="request", versions="0-4", flexible="3+")
 class AddOffsetsToTxnRequest:
-    """Sent to the transaction's coordinator before TxnOffsetCommit, in the first protocol."""
+    """Sent to the transaction's coordinator before TxnOffsetCommit, in the protocol before KIP-890."""
 
     transactional_id: str = field(String, "0+")
     producer_id: int = field(Int64, "0+")

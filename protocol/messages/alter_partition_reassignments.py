@@ -1,7 +1,7 @@
 """AlterPartitionReassignments: move partitions to other nodes (KIP-455).
 
-Tagged fields of our own ask for a rollover to whichever node is next, and for a number of copies on whichever nodes.
-Kafka has no request for those.
+Two tagged fields are WalrusMQ's own. One moves leadership to the next node, and the other sets the number of replicas.
+In both cases the broker chooses the nodes.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class AlterPartitionReassignmentsRequest:
     topics: list[ReassignableTopic] = field(Array(ReassignableTopic), "0+")
     to_next_node: bool = field(Bool, "0+", tag=FIRST_OWN_TAG)
     copies: int = field(Int16, "0+", tag=FIRST_OWN_TAG + 1, default=SAME_COPIES)
-    """Give each partition this many copies, whatever its ``replicas``. 0 means three, as far as there are nodes."""
+    """The new number of replicas, which overrides ``replicas``. 0 means three, or fewer in a smaller cluster."""
 
 
 @struct

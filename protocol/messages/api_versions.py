@@ -16,7 +16,7 @@ class ApiVersionsRequest:
     cluster_id: str | None = field(String, "5+", nullable="5+", default=None, ignorable=True)
     node_id: int = field(Int32, "5+", default=-1, ignorable=True)
     gateway_id: int = field(Int32, "5+", tag=FIRST_OWN_TAG, default=-1)
-    """Ours: this connection is a link from that node's gateway, which knows its client by ``gateway_token``."""
+    """WalrusMQ only: the node whose gateway opened this connection. ``gateway_token`` identifies its client."""
     gateway_token: bytes = field(Bytes, "5+", tag=FIRST_OWN_TAG + 1)
 
 

@@ -1,4 +1,4 @@
-"""ConsumerGroupHeartbeat: how members of groups with the protocol of KIP-848 join, stay, share and leave."""
+"""ConsumerGroupHeartbeat: members of a KIP-848 group use it to join, get their partitions, stay alive and leave."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """The records in which ``__consumer_offsets`` keeps groups with the protocol of KIP-848.
 
-They have the prefixes of ``group_records``. A null value deletes its key. Kafka also stores the target assignment and
-the topics that each pattern matches. Both are computed again here, after loading.
+Keys and values have an int16 prefix, as in ``group_records``. A null value deletes its key. Kafka also stores the
+target assignment and the topics that each pattern matches. We recompute both after loading.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ class ConsumerGroupMetadataValue:
     epoch: int = field(Int32, "0+")
     metadata_hash: int = field(Int64, "0+", tag=0)
     empty_since_ms: int = field(Int64, "0+", tag=FIRST_OWN_TAG, default=-1)
-    """When the group lost its last member. Its offsets are kept from then on. Kafka doesn't have this field."""
+    """When the group lost its last member, which starts the retention of its offsets. Kafka lacks this field."""
 
 
 @message(api_key=None, kind="coordinator-key", versions="0", flexible="none")
@@ -46,7 +46,7 @@ class ClassicProtocol:
 
 @struct
 class ClassicMemberMetadata:
-    """What only a member with the classic protocol has."""
+    """The extra metadata of a member that uses the classic protocol."""
 
     session_timeout_ms: int = field(Int32, "0+")
     supported_protocols: list[ClassicProtocol] = field(Array(ClassicProtocol), "0+")
@@ -67,12 +67,12 @@ class ConsumerGroupMemberMetadataValue:
     classic_member_metadata: ClassicMemberMetadata | None = field(ClassicMemberMetadata, "0+", nullable="0+", tag=0)
     viewer_principal: str = field(String, "0+", tag=FIRST_OWN_TAG)
     viewer_host: str = field(String, "0+", tag=FIRST_OWN_TAG + 1)
-    """Whose rights limit the topics that the pattern finds. Kafka doesn't have these two fields."""
+    """The principal and host whose ACLs limit the topics that the pattern matches. Kafka lacks these two fields."""
 
 
 @message(api_key=None, kind="coordinator-key", versions="0", flexible="none")
 class ConsumerGroupCurrentMemberAssignmentKey:
-    """The key of what a member has."""
+    """The key of a member's current assignment."""
 
     group_id: str = field(String, "0")
     member_id: str = field(String, "0")
@@ -103,4 +103,4 @@ RECORD_TYPES: dict[type, int] = {
     ConsumerGroupMemberMetadataKey: 5,
     ConsumerGroupCurrentMemberAssignmentKey: 8,
 }
-"""The int16 before each key."""
+"""The record type of each key class, which is written as an int16 before the key."""

@@ -19,7 +19,7 @@ class TopicPartition:
 
 @message(api_key=None, kind="data", versions="0-3", flexible="none")
 class ConsumerProtocolSubscription:
-    """What a consumer wants, and what it still owns, for a cooperative rebalance (KIP-429)."""
+    """A consumer's subscribed topics, and the partitions that it still owns in a cooperative rebalance (KIP-429)."""
 
     topics: list[str] = field(Array(String), "0+")
     user_data: bytes | None = field(Bytes, "0+", default=None, nullable="0+")
@@ -30,7 +30,7 @@ class ConsumerProtocolSubscription:
 
 @message(api_key=None, kind="data", versions="0-3", flexible="none")
 class ConsumerProtocolAssignment:
-    """What a consumer gets."""
+    """The partitions assigned to a consumer."""
 
     assigned_partitions: list[TopicPartition] = field(Array(TopicPartition), "0+")
     user_data: bytes | None = field(Bytes, "0+", default=None, nullable="0+")

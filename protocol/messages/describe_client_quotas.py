@@ -17,7 +17,7 @@ class ComponentData:
 
 @message(api_key=48, kind="request", versions="0-1", flexible="1+")
 class DescribeClientQuotasRequest:
-    """Ask for quotas; ``strict`` leaves out those that have a type without a filter."""
+    """Ask for quotas. With ``strict``, entities that have a component of any other type are excluded."""
 
     components: list[ComponentData] = field(Array(ComponentData), "0+")
     strict: bool = field(Bool, "0+")

@@ -25,7 +25,7 @@ class DescribeClusterRequest:
     include_fenced_brokers: bool = field(Bool, "2+")
     include_details: bool = field(Bool, "0+", tag=FIRST_OWN_TAG)
     include_copies: bool = field(Bool, "0+", tag=FIRST_OWN_TAG + 1)
-    """Add the counts of copies to the details. They take a pass over all segments."""
+    """Also count the missing replicas. This is optional because it scans all segments."""
     examines_node: bool = field(Bool, "0+", tag=FIRST_OWN_TAG + 2)
     """Have the node that answers probe its disk, and add its ``node_problems`` to the details."""
 
@@ -45,8 +45,8 @@ class DescribeClusterBroker:
 class NodeDetails:
     """A node as the cluster knows it, live or not. Unknown values are -1 or empty.
 
-    ``session_age_ms`` is how long ago the controller last heard from it. ``segments_led`` are open ones.
-    ``entries`` and ``size_bytes`` are those of all its copies of segments, and ``copies`` is their number.
+    ``session_age_ms`` is the time since the controller last heard from the node. ``segments_led`` counts the open
+    segments that it leads. ``copies``, ``entries`` and ``size_bytes`` cover all segment replicas that it holds.
     """
 
     node_id: int = field(Int32, "0+")
@@ -65,12 +65,12 @@ class NodeDetails:
     rack: str = field(String, "0+", tag=1)
     highest_feature_level: int = field(Int32, "0+", tag=2, default=UNKNOWN)
     disk_problem: str = field(ErrorText, "0+", tag=3)
-    """Why its disk is sick, or empty."""
+    """A description of the node's disk failure, or empty if the disk is healthy."""
 
 
 @struct
 class CopyDetails:
-    """What lacks copies in the cluster. Lists of topics hold only the first few.
+    """Counts of the cluster's under-replicated and unavailable data. The lists of topics are truncated.
 
     ``feature_level`` is -1 if the broker doesn't report all this.
     """
@@ -85,7 +85,7 @@ class CopyDetails:
     repair_bytes: int = field(Int64, "0+")
     segments_in_one_rack: int = field(Int64, "0+")
     awaited_nodes: list[int] = field(Array(Int32), "0+")
-    """The dead nodes without which something can't be written or read."""
+    """The dead nodes that must return before all data can be written and read again."""
     lacking_topics: list[str] = field(Array(String), "0+")
     lacking_topic_count: int = field(Int32, "0+")
     unavailable_topics: list[str] = field(Array(String), "0+")
@@ -95,7 +95,7 @@ class CopyDetails:
 
 
 class Exposure(IntEnum):
-    """Who can get in at a port without credentials of their own. A higher one is weaker."""
+    """Who can use a port without having credentials. A higher value means less protection."""
 
     NONE = 0
     TRAFFIC = 1
@@ -106,7 +106,7 @@ class Exposure(IntEnum):
 
 @struct
 class Entrance:
-    """A port of a node, by the name of its listener or setting. ``advice`` is empty unless it deserves a warning."""
+    """A node's port and its protection. ``name`` is its listener or setting. ``advice`` is a warning, or empty."""
 
     name: str = field(String, "0+")
     address: str = field(String, "0+")
@@ -133,10 +133,10 @@ class DescribeClusterResponse:
     """The time of the node that answers, in ms since 1970."""
     copies: CopyDetails = field(CopyDetails, "0+", tag=FIRST_OWN_TAG + 3)
     store_problems: list[str] = field(Array(String), "0+", tag=FIRST_OWN_TAG + 4)
-    """What fails with the object store on the node that answers."""
+    """The answering node's problems with the object store."""
     node_problems: list[str] = field(Array(ErrorText), "0+", tag=FIRST_OWN_TAG + 5)
-    """Why the node that answers takes no records, or only some."""
+    """The reasons why the answering node refuses some or all writes."""
     unstored_age_ms: int = field(Int64, "0+", tag=FIRST_OWN_TAG + 9, default=UNKNOWN)
-    """The age of the oldest record that it knows not to be in the object store."""
+    """The age of the oldest record that hasn't been uploaded to the object store, as far as this node knows."""
     entrances: list[Entrance] = field(Array(Entrance), "0+", tag=FIRST_OWN_TAG + 10)
     """The ports of the node that answers."""

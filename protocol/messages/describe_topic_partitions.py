@@ -66,9 +66,9 @@ class DescribeTopicPartitionsResponsePartition:
     offline_replicas: list[int] = field(Array(Int32), "0+", ignorable=True)
     segments: list[SegmentDetails] = field(Array(SegmentDetails), "0+", tag=FIRST_OWN_TAG)
     copies: int = field(Int16, "0+", tag=FIRST_OWN_TAG + 1, default=-1)
-    """How many it should have; 0 means three, as far as there are nodes."""
+    """The requested number of replicas. 0 means three, or fewer in a smaller cluster."""
     segments_lacking_copies: int = field(Int32, "0+", tag=FIRST_OWN_TAG + 2)
-    """The sealed segments that have fewer on live nodes."""
+    """The number of sealed segments that have too few replicas on live nodes."""
 
 
 @struct

@@ -100,7 +100,7 @@ class AbortedTransaction:
 
 @struct
 class PartitionData:
-    """What was read from one partition. ``records`` may end mid-batch only for old clients, never here."""
+    """The result for one partition. Kafka may end ``records`` with a partial batch, but WalrusMQ never does."""
 
     partition_index: int = field(Int32, "0+")
     error_code: int = field(Int16, "0+")

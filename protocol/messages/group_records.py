@@ -65,12 +65,12 @@ class GroupMetadataValue:
 
 @message(api_key=None, kind="coordinator-key", versions="0", flexible="none")
 class SilentMembersKey:
-    """The key of a partition's silent members, of any group. Kafka has no such record."""
+    """The key of the record that lists overdue members, for all groups of a partition. Kafka has no such record."""
 
 
 @struct
 class SilentMember:
-    """A member, and when its session ends unless it reports."""
+    """A member, and the time at which its session expires unless it sends a heartbeat."""
 
     group_id: str = field(String, "0+")
     member_id: str = field(String, "0+")
@@ -85,4 +85,4 @@ class SilentMembersValue:
 
 
 RECORD_TYPES: dict[type, int] = {OffsetCommitKey: 1, GroupMetadataKey: 2, SilentMembersKey: 10_002}
-"""The int16 before each key. Type 0 was that of offsets before Kafka 0.9."""
+"""The record type of each key class, written as an int16 before the key. Offsets had type 0 before Kafka 0.9."""

@@ -17,7 +17,7 @@ class AcknowledgementBatch:
     last_offset: int = field(Int64, "0+")
     acknowledge_types: list[int] = field(Array(Int8), "0+")
     is_put_back: bool = field(Bool, "0+", tag=FIRST_OWN_TAG)
-    """Our own field, which Kafka ignores: the releases in this range don't use up a delivery."""
+    """WalrusMQ only: releasing these records doesn't count towards their delivery limit."""
 
 
 @struct
@@ -81,7 +81,7 @@ class AcquiredRecords:
     last_offset: int = field(Int64, "0+")
     delivery_count: int = field(Int16, "0+")
     delivery_limit: int = field(Int16, "0+", tag=FIRST_OWN_TAG)
-    """Our own field: the group's limit, or 0. A leader that sends it also knows ``is_put_back``."""
+    """WalrusMQ only: the group's delivery limit, or 0. A leader that sends it also supports ``is_put_back``."""
 
 
 @struct

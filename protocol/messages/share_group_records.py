@@ -1,6 +1,7 @@
 """The records in which ``__consumer_offsets`` keeps share groups (KIP-932).
 
-They have the prefixes of ``group_records``. A null value deletes its key. The target assignment isn't stored.
+Keys and values have an int16 prefix, as in ``group_records``. A null value deletes its key. The target assignment isn't
+stored.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ class ShareGroupMemberMetadataValue:
 
 @message(api_key=None, kind="coordinator-key", versions="0", flexible="none")
 class ShareGroupCurrentMemberAssignmentKey:
-    """The key of what a member has."""
+    """The key of a member's current assignment."""
 
     group_id: str = field(String, "0")
     member_id: str = field(String, "0")
@@ -86,7 +87,7 @@ class ShareStateValue:
     sequence: int = field(Int64, "0+")
     start_offset: int = field(Int64, "0+")
     runs: bytes = field(Bytes, "0+")
-    """For each: int64 first offset, int64 last offset, int8 state, int16 delivery count."""
+    """Packed ranges of offsets. Each has an int64 first and last offset, an int8 state and an int16 delivery count."""
     first_partitions: int = field(Int32, "0+", tag=0)
     """How many partitions the topic had when the group began to read it."""
 
@@ -97,4 +98,4 @@ RECORD_TYPES: dict[type, int] = {
     ShareGroupCurrentMemberAssignmentKey: 14,
     ShareStateKey: 10_000,
 }
-"""The int16 before each key."""
+"""The record type of each key class, which is written as an int16 before the key."""

@@ -38,12 +38,12 @@ class TransactionLogValue:
     transaction_start_timestamp_ms: int = field(Int64, "0+")
     client_transaction_version: int = field(Int16, "1+", tag=2)
     transaction_number: int = field(Int32, "1+", default=-1, tag=FIRST_OWN_TAG)
-    """Ours. It counts a producer id's transactions, and is in their markers."""
+    """WalrusMQ only: the sequence number of this transaction for its producer id. Its markers carry it too."""
     previous_producer_epoch: int = field(Int16, "1+", default=-1, tag=FIRST_OWN_TAG + 1)
-    """Ours. The epoch that the producer still has if it has missed the last change."""
+    """WalrusMQ only: the epoch that the producer still uses if it missed the last epoch bump."""
     is_first_instance: bool = field(Bool, "1+", tag=FIRST_OWN_TAG + 2)
-    """Ours. Whether it is known that the producer has fenced no other."""
+    """WalrusMQ only: true if this producer is known not to have fenced an earlier one."""
 
 
 RECORD_TYPES: dict[type, int] = {TransactionLogKey: 0}
-"""The int16 before each key."""
+"""The record type of each key class, which is written as an int16 before the key."""

@@ -1,8 +1,7 @@
 """Record batches with their records as objects: for the node's own topics, and for tests.
 
-What clients send is never decoded here, since objects take many times the bytes of their records. See `record_bytes`.
-Any bytes give a RecordBatch or a named error: CorruptMessage, InvalidRecord, MessageTooLarge, CodecMissing or
-UnsupportedCompressionType.
+Clients' batches are handled by `record_bytes` instead, since objects need far more memory than the encoded records.
+Invalid input raises CorruptMessage, InvalidRecord, MessageTooLarge, CodecMissing or UnsupportedCompressionType.
 """
 
 from __future__ import annotations

@@ -15,13 +15,13 @@ from types import ModuleType
 from walrusmq.protocol.errors import CorruptMessage, MessageTooLarge, UnsupportedCompressionType
 
 MAX_UNPACKED_BYTES = 32 * 1024 * 1024
-"""The default limit for what one batch may unpack to. A thread needs twice as much for a moment."""
+"""The default limit on a batch's decompressed size. Decompressing briefly needs twice this much memory."""
 
 MAX_GZIP_MEMBERS = 64
-"""Clients write a single member. Each member costs a copy of everything after it."""
+"""The limit on concatenated gzip streams ("members"). Clients write one, and each further one costs a copy."""
 
 LZ4_STEP_BYTES = 1024 * 1024
-"""The library allocates as much as it may return. A much larger buffer would be fresh pages for each batch."""
+"""The output size of one lz4 call. The library allocates all of it up front, so a larger step would be slower."""
 
 XERIAL_MAGIC = b"\x82SNAPPY\x00"
 XERIAL_HEADER = XERIAL_MAGIC + b"\x00\x00\x00\x01\x00\x00\x00\x01"

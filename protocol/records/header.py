@@ -1,7 +1,7 @@
-"""The 61-byte header of a record batch of magic 2 (KIP-98): read, checked for an append, patched in place.
+"""Reads, validates and patches the 61-byte header of a record batch of magic 2 (KIP-98).
 
-The records after it stay as the producer packed them. Base offset and leader epoch lie outside the checksum, so a
-broker can place a batch without touching it; attributes and timestamps lie inside.
+The records after the header stay as the producer encoded them. The checksum doesn't cover the base offset and the
+leader epoch, so a broker can set those cheaply. Changing the attributes or timestamps needs a new checksum.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ MAX_SEQUENCE = 2**31 - 1
 MAX_RECORDS = 1_000_000
 """The limit on records per batch: the maximum of librdkafka's `batch.num.messages`."""
 MAX_RECORDS_PER_PACKED_BYTE = 8
-"""No codec packs records more densely, since each has its own number. zstd fits 1.3 of the smallest into a byte."""
+"""A bound on records per compressed byte, since each has a distinct offset delta. zstd reaches about 1.3."""
 MAX_REREAD_BYTES = 1 << 21
 """Above this size, updating a batch's checksum after a header change is cheaper than recomputing it."""
 
@@ -132,7 +132,7 @@ def parse_header(buffer: bytes | bytearray | memoryview, position: int = 0) -> B
 
 
 def codec_in(batch: memoryview) -> int | None:
-    """The number of the codec in the header of what may be a batch; None if it is too short to say."""
+    """The codec number in an unvalidated batch's header, or None if the data is too short."""
     return batch[CODEC_AT] & CODEC_MASK if len(batch) > CODEC_AT else None
 
 
@@ -185,9 +185,9 @@ def _check_attributes(attributes: int) -> None:
 
 
 def _can_hold(batch: memoryview, size: int, count: int) -> bool:
-    """Whether uncompressed records can be what they claim. This only looks at the length of the first record.
+    """Whether an uncompressed batch's size is plausible for ``count`` records. Only the first record is examined.
 
-    A batch of one record is then known to end where its record does.
+    For a batch of one record, this proves that the record ends exactly where the batch does.
     """
     smallest_rest = (count - 1) * MIN_RECORD_BYTES
     if _MIN_END + smallest_rest > size:
@@ -220,7 +220,7 @@ def set_log_append_time(batch: memoryview, timestamp_ms: int) -> None:
 
 
 def set_create_time(batch: memoryview) -> None:
-    """Clear the bit that a producer may not set: on a CreateTime topic Kafka stores such a batch without it."""
+    """Clear the LogAppendTime flag if a producer has set it, as Kafka does on a CreateTime topic."""
     header = parse_header(batch)
     _patch(batch, header.attributes & ~LOG_APPEND_TIME, header.max_timestamp)
 

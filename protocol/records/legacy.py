@@ -1,4 +1,4 @@
-"""Produce errors for bytes that aren't exactly one batch of magic 2: old message sets, several batches, garbage.
+"""Chooses the error for Produce data that isn't exactly one batch of magic 2, such as an old message set.
 
 Message sets (magic 0 or 1) and batches (magic 2) begin the same way: an int64 offset, then the int32 size of the rest.
 Both have their magic at byte 16. So one walk over sizes and magics tells them apart. Since Produce 3 (KIP-98) the data

@@ -1,7 +1,7 @@
 """Transaction markers: the control batches that end a transaction in a partition (KIP-98).
 
-Kafka stores the coordinator's epoch in a marker, and clients ignore it. Here that field has the transaction's *number*,
-which counts per producer id. So a partition can tell a late marker from the one that it waits for.
+Kafka stores the coordinator's epoch in a marker, and clients ignore it. We use that field for the transaction's
+*number*, a counter per producer id. It lets a partition recognise a delayed marker of an earlier transaction.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ _VALUE = Struct(">hi")
 _RECORD = Struct(">BxxxBhhBhix")
 """A marker's whole record: its length, three zeros, the key and the value with their lengths, and no headers."""
 _RECORD_LENGTH, _KEY_LENGTH, _VALUE_LENGTH = 2 * (_RECORD.size - 1), 2 * _KEY.size, 2 * _VALUE.size
-"""As varints."""
+"""The lengths of the record, key and value as zigzag varints, in which a small number is doubled."""
 _BATCH_BYTES = HEADER_BYTES + _RECORD.size
 
 
@@ -75,7 +75,7 @@ def marker_in(decoded: RecordBatch) -> Marker:
 
 
 def _as_encoded(batch: bytes | bytearray | memoryview) -> Marker | None:
-    """The marker, if `encode_marker` gives these very bytes, checksum included. That is faster than decoding."""
+    """The fast path for reading a marker that `encode_marker` wrote. Returns None if the bytes differ in any way."""
     header = parse_header(batch)
     _, _, _, kind, _, _, number = _RECORD.unpack_from(batch, HEADER_BYTES)
     marker = Marker(header.producer_id, header.producer_epoch, number, kind == COMMIT)
@@ -90,5 +90,5 @@ def next_number(number: int) -> int:
 
 
 def is_later(number: int, other: int) -> bool:
-    """Whether a transaction comes after another one. Each comes after NO_NUMBER."""
+    """Whether transaction ``number`` comes after ``other``, allowing for wrap-around. NO_NUMBER precedes all."""
     return other == NO_NUMBER or 0 < (number - other) & MAX_SEQUENCE <= MAX_SEQUENCE // 2

@@ -1,8 +1,8 @@
-"""The records of a batch as bytes: unpacked, walked over and packed again, without an object for each.
+"""Decompresses, scans and recompresses a batch's records as bytes, without creating an object for each record.
 
-Objects take many times the bytes of their records, and a batch of 3 KB may unpack to millions of records or headers. So
-all that a broker does with its clients' records is done here. The work is bounded by limits on a batch's unpacked size,
-records and headers (`MAX_UNPACKED_BYTES`, `MAX_RECORDS`, `MAX_HEADERS`), whatever its header claims.
+The broker uses this for all records from clients: a batch of 3 KB may expand to millions of records or headers, and
+objects would need far too much memory. `MAX_UNPACKED_BYTES`, `MAX_RECORDS` and `MAX_HEADERS` bound the work, whatever
+the batch's header claims.
 
 Offsets and timestamps in records are relative to the batch's header, so records can be moved between batches.
 """
@@ -46,7 +46,7 @@ class WronglyNumbered(InvalidRecord):
 
 
 def no_pause() -> None:
-    """For walks that no other thread waits for."""
+    """The default `Pause`, which does nothing."""
 
 
 def unpack(batch: bytes | bytearray | memoryview, max_bytes: int = MAX_UNPACKED_BYTES) -> tuple[BatchHeader, bytes]:

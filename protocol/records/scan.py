@@ -15,7 +15,7 @@ from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_he
 from walrusmq.protocol.records.legacy import CRC_COVERS_FROM, CURRENT_MAGIC, LOG_OVERHEAD_BYTES, MIN_BATCH_LENGTH
 
 HEADER_SCAN_BLOCK_BYTES = 64 * 1024
-"""Enough for hundreds of small batches. Of a large batch, little more than the header is read."""
+"""One read covers hundreds of small batches, but skips most of a large batch."""
 VERIFIED_SCAN_BLOCK_BYTES = 256 * 1024
 """How much a verifying scan keeps in memory, whatever the size of a batch. It fits the processor's cache."""
 
@@ -25,7 +25,7 @@ _new_tuple = tuple.__new__
 
 
 class DamagedLog(PicklableError):
-    """A log isn't whole batches up to its end. `position` is where the first bad one begins, `reason` what is wrong."""
+    """A log has a torn or corrupt batch. `position` is where that batch begins, and `reason` says what is wrong."""
 
     def __init__(self, position: int, reason: str) -> None:
         super().__init__(f"{reason} at position {position}")
@@ -65,7 +65,7 @@ class _Window:
 
 
 def scan_headers(read: Read, position: int, end: int) -> Iterator[tuple[int, BatchHeader]]:
-    """Batches by length and magic alone, for a log that is known to be whole; reads little of large batches."""
+    """Scan batches without verifying checksums, for a log that is known to be intact."""
     window = _Window(read, end, HEADER_SCAN_BLOCK_BYTES)
     while position < end:
         header = _header_at(window, position, end)

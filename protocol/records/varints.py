@@ -7,7 +7,7 @@ from walrusmq.protocol.errors import InvalidRecord
 MAX_INT64 = 2**63 - 1
 MAX_ENCODED = 2**64 - 1
 MAX_ENCODED_BYTES = 10
-"""What an int64 takes in zigzag, 7 bits a byte."""
+"""The longest encoding of an int64."""
 
 
 def read_varint(data: bytes | memoryview, position: int) -> tuple[int, int]:

@@ -20,14 +20,14 @@ from walrusmq.cli.terminal import Interrupted, drop_output
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
-#: Exit codes: the command failed; the cluster has removed the node, so don't restart it; interrupted by Ctrl-C (128 +
-#: SIGINT, and likewise for other signals); nobody reads the output (128 + SIGPIPE). Click uses 2 for wrong usage.
+#: The exit codes besides 0, and click's 2 for wrong usage. `REMOVED` means that the cluster has removed the node, so it
+#: shouldn't be restarted. `INTERRUPTED` is 128 + SIGINT. `UNREAD` is 128 + SIGPIPE: the output was closed.
 FAILED = 1
 REMOVED = 3
 INTERRUPTED = 130
 UNREAD = 141
 
-#: What people type, and the command that they mean.
+#: Commands that people often try, with the command that the error message suggests instead.
 HABITS = {
     **dict.fromkeys(("start", "up", "server", "broker"), "serve"),
     **{typed: f"node {verb}" for verb in ("set", "drain", "remove", "recover") for typed in (verb, f"nodes {verb}")},
@@ -87,7 +87,7 @@ SECTIONS = {
     },
 }
 COMMANDS = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
-#: The module of each command, including those for programs, which the help doesn't list.
+#: The module of each command. ``pod`` is only for the Helm chart, so the help doesn't list it.
 MODULES = {name: entry.module for name, entry in COMMANDS.items()} | {"pod": "walrusmq.cli.pod"}
 
 
@@ -121,7 +121,7 @@ class Commands(Group):
                 formatter.write_dl([(name, entry.meaning) for name, entry in entries.items()])
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
-        """click would import all commands to ask for their help."""
+        """Complete a command's name from `COMMANDS`. click's own method would import every command to get its help."""
         from click.shell_completion import CompletionItem
 
         names = [name for name in COMMANDS if name.startswith(incomplete)]

@@ -46,7 +46,7 @@ def _operations(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> 
 
 
 def _not_empty(_: click.Context, __: click.Parameter, text: str | None) -> str | None:
-    """An unset shell variable must not widen a rule, or what is removed."""
+    """Reject an empty value, so that an unset shell variable can't widen a rule or a filter for removal."""
     if text is not None and not text.strip():
         raise click.BadParameter("it can't be empty")
     return text
@@ -74,13 +74,13 @@ subject_options = _with(
 )
 rule_options = _with(
     subject_options,
-    click.option("--prefixed", is_flag=True, help="Each name stands for all that begin with it."),
+    click.option("--prefixed", is_flag=True, help="Treat each resource name as a prefix."),
     click.option(
         "-o", "--operation", "operations", multiple=True, callback=_operations, metavar="NAME,...",
         help="Such as read, write, create, delete, alter, describe, describe-configs, alter-configs or all.",
     ),
-    click.option("--producer", is_flag=True, help="What a producer needs for --topic, and for --transactional-id."),
-    click.option("--consumer", is_flag=True, help="What a consumer needs for --topic and --group."),
+    click.option("--producer", is_flag=True, help="What a producer needs on --topic and --transactional-id."),
+    click.option("--consumer", is_flag=True, help="What a consumer needs on --topic and --group."),
     click.option("--deny", is_flag=True, help="A rule that denies the operations. It wins over any that allows them."),
     _text_option("--host", "ADDRESS", "Only for clients at this IP address, or in a range such as 10.0.0.0/8."),
 )  # fmt: skip
@@ -204,7 +204,10 @@ def _rules(
 
 
 def _why_useless(rule: Acl) -> str | None:
-    """Brokers store such rules, as Kafka does. But one that was meant to deny would leave a gap that nobody notices."""
+    """Explain why a rule can never match, or return None if it can.
+
+    Brokers accept such rules, as Kafka does. But a deny rule that never matches would be an unnoticed security gap.
+    """
     from walrusmq.broker.security.authorizer import OPERATIONS, network_of
 
     kind, _, user = rule.principal.partition(":")
@@ -223,7 +226,7 @@ def _why_useless(rule: Acl) -> str | None:
         return "--host must be an IP address, or a range such as 10.0.0.0/8"
     possible = OPERATIONS[rule.resource_type]
     if rule.resource_type is ResourceType.CLUSTER:
-        possible += (Operation.DELETE,)  # of any topic
+        possible += (Operation.DELETE,)  # DELETE on the cluster allows deleting any topic
     if rule.operation not in (*possible, Operation.ALL):
         return f"the operations for --{_word(rule.resource_type)} are {', '.join(map(_word, possible))} and all"
     return None

@@ -25,8 +25,20 @@ AT_ONCE = 1_000
 
 
 @command("bench")
-@click.option("--records", type=click.IntRange(1, MAX_RECORDS), default=200_000, metavar="N", help="Default: 200000.")
-@click.option("--size", type=click.IntRange(1, MAX_RECORD_BYTES), default=1_000, metavar="BYTES", help="Default: 1000.")
+@click.option(
+    "--records",
+    type=click.IntRange(1, MAX_RECORDS),
+    default=200_000,
+    metavar="N",
+    help="The number of records. Default: 200000.",
+)
+@click.option(
+    "--size",
+    type=click.IntRange(1, MAX_RECORD_BYTES),
+    default=1_000,
+    metavar="BYTES",
+    help="The size of each record. Default: 1000.",
+)
 @json_option
 @bootstrap_option
 async def bench(records: int, size: int, as_json: bool, bootstrap: str) -> None:

@@ -1,6 +1,7 @@
-"""Acts for a node whose event loop is blocked, as by a write that hangs. To the other nodes, it is frozen.
+"""A watchdog thread of ``walrusmq serve``, for when the event loop is blocked, for example by a hanging disk write.
 
-It says in the log what blocks the loop, and hangs up on clients, who would otherwise wait for their own timeouts.
+The thread logs where the loop is stuck. It also disconnects clients, so that they find the new leaders without waiting
+for their own timeouts.
 """
 
 from __future__ import annotations
@@ -20,20 +21,26 @@ PAUSE_S = 0.5
 
 
 def watch_loop(disk: DiskHealth, hang_up: Callable[[], None]) -> None:
-    """Watch the calling thread's event loop, on which ``disk`` takes its looks, until the process ends."""
+    """Start the watchdog for the calling thread's event loop.
+
+    The loop counts as blocked while the periodic checks of ``disk`` don't run.
+    """
     arguments = disk, hang_up, threading.get_ident()
     threading.Thread(target=_watch, args=arguments, name="blocked loop", daemon=True).start()
 
 
 def _watch(disk: DiskHealth, hang_up: Callable[[], None], loop_thread: int) -> None:
-    """It counts its own pauses, so that a process that was frozen as a whole reports nothing."""
+    """The watchdog's loop.
+
+    It counts its own sleeps instead of reading a clock, so a suspended process raises no false alarm.
+    """
     seen, blocked_s, is_reported = 0, 0.0, False
     while True:
         time.sleep(PAUSE_S)
         if disk.check_count != seen or not disk.is_watching:
             seen, blocked_s, is_reported = disk.check_count, 0.0, False
         elif (blocked_s := blocked_s + PAUSE_S) >= disk.timeout_s():
-            hang_up()  # first, since the log may be on the same disk
+            hang_up()  # before logging, which may block on the same disk
             if not is_reported:
                 is_reported = True
                 logger.error("this node answers nobody: %s", what_blocks(disk, loop_thread, blocked_s))

@@ -1,4 +1,4 @@
-"""The option ``--bootstrap``: which brokers a command asks. The options for a login and for TLS come with it."""
+"""The option ``--bootstrap``, which names the brokers to connect to, and the options for SASL and TLS."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ SECURITY_OPTIONS: dict[str, dict[str, Any]] = {
         "help": "A client.properties, for Java or librdkafka. Default: WALRUS_COMMAND_CONFIG.",
     },
     "--user": {"envvar": "WALRUS_USER", "metavar": "NAME", "help": "Log in as this user. Default: WALRUS_USER."},
-    "--password-file": {"metavar": "FILE", "help": "Has the password. Default: WALRUS_PASSWORD, or ask for it."},
+    "--password-file": {
+        "metavar": "FILE",
+        "help": "A file with the password. Default: WALRUS_PASSWORD, or ask for it.",
+    },
     "--mechanism": {"metavar": "NAME", "help": "SCRAM-SHA-256 (the default), SCRAM-SHA-512 or PLAIN."},
     "--token-file": {"metavar": "FILE", "help": "Log in with the bearer token in this file."},
     "--tls": {"is_flag": True, "help": "Use TLS, and trust the system's CAs."},
@@ -33,10 +36,13 @@ SECURITY_OPTIONS: dict[str, dict[str, Any]] = {
         "help": "Use TLS, and trust this CA. Default: WALRUS_TLS_CA.",
     },
     "--tls-certificate": {"metavar": "FILE", "help": "Use TLS, and present this certificate."},
-    "--tls-key": {"metavar": "FILE", "help": "Its key, unless the same file has it."},
+    "--tls-key": {"metavar": "FILE", "help": "The certificate's private key, if it is in a separate file."},
 }
 IS_NAMED = "is_named"
-"""Among the options of one of several clusters. It takes no login from variables, which may be meant for another."""
+"""Marks the options of ``--from`` or ``--to``.
+
+These ignore credentials in environment variables, which may be meant for the other cluster.
+"""
 LOGIN_OPTIONS = frozenset({"user", "password_file", "mechanism", "token_file"})
 #: The property that each of these options overrides.
 PROPERTIES = {
@@ -114,7 +120,7 @@ def _checked(ctx: click.Context, _: click.Parameter, text: str | None) -> str:
     options: dict[str, str] = ctx.meta.get(SECURITY, {})
     properties = _properties(options["command_config"]) if "command_config" in options else {}
     if ctx.get_parameter_source("command_config") is ParameterSource.COMMANDLINE:
-        # Otherwise a WALRUS_USER that was exported earlier would run the command as somebody else, without a word.
+        # The file wins over variables. Otherwise a leftover WALRUS_USER would silently change the command's user.
         options = {name: value for name, value in options.items() if not _yields(ctx, name, properties)}
     if text:
         text = unquoted(text) or None
@@ -141,7 +147,7 @@ def _servers(text: str | None, properties: dict[str, str], options: dict[str, st
 
 
 def _yields(ctx: click.Context, option: str, properties: dict[str, str]) -> bool:
-    """Whether an option comes from a variable, and the file has it too."""
+    """Whether an option came from an environment variable, and is overridden by the properties file."""
     return ctx.get_parameter_source(option) is ParameterSource.ENVIRONMENT and PROPERTIES.get(option) in properties
 
 
@@ -157,13 +163,13 @@ def _properties(path: str) -> dict[str, str]:
 def _secured(
     servers: str, properties: dict[str, str], options: dict[str, str], *, needs_tls: bool, needs_login: bool
 ) -> str:
-    """Options win over the file."""
+    """Attach the TLS context and the credentials to the addresses. Options override the properties file."""
     from walrusmq.cli.credentials import PASSWORD_VARIABLE, login_of, protocol_in, tls_context_of
     from walrusmq.client.login import SecuredServers
 
     protocol = protocol_in(properties)
     if "user" in options and options["user"] != properties.get("sasl.username"):
-        properties.pop("sasl.password", None)  # it is somebody else's
+        properties.pop("sasl.password", None)  # the file's password belongs to a different user
     if "token_file" in options:
         properties.pop("sasl.mechanism", None)
     for name in options.keys() & PROPERTIES.keys():

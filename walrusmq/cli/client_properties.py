@@ -12,7 +12,7 @@ import sys
 from walrusmq.runtime.properties import backslash_advice, entries, unescaped
 from walrusmq.runtime.saved_text import UnreadableText, read_text, unquoted
 
-#: Other names for the same thing, and the one that is used here.
+#: Alternative names of properties, each with the librdkafka name that this module uses.
 SYNONYMS = {
     "metadata.broker.list": "bootstrap.servers",
     "sasl.mechanisms": "sasl.mechanism",
@@ -34,7 +34,7 @@ JAAS_OPTIONS = {
 }
 JAAS_MECHANISMS = {"PlainLoginModule": "PLAIN", "ScramLoginModule": None, "OAuthBearerLoginModule": "OAUTHBEARER"}
 JAAS = "sasl.jaas.config"
-#: Only librdkafka has these. It knows no escapes, so a backslash is a backslash.
+#: Only librdkafka has these properties. It has no escape sequences, so their backslashes are literal.
 VERBATIM = frozenset({"sasl.username", "sasl.password", "sasl.oauthbearer.client.secret"})
 SECRETS = VERBATIM | {"ssl.key.password", JAAS}
 KNOWN = frozenset(
@@ -50,7 +50,8 @@ KNOWN = frozenset(
         "ssl.key.password",
     }
 )
-#: Any other name is one of a producer's or consumer's settings, and is ignored. But one this similar is a typo.
+#: Unknown properties are ignored, since the file may also configure a producer or a consumer. But a name this similar
+#: (0 to 1) to a known name is reported as a typo.
 TYPO_LIKENESS = 0.93
 
 _JAAS_START = re.compile(r"\s*+([\w.$]++)\s++(?i:required|requisite|sufficient|optional)\b")
@@ -76,7 +77,8 @@ def read_client_properties(path: str) -> dict[str, str]:
     if not found:
         raise UnreadableText("it has no property that says how to connect, such as security.protocol")
     user = found.get("sasl.username", "")
-    if user != unquoted(user):  # then quotes are this file's style, and no part of a password
+    # If the user name is quoted, quotes around a password aren't part of the password either.
+    if user != unquoted(user):
         found |= {name: unquoted(value) for name, value in found.items() if name in SECRETS}
     jaas = found.pop(JAAS, "")
     return {**_jaas(unquoted(jaas)), **found} if jaas else found

@@ -1,4 +1,4 @@
-"""What all commands share: how help, errors and options look."""
+"""The click classes and helpers that give all commands the same help layout, errors and signal handling."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ HELP_COLUMNS = 100
 ECHO_S = 1.0
 """A SIGTERM or SIGHUP this soon after a stop signal is the same request: ``timeout`` sends its signal twice."""
 CANCEL_AGAIN_S = 0.25
-"""The delay of a second stop signal. A task that hasn't run between two cancellations gets them as one."""
+"""How long the cancellation for a second signal is delayed. Two cancellations merge if the task hasn't run between."""
 OPTIONS = "Options"
 SHOWS_ALL = "walrusmq.shows_all"
 """The key in the context's ``meta`` that ``--help-all`` sets."""
@@ -165,7 +165,7 @@ def confirm(question: str) -> None:
 
 
 def count(number: int, thing: str) -> str:
-    """``1 record``, ``2,000 records``."""
+    """Format a number with its noun, such as ``1 record`` or ``2,000 records``."""
     return f"{number:,} {thing}{'' if number == 1 else 's'}"
 
 
@@ -226,8 +226,8 @@ def _run(work: Coroutine[Any, Any, int | None]) -> int | None:
 async def _until_stopped(work: Coroutine[Any, Any, int | None]) -> int | None:
     """Cancel the work at the first stop signal, and interrupt it at the second.
 
-    asyncio does that for Ctrl-C, but inside the signal handler. It may then cancel a future just before its result is
-    set.
+    asyncio does the same for Ctrl-C, but cancels inside the signal handler, which can race with a future that is about
+    to get its result. Here the event loop does the cancelling.
     """
     import asyncio
 
@@ -244,7 +244,7 @@ async def _until_stopped(work: Coroutine[Any, Any, int | None]) -> int | None:
             loop.call_soon_threadsafe(task.cancel)
         elif number == signal.SIGINT or time.monotonic() - received_at > ECHO_S:
             loop.call_soon_threadsafe(lambda: loop.call_later(CANCEL_AGAIN_S, task.cancel))
-            if asyncio.current_task(loop) is not None:  # it may be blocked, as in a write to a full pipe
+            if asyncio.current_task(loop) is not None:  # the running task may be blocked, as on a full pipe
                 is_interrupted = True
                 interrupt(number)
 
@@ -253,7 +253,8 @@ async def _until_stopped(work: Coroutine[Any, Any, int | None]) -> int | None:
             code = await work
             await asyncio.sleep(0)  # a signal during the last step counts too
         except asyncio.CancelledError:
-            if not received or is_interrupted:  # asyncio would log any other error of a task that it ends
+            # While asyncio shuts down, it would log any exception other than CancelledError.
+            if not received or is_interrupted:
                 raise
             raise Exit(SIGNALLED + received[0]) from None
     return code

@@ -29,12 +29,12 @@ if TYPE_CHECKING:
     from walrusmq.client.isolation import IsolationLevel
 
 CHECK_INTERVAL_S = 0.5
-"""How often to look after the leaders, the output's reader and the commits."""
+"""How often to check for changed leaders, a closed output pipe, and offsets that are due to be committed."""
 COMMIT_INTERVAL_S = 5.0
 STUCK_AFTER_S = 2.0
-"""After this long without a record from a partition, ask whether the nodes that have the next one are up."""
+"""If a partition makes no progress for this long, check whether the nodes that hold its next record are up."""
 UNREACHABLE_TIMEOUT_MS = 30_000
-"""How long a command that should end waits for brokers that it can't reach."""
+"""Without --follow: how long the command waits for unreachable brokers."""
 MAX_OFFSET = 2**63 - 1
 FIRST_WORDS, END_WORDS = ("beginning", "start", "earliest", "oldest"), ("end", "latest", "newest")
 BEGIN, OUTPUT = "Where to begin", "What to print"
@@ -85,13 +85,24 @@ def _line(ctx: click.Context, _: click.Parameter, template: str | None) -> Line 
 @click.option("-f", "--follow", is_flag=True, help="Keep printing new records until Ctrl-C.")
 @click.option("-n", "--max", "most", type=click.IntRange(1), metavar="N", help="Stop after N records.")
 @click.option("-g", "--group", help="Read as a member of this consumer group, and commit what was printed.")
-@click.option("--share-group", metavar="GROUP", help="Work in this share group, and accept what was printed.")
 @click.option(
-    "--from-beginning", cls=Option, section=BEGIN, is_flag=True, help="The default, except for a new share group."
+    "--share-group", metavar="GROUP", help="Read as a member of this share group, and acknowledge the printed records."
+)
+@click.option(
+    "--from-beginning",
+    cls=Option,
+    section=BEGIN,
+    is_flag=True,
+    help="Start at the oldest record. This is the default, except for a new share group.",
 )
 @click.option("--since", cls=Option, section=BEGIN, callback=_since, metavar="TIME", help=f"Such as {MOMENTS}.")
 @click.option(
-    "--last", cls=Option, section=BEGIN, type=click.IntRange(0), metavar="N", help="The last N per partition."
+    "--last",
+    cls=Option,
+    section=BEGIN,
+    type=click.IntRange(0),
+    metavar="N",
+    help="Start N records before the end of each partition.",
 )
 @click.option(
     "-o",
@@ -101,11 +112,15 @@ def _line(ctx: click.Context, _: click.Parameter, template: str | None) -> Line 
     section=BEGIN,
     callback=_start,
     metavar="N",
-    help="This offset in each partition, or beginning, or end.",
+    help="Start at this offset in each partition, or at `beginning` or `end`.",
 )
 @click.option("-p", "--partition", cls=Option, section=BEGIN, type=int, metavar="N", help="Read only this partition.")
 @click.option(
-    "--uncommitted", cls=Option, section=OUTPUT, is_flag=True, help="Also records of open and aborted transactions."
+    "--uncommitted",
+    cls=Option,
+    section=OUTPUT,
+    is_flag=True,
+    help="Also print the records of open and aborted transactions.",
 )
 @click.option("--json", "line", cls=Option, section=OUTPUT, flag_value=json_line, help="One JSON object per line.")
 @click.option(
@@ -210,7 +225,7 @@ async def consume(
 
 
 class Partitions:
-    """The partitions to read. One that can't be read doesn't hold up the others."""
+    """The partitions to read. An unavailable partition is reported, and doesn't block the rest."""
 
     def __init__(
         self, admin: Admin, topics: Sequence[str], number: int | None, start: Start, isolation: IsolationLevel
@@ -221,13 +236,13 @@ class Partitions:
         self._online: set[TopicPartition] = set()
         self.offline: set[TopicPartition] = set()
         self._reported: set[tuple[TopicPartition, int]] = set()
-        """The segments that can't be read, by their numbers."""
+        """The unreadable segments that have been reported, as pairs of partition and segment number."""
         self.counted_from: dict[TopicPartition, int] = {}
         """With --last: the ends from which the records were counted back."""
 
     @property
     def is_incomplete(self) -> bool:
-        """Whether records were reported that can't be read."""
+        """Whether any records were reported as unreadable."""
         return bool(self.offline or self._reported)
 
     async def refresh(self) -> None:
@@ -283,7 +298,7 @@ class Partitions:
             consumer.seek(where, max(first, min(offset or 0, end), latest.get(where, 0)))
 
     async def report_held_back(self, ends: dict[TopicPartition, int]) -> None:
-        """Name the partitions in which an open transaction has kept the command from the last records."""
+        """Report the partitions whose last records weren't printed because a transaction is still open."""
         from walrusmq.client import ClientError
 
         held: list[TopicPartition] = []
@@ -328,7 +343,7 @@ class Partitions:
 
 
 class Reading:
-    """One run of the command: a task prints the records, while the caller's task looks after everything else."""
+    """One run of the command. One task prints records, and a second task watches the leaders and commits offsets."""
 
     def __init__(
         self, consumer: Consumer, printer: Printer, partitions: Partitions, *, follows: bool, is_in_group: bool
@@ -375,7 +390,11 @@ class Reading:
                 return
 
     async def _until_end(self, left: int | None) -> AsyncIterator[list[Record]]:
-        """Whole batches for speed, as long as they flow. Then ``read``, which copes with rebalances and deletions."""
+        """Yield the records up to the end offsets.
+
+        This uses the faster ``getmany`` while records keep arriving, and then ``read``, which handles rebalances and
+        deleted records.
+        """
         from walrusmq.client import TopicPartition
 
         consumer = self._consumer
@@ -425,12 +444,12 @@ class Reading:
                 try:
                     await self._check_stuck()
                 except ClientError as error:
-                    # Other brokers may refuse the question. The consumer reports an outage, and gives up in the end.
+                    # Stop checking if the broker doesn't support the request. The consumer reports outages itself.
                     can_check = error.is_retriable
                 checked_at = loop.time()
 
     async def _check_stuck(self) -> None:
-        """Report records that can't be read. Without --follow, go on without them. A group may never skip any."""
+        """Report unreadable records. Without --follow they are skipped, but never in a consumer group."""
         consumer, before = self._consumer, self._positions
         self._positions = {where: at for where in consumer.assignment() if (at := consumer.position(where)) is not None}
         stuck = {where: at for where, at in self._positions.items() if before.get(where, at) == at}
@@ -459,7 +478,7 @@ async def _running(work: Coroutine[Any, Any, None]) -> AsyncIterator[asyncio.Tas
         task.cancel()
         await asyncio.wait([task])
         if not task.cancelled():
-            task.exception()  # the block has its own outcome, and asyncio would log this one
+            task.exception()  # retrieve the exception, or asyncio would log it
 
 
 async def _still_runs(task: asyncio.Task[None]) -> bool:

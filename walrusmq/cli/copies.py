@@ -1,4 +1,4 @@
-"""What ``nodes`` and ``doctor`` say about partitions and segments that lack copies."""
+"""Messages about unavailable and under-replicated data, for ``walrusmq nodes`` and ``walrusmq doctor``."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from walrusmq.protocol.messages.describe_cluster import CopyDetails
 
 
 def outage(copies: CopyDetails) -> str:
-    """What can't be written or read. Empty if everything can."""
+    """Describe the partitions that can't be written and the segments that can't be read. Empty if there are none."""
     unreadable = copies.unreadable_segments + copies.partitions_without_leader
     parts = (
         [f"{count(copies.unwritable_partitions, 'partition')} can't be written"] if copies.unwritable_partitions else []
@@ -17,7 +17,7 @@ def outage(copies: CopyDetails) -> str:
 
 
 def shortage(copies: CopyDetails) -> str:
-    """What still works, but with too few copies. Empty if nothing does."""
+    """Describe the partitions and segments that are available but under-replicated. Empty if there are none."""
     partitions = copies.under_replicated_partitions - copies.unwritable_partitions
     segments = copies.under_replicated_segments
     parts = [count(partitions, "partition")] if partitions > 0 else []
@@ -28,5 +28,5 @@ def shortage(copies: CopyDetails) -> str:
 
 
 def some_of(names: list[str], total: int) -> str:
-    """The names, which are the first of ``total``."""
+    """Join the names, and add "and N more" if there are fewer of them than ``total``."""
     return ", ".join(names) + (f" and {total - len(names):,} more" if total > len(names) else "")

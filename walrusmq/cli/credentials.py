@@ -22,7 +22,7 @@ from walrusmq.client.login import MECHANISMS, OAUTHBEARER, Login, TokenProvider
 from walrusmq.runtime.saved_text import UnreadableText, decode, expand_path, password_in, read_password
 
 PROTOCOLS = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
-#: Unlike PLAIN, it doesn't show the password to the network or to the broker.
+#: The default mechanism. Unlike PLAIN, SCRAM doesn't reveal the password to the network or to the broker.
 USUAL_MECHANISM = "SCRAM-SHA-256"
 PASSWORD_VARIABLE = "WALRUS_PASSWORD"
 TOKEN_URL = "sasl.oauthbearer.token.endpoint.url"
@@ -33,7 +33,7 @@ MAX_PASSWORD_BYTES = 1 << 16
 _PEM_BLOCK = re.compile(r"(-----BEGIN [A-Z0-9 ]++-----)([^-]*+)(-----END [A-Z0-9 ]++-----)")
 
 Properties = Mapping[str, str]
-"""By librdkafka's names."""
+"""Connection properties, under librdkafka's names."""
 
 
 def protocol_in(properties: Properties) -> str:
@@ -49,7 +49,7 @@ def protocol_in(properties: Properties) -> str:
 def login_of(
     properties: Properties, password_file: str | None, token_file: str | None, variable: str | None = PASSWORD_VARIABLE
 ) -> Login:
-    """The login. Without another source, the password is asked for on the terminal."""
+    """Build the SASL credentials. If no password was given, prompt for it on the terminal."""
     has_token = token_file is not None or (TOKEN_URL in properties and "sasl.username" not in properties)
     named = properties.get("sasl.mechanism", "").upper().replace("_", "-")
     mechanism = named or (OAUTHBEARER if has_token else USUAL_MECHANISM)
@@ -87,7 +87,7 @@ def secret_in(path: str, flag: str) -> str:
 
 
 def _tokens(properties: Properties, token_file: str | None) -> TokenProvider:
-    """A file is read again for each login, because tokens are replaced while a consumer runs."""
+    """The source of OAuth tokens. A token file is reread at each authentication, since tokens are rotated."""
     url = properties.get(TOKEN_URL, "")
     if token_file is None and url.startswith("file:"):
         token_file = unquote(urlsplit(url).path)
@@ -132,7 +132,10 @@ def tls_context_of(properties: Properties) -> ssl.SSLContext:
 
 
 def _pem_file(properties: Properties, part: str, temporary: ExitStack) -> str | None:
-    """The path of a file. OpenSSL reads keys only from files, so text goes into one that only its owner can read."""
+    """The path of the PEM file for ``part``.
+
+    OpenSSL only reads keys from files, so inline PEM text is written to a private temporary folder.
+    """
     text, path = properties.get(f"ssl.{part}.pem"), properties.get(f"ssl.{part}.location")
     if not text:
         return expand_path(path) if path and (part, path) != ("ca", "probe") else None

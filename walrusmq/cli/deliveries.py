@@ -1,4 +1,4 @@
-"""Sends a command's records, and says exactly what became of them if it fails or is interrupted."""
+"""Sends the records of ``produce`` and ``put``. After a failure or a signal, it reports which records were stored."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ if TYPE_CHECKING:
     from walrusmq.client import Delivery, Producer
 
 MAX_PENDING_RECORDS = 100_000
-"""Sending pauses when this many records follow one that is still unconfirmed."""
+"""Sending pauses when the oldest unacknowledged record is this many records behind."""
 MAX_LISTED_RANGES = 20
-"""An error lists this many ranges of lines. Keys scatter the records of one partition over thousands."""
+"""The most line ranges that an error lists. With keys, one failed partition can affect thousands of ranges."""
 CLOSE_TIMEOUT_S = 0.1
 """How long the producer gets to disconnect if the user won't wait for its records."""
 
@@ -34,7 +34,7 @@ class Ranges:
         self._last = 0
 
     def add(self, number: int, previous: int) -> None:
-        """Add a record's number. ``previous`` is that of the record before it."""
+        """Add a record's number. The last range is extended if it ends at ``previous``, the preceding record."""
         self.count += 1
         self._last = number
         if self._ranges and self._ranges[-1][1] == previous:
@@ -52,13 +52,16 @@ class Ranges:
 
 
 class Deliveries:
-    """Sends records without waiting for each. Each has the number of its line, or another ``unit`` of the input."""
+    """Sends records without waiting for each acknowledgement.
+
+    Records are identified by their position in the input, counted in ``unit``, such as "line".
+    """
 
     def __init__(self, producer: Producer, topic: str, unit: str) -> None:
         self.count = 0
         """How many records are known to be stored."""
         self.problem: BaseException | None = None
-        """Why the first record that failed did."""
+        """The error of the first record that failed."""
         self._producer, self._topic, self._unit = producer, topic, unit
         self._pending: deque[tuple[int, Delivery]] = deque()
         self._settled = 0
@@ -67,7 +70,7 @@ class Deliveries:
 
     @property
     def has_gaps(self) -> bool:
-        """Whether a record has failed, or was given up."""
+        """Whether any record has failed, or was abandoned without an acknowledgement."""
         return bool(self._lost.count or self._unconfirmed.count)
 
     async def send(self, number: int, sent: Sent) -> Delivery:
@@ -101,7 +104,7 @@ class Deliveries:
             await self._wait_for_oldest()
 
     def account(self, *, has_more: bool) -> str:
-        """What was sent and what wasn't. ``has_more`` says that the rest of the input was left."""
+        """Describe which records were sent and which weren't. ``has_more`` means that some input was never read."""
         while self._pending:
             self._settle_oldest()
         if not self.count and not self._unconfirmed.count:
@@ -177,5 +180,5 @@ async def sending(producer: Producer, topic: str, unit: str) -> AsyncIterator[De
 
 
 def _is_no_failure(entry: logging.LogRecord) -> bool:
-    """The producer logs each failed batch. The command reports them all in one line."""
+    """A log filter that hides the producer's errors about failed batches, which the command reports itself."""
     return entry.levelno < logging.ERROR or entry.exc_info is not None

@@ -35,16 +35,16 @@ EXAMPLES = """
 DEFAULT_NODES = 3
 MAX_NODES = 9
 MAX_PORT_CHANGES = 5
-"""How often a new node moves on to other ports."""
+"""How many times a new node tries other ports if its ports are in use."""
 DEFAULT_FOLDER = "./walrus-dev"
-NODES_HELP = f"The number of nodes, from 1 to {MAX_NODES}. Default: {DEFAULT_NODES}."
+NODES_HELP = f"The number of nodes. Default: {DEFAULT_NODES}."
 PORT_HELP = (
     f"The first node's port for clients, in a new cluster. The others are {STEP} apart. Default: {FIRST_PORT}, and "
     "ports in use are skipped."
 )
 READY_HELP = "A file that exists while all nodes are ready, with their addresses as JSON."
 REGISTRY_HELP = "Serve a schema registry on each node: on port 8081 or the next free ones."
-DEMO_HELP = "Show segments move, failover and repair: with small segments, traffic and a group. Keeps no data."
+DEMO_HELP = "Demonstrate segment rotation, failover and repair, with generated traffic. No data is kept."
 
 
 @command("dev", examples=EXAMPLES)
@@ -159,7 +159,7 @@ def wait_for_end(folder: Path) -> None:
 def _watch(
     nodes: Sequence[DevNode], addresses: DevAddresses, ready_file: JsonFile | None, details: list[dict[str, Any]]
 ) -> NoReturn:
-    """Report each node that ends. People kill some to see what the cluster does. Raises NodeEnded after the last."""
+    """Report each node that exits, and keep the rest running. Raises NodeEnded when the last node has exited."""
     running = list(nodes)
     while True:
         for node in list(running):
@@ -215,7 +215,7 @@ def _ports_in(addresses: Iterable[dict[str, str]]) -> set[int]:
 
 
 def _start_new(node: DevNode, join: str | None, spare: Iterator[dict[str, str]]) -> dict[str, Any]:
-    """Its ports may have been taken since they were chosen, such as by a second cluster. Raises NodeEnded."""
+    """Start a new node, and retry on ``spare`` ports if another process has taken its ports. Raises NodeEnded."""
     while True:
         node.launch(join)
         try:

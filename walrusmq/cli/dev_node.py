@@ -35,7 +35,8 @@ class DevNode:
         self.folder = folder
         self.node_id = node_id
         self.addresses = addresses
-        #: Settings that a WALRUS_* variable overrides. Programs create topics with as many copies as in production.
+        #: Defaults that a WALRUS_* variable can override. This one lets programs ask for their production replication
+        #: factor on a smaller cluster.
         self.defaults = {"allow.fewer.replicas": "true"}
         self.log = folder / "node.log"
         self._ready_file = folder / "ready.json"
@@ -55,7 +56,7 @@ class DevNode:
 
     @property
     def settings(self) -> dict[str, str]:
-        """The settings that make this node, by dotted name."""
+        """The node's settings, by dotted name."""
         addresses = {name.replace("_", "."): address for name, address in self.addresses.items()}
         defaults = {
             name: value
@@ -67,7 +68,10 @@ class DevNode:
         return {"data.dir": str(self.folder / "data"), "node.id": str(self.node_id), **addresses, **defaults}
 
     def set_registry_port(self, port: int | None) -> None:
-        """Turn the schema registry on or off. It is kept in the folder, so that `command` finds it. Raises OSError."""
+        """Set the schema registry's port, or None to disable it. Raises OSError.
+
+        The port is stored in the node's folder, so that it also applies when the user restarts the node with `command`.
+        """
         if port is None:
             shared_files.remove(self._registry_file, missing_ok=True)
         else:

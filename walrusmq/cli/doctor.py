@@ -49,7 +49,7 @@ ENOUGH_FILES = 4096
 MAX_CLOCK_DIFFERENCE_MS = 1_000
 """With a larger difference, timestamps and retention differ visibly from node to node."""
 LONG_DEAD_MS = 300_000
-"""A node that has been dead for this long is hardly restarting. It is the default of ``repair.delay.ms``."""
+"""A node that has been dead this long is probably not just restarting. This is the default of ``repair.delay.ms``."""
 EXPIRES_SOON_S = 14 * 86_400
 USUAL_COPIES = 3
 COPIES_LEVEL = 3
@@ -58,7 +58,7 @@ TRANSACTIONS_LEVEL = 4
 LONG_OPEN_MS = 30_000
 """The overview page warns of a transaction at the same age."""
 ANY = 1
-"""In a filter for ACLs."""
+"""Kafka's code for "match anything" in an ACL filter."""
 GIB = 1 << 30
 
 
@@ -121,7 +121,8 @@ async def _findings(bootstrap: str) -> AsyncIterator[Finding]:
             is_whole = False
             try:
                 cluster = await described(admin)
-            except Failed as refusal:  # an application's user, who still wants to know whether it reaches the nodes
+            # A user without admin rights still wants to know whether the nodes are reachable.
+            except Failed as refusal:
                 yield Finding(Verdict.WARNING, f"the cluster's health wasn't checked: {refusal.message}")
             else:
                 for finding in _health(cluster):
@@ -221,7 +222,7 @@ def _down(node: NodeDetails, cluster: DescribeClusterResponse) -> Finding:
         what = f"node {node.node_id} has stepped aside: {node.disk_problem}"
         waits = ". Clients wait for it" if node.node_id in cluster.copies.awaited_nodes else ""
         return Finding(Verdict.BAD, what + waits, "check the disk. The node comes back by itself once that works")
-    if _lacks_majority(cluster):  # nothing can be removed now
+    if _lacks_majority(cluster):  # removing a node needs a majority
         return Finding(Verdict.BAD, what, "start it")
     if node.node_id in cluster.copies.awaited_nodes:
         advice = f"start it. If it is gone for good, run `{remove}`, which says if records would be lost"
@@ -237,7 +238,7 @@ def _down(node: NodeDetails, cluster: DescribeClusterResponse) -> Finding:
 
 
 def copies(cluster: DescribeClusterResponse) -> list[Finding]:
-    """Copies that are missing, and topics that could have more."""
+    """Report missing replicas, and topics that have fewer replicas than the cluster could give them."""
     counted, findings = cluster.copies, []
     if counted.feature_level == UNKNOWN:
         return []
@@ -289,7 +290,7 @@ def racks(cluster: DescribeClusterResponse) -> list[Finding]:
 
 
 def feature_level(cluster: DescribeClusterResponse) -> list[Finding]:
-    """What holds the feature level back: older nodes, even dead ones, or a setting."""
+    """Report why the feature level is below the highest supported level: an older node, or a setting."""
     level = cluster.copies.feature_level
     highest = max((node.highest_feature_level for node in cluster.details), default=UNKNOWN)
     old = [str(node.node_id) for node in cluster.details if UNKNOWN != node.highest_feature_level < highest]
@@ -315,7 +316,7 @@ def versions(cluster: DescribeClusterResponse) -> Finding:
 
 
 async def _check_node(admin: Admin, node: Node, ports: dict[int, list[Entrance]]) -> list[Finding]:
-    """Ask a node itself, at the address that it advertises. Its ports are added to ``ports``."""
+    """Check one node, by connecting to its advertised address. The descriptions of its ports are added to ``ports``."""
     began = time.time()
     request = DescribeClusterRequest(include_details=True)
     examination = DescribeClusterRequest(include_details=True, examines_node=True)
@@ -349,14 +350,14 @@ async def _check_node(admin: Admin, node: Node, ports: dict[int, list[Entrance]]
 
 
 def _unstored(age_ms: int) -> str:
-    """The node itself reports it as a problem once that is too long."""
+    """Describe the object store's upload lag. The node itself reports a problem if the lag is too large."""
     if not age_ms:
         return "all its records are in the object store"
     return f"the oldest record that isn't in the object store is {age_ms // 1000:,} s old"
 
 
 async def _authorizers(admin: Admin, nodes: Sequence[Node]) -> list[Finding]:
-    """Each node has its own setting, and one without an authorizer lets every user do everything."""
+    """Check that the nodes agree on enforcing ACLs. A node without an authorizer lets every user do everything."""
     no_rules = DescribeAclsRequest(
         resource_type_filter=ANY,
         resource_name_filter=None,
@@ -397,7 +398,7 @@ async def _ask_if_offered(admin: Admin, node: Node, request: Any) -> Any:
 
 
 def clock(node_id: int, clock_ms: float, began_ms: float, ended_ms: float) -> Finding:
-    """Check a node's clock, which it read between ``began_ms`` and ``ended_ms`` on ours."""
+    """Check a node's clock. The node read ``clock_ms`` between our local times ``began_ms`` and ``ended_ms``."""
     difference_ms = max(began_ms - clock_ms, clock_ms - ended_ms, 0)
     if difference_ms <= MAX_CLOCK_DIFFERENCE_MS:
         return Finding(Verdict.GOOD, f"the clock of node {node_id} agrees with this machine's")

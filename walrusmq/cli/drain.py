@@ -81,7 +81,7 @@ async def _hand_over(node_id: int, admin: Admin, *, as_json: bool) -> AsyncItera
         if was_refused:
             await asyncio.sleep(RETRY_S)
             try:
-                await _set_draining(node_id, admin, is_draining=True)  # a restart ends a drain
+                await _set_draining(node_id, admin, is_draining=True)  # set it again, since a restart clears it
             except Failed as error:
                 yield str(error)
 
@@ -132,7 +132,7 @@ async def change_settings(node_id: int | None, values: dict[str, str | None], ad
 
 
 async def _led_by(node_id: int, admin: Admin) -> set[Partition]:
-    """Ask for segments too: only then does a gateway name the real leaders."""
+    """The partitions that a node leads. A gateway only reveals the real leaders if the request asks for segments."""
     return {
         (topic.name or "", each.partition_index)
         async for topic in pages(DescribeTopicPartitionsRequest(topics=[], include_segments=True), admin)

@@ -98,7 +98,10 @@ def _export(logs: list[Path]) -> int:
 
 
 def _warn_about_journal(path: Path) -> None:
-    """After a power loss, a log may look short or damaged although nothing is lost."""
+    """Warn about logs whose last records are only in the write-ahead journal.
+
+    After a power loss, such a log looks short or damaged although nothing is lost.
+    """
     try:
         notes = [
             f"{log} lacks records that the journal has: start the node to put them back"

@@ -21,7 +21,7 @@ SAYS_ENOUGH = frozenset(
         ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
     }
 )
-"""Everyday mistakes. Other errors keep Kafka's name, which people can search for."""
+"""For these common errors, the message alone is shown. Other errors also show Kafka's name, which is searchable."""
 WITHOUT_MESSAGE = {
     ErrorCode.INVALID_TOPIC_EXCEPTION: "a name has 1 to 249 letters, digits, dots, underscores or hyphens",
     ErrorCode.GROUP_ID_NOT_FOUND: "there is no such group: `walrusmq groups list` shows them",
@@ -42,7 +42,7 @@ WITH_FLAGS = {
     "ssl_context.load_cert_chain": "--tls-certificate",
     "ssl_context": "TLS",
 }
-"""The clients' advice about logins and TLS, and the same for a command. They are replaced in this order."""
+"""Replacements that turn the clients' advice about Python arguments into advice about flags. Their order matters."""
 
 
 def explained(error: ClientError) -> str:

@@ -26,13 +26,13 @@ if TYPE_CHECKING:
 
 PLACES = {"earliest": "earliest", "beginning": "earliest", "start": "earliest", "latest": "latest", "end": "latest"}
 FIRST_TIMESTAMP_S = 1_000_000_000
-"""September 2001. A smaller number isn't taken for a time."""
+"""September 2001. A smaller number is never interpreted as a timestamp."""
 YEAR_S = 365 * 86_400
 TICKS_PER_SECOND = (1, 10**3, 10**6, 10**9)
 """Timestamps come in seconds, milliseconds, microseconds and nanoseconds."""
 MAX_OFFSET_DIGITS = 19
 GROUPS_AT_ONCE = 16
-"""Finding the markers in the lag of a group takes reading."""
+"""How many groups' lags are computed at once. Excluding transaction markers from a lag requires reading the log."""
 SHARE = "share"
 
 T = TypeVar("T")
@@ -47,7 +47,7 @@ def groups() -> None:
 @json_option
 @bootstrap_option
 async def list_groups(as_json: bool, bootstrap: str) -> None:
-    """List all groups with their lag. That of a share group is its backlog."""
+    """List all groups with their lag. For a share group, the lag is its backlog."""
     from walrusmq.client.admin import Admin
 
     async with Admin(bootstrap) as admin:
@@ -191,7 +191,7 @@ async def reset(
 
 
 async def _is_share_group(admin: Admin, name: str, is_asked_for: bool) -> bool:
-    """Only the group's coordinator is asked, so other nodes may be down."""
+    """Whether a group is a share group. This only asks its coordinator, so it works while other nodes are down."""
     try:
         is_shared = (await admin.describe_group(name)).protocol == SHARE
     except BrokerError as error:
@@ -233,7 +233,7 @@ def _as_timestamp_ms(number: int) -> int | None:
 
 @groups.command("delete")
 @click.argument("names", metavar="GROUP...", nargs=-1, required=True)
-@click.option("-y", "--yes", is_flag=True, help="Don't ask.")
+@click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
 @json_option
 @bootstrap_option
 async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: str) -> None:
@@ -263,7 +263,7 @@ async def _group(admin: Admin, name: str) -> tuple[str, GroupDescription | None]
 
 
 async def _of_each(offsets_of: Callable[[str], Awaitable[T]], names: Sequence[str]) -> dict[str, T | None]:
-    """Each group's offsets, or None with a warning, so that one group doesn't hide the others."""
+    """Fetch each group's offsets. A group that fails gets a warning and None, so the rest can still be listed."""
 
     async def ask(name: str) -> T | None:
         try:

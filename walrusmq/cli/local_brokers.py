@@ -1,4 +1,4 @@
-"""Brokers note where they listen, so that commands on the same machine find them."""
+"""Lets commands find a local broker without ``--bootstrap``: each broker writes its address to a per-user folder."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What ``walrusmq doctor`` says about a login: why it failed, or how it went."""
+"""The checks of SASL authentication for ``walrusmq doctor``, with advice if it fails."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def is_exposed(bootstrap: str) -> bool:
 
 
 async def advice_for(error: ConnectError, bootstrap: str) -> str:
-    """What to do about a failed login. It tries the other kinds of SCRAM, which don't disclose the password."""
+    """Advice for a failed authentication. This tries the other SCRAM mechanisms, which don't reveal the password."""
     from walrusmq.client.admin import Admin
 
     login = login_in(bootstrap)

@@ -9,7 +9,7 @@ EPOCH = datetime.fromtimestamp(0, UTC)
 """Earlier times are clamped to this, because negative timestamps have special meanings in Kafka."""
 EXAMPLES = "10m, 1h30m, 21:00, yesterday or 2026-01-31T12:00"
 MAX_CHARACTERS = 100
-"""No time is longer. This bounds the work of the regular expressions."""
+"""No valid input is longer. This bounds the work of the regular expressions."""
 DAYS_AGO = {"today": 0, "yesterday": 1}
 MS_PER_UNIT_BY_DIGITS = {10: 1000, 12: 1, 13: 1}
 """Since 2001, a timestamp has 10 digits in seconds, and 13 in ms. Eight digits are a date: 20260131."""
@@ -56,7 +56,7 @@ def _moment(text: str, now: datetime) -> datetime:
 
 
 def _on_a_recent_day(day: str | None, clock: time, now: datetime) -> datetime:
-    """A time of day without a day means the last time that the clock showed it."""
+    """Resolve a time of day. Without ``day``, it means the most recent occurrence of that time."""
 
     def days_ago(days: int) -> datetime:
         return datetime.combine(now.astimezone().date() - timedelta(days), clock).astimezone()

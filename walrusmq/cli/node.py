@@ -112,8 +112,12 @@ async def drain(node_id: int, cancel: bool, timeout_s: int, as_json: bool, boots
 
 @node.command("remove")
 @node_id
-@click.option("--lose-records", is_flag=True, help="If it is dead, give up the records that no other node has.")
-@click.option("--force", is_flag=True, expose_value=False, help="Even if it is live. This is the default.")
+@click.option(
+    "--lose-records", is_flag=True, help="Remove a dead node even if it has the only replica of some records."
+)
+@click.option(
+    "--force", is_flag=True, expose_value=False, help="Remove the node even if it is live. This is the default."
+)
 @json_option
 @bootstrap_option
 async def remove(node_id: int, lose_records: bool, as_json: bool, bootstrap: str) -> None:
@@ -139,10 +143,12 @@ async def remove(node_id: int, lose_records: bool, as_json: bool, bootstrap: str
 
 @node.command("recover")
 @click.option("--lost", callback=_node_ids, metavar="ID,ID...", help="The nodes that are permanently lost.")
-@click.option("--moved", is_flag=True, help="The folder isn't an older copy: the node may vote as soon as it starts.")
+@click.option(
+    "--moved", is_flag=True, help="Confirm that the folder was moved, not restored, so that the node may vote at once."
+)
 @click.option("--data-dir", metavar="FOLDER", help="The node's data folder. Default: as for serve.")
 @click.option("--config", metavar="FILE", help="A TOML file of settings, as for serve.")
-@click.option("--yes", is_flag=True, help="Don't ask.")
+@click.option("--yes", is_flag=True, help="Don't ask for confirmation.")
 @json_option
 def recover(
     lost: list[int] | None, moved: bool, data_dir: str | None, config: str | None, yes: bool, as_json: bool
@@ -176,7 +182,7 @@ async def remove_node(request: UnregisterBrokerRequest, admin: Admin, *, as_json
 async def _ask_to_remove(
     request: UnregisterBrokerRequest, admin: Admin, staying: Sequence[int]
 ) -> UnregisterBrokerResponse:
-    """Ask the nodes that stay, since they can report the outcome."""
+    """Send the request to a node that stays in the cluster, since the removed node may stop before it can answer."""
     from walrusmq.client.errors import ConnectError
 
     problem = None

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from walrusmq.client.admin import Admin
 
 VERSION = 0
-"""Our own fields are in every version, and all brokers support this version."""
+"""The version of DescribeCluster to send. All brokers support it, and it can carry our tagged fields."""
 NOT_KNOWN = "-"
 UP = ("live", "draining")
 """The states of nodes that serve clients."""
@@ -93,7 +93,10 @@ async def walrusmq_nodes(admin: Admin, asked: int | None = None) -> dict[int, No
 async def _ask_for_details(
     admin: Admin, request: DescribeClusterRequest, asked: int | None = None
 ) -> DescribeClusterResponse:
-    """Only WalrusMQ sends them. The result is empty if the broker doesn't offer the request."""
+    """Send DescribeCluster.
+
+    Only WalrusMQ fills in ``details``. The response is empty if the broker doesn't support the request.
+    """
     try:
         cluster: DescribeClusterResponse = await admin.ask(request, node=asked, version=VERSION)
     except ConnectError as error:

@@ -11,14 +11,14 @@ from walrusmq.runtime.saved_text import expand_path
 
 
 class TypedPath(click.Path):
-    """A path as people type it."""
+    """A path argument in which ``~`` is expanded."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         return super().convert(_expanded(value), param, ctx)
 
 
 class TypedFile(click.File):
-    """A file to open, named as people type it."""
+    """A file argument in which ``~`` is expanded."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         return super().convert(_expanded(value), param, ctx)

@@ -1,4 +1,4 @@
-"""What ``walrusmq doctor`` says about the ports of the nodes: who can get in at each, and which is the weakest."""
+"""Describes the authentication of each node's ports for ``walrusmq doctor``, and finds the least protected port."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ def described_port(node_id: int, entrance: Entrance) -> str:
 
 
 def weakest_port(by_node: Mapping[int, Sequence[Entrance]]) -> tuple[str, str] | None:
-    """What to say about the most exposed of the ports that their nodes have advice for, and that advice."""
+    """Describe the most exposed port that has a warning, and give its advice. None if no port has a warning."""
     weak = [(node_id, each) for node_id, entrances in by_node.items() for each in entrances if each.advice]
     if not weak:
         return None

@@ -36,7 +36,7 @@ EXAMPLES = """
 """
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 MAX_NEW_PARTITIONS = 1000
-"""A new topic grows to this size for a dump. A higher number is more likely a mistake."""
+"""The most partitions that a new topic is given to match a dump. A higher partition number is probably a mistake."""
 CREATION_CHECK_S = 0.1
 
 
@@ -53,16 +53,25 @@ def _headers(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> Hea
 @click.option("-k", "--key", help="The key for every record.")
 @click.option("-K", "--key-separator", metavar="TEXT", help=r"Split each line into key and value here. \t is a tab.")
 @click.option("-H", "--header", "headers", multiple=True, callback=_headers, metavar="NAME=VALUE", help="A header.")
-@click.option("-p", "--partition", type=click.IntRange(0), metavar="N", help="Default: chosen by key.")
+@click.option(
+    "-p", "--partition", type=click.IntRange(0), metavar="N", help="The partition to send to. Default: chosen by key."
+)
 @click.option("--file", type=TypedFile("rb"), help="Send this file as one record.")
 @click.option("--tombstone", is_flag=True, help="Send no value. In a compacted topic this deletes the key.")
 @click.option("--json", "as_json", is_flag=True, help="Read a dump by `consume --json`, kcat or rpk, and print JSON.")
 @click.option("--content-only", is_flag=True, help="For --json: ignore all fields but the key, value and headers.")
 @click.option("--repartition", is_flag=True, help="Choose partitions by key, instead of keeping those of the dump.")
 @click.option(
-    "--missing-value", type=click.Choice(("tombstone", "empty")), help="What a record without a value is in rpk's dump."
+    "--missing-value",
+    type=click.Choice(("tombstone", "empty")),
+    help="How to send a record that has no value in a dump from rpk.",
 )
-@click.option("--compression", type=click.Choice(CODECS, case_sensitive=False), default="lz4", help="Default: lz4.")
+@click.option(
+    "--compression",
+    type=click.Choice(CODECS, case_sensitive=False),
+    default="lz4",
+    help="The compression codec. Default: lz4.",
+)
 @click.option("--schema", metavar="SUBJECT", help="Values are JSON: encode them with this subject's latest schema.")
 @click.option("--message", metavar="NAME", help="For --schema: the Protobuf message. Default: the first.")
 @registry_options("SCHEMA_REGISTRY_URL, or the cluster's own")
@@ -188,7 +197,10 @@ class Target:
         self._places_all_by_key = False
 
     async def prepare(self, needed: int) -> None:
-        """Call this before the first record, and when a dump turns out to need more partitions. Raises Failed."""
+        """Create the topic if necessary, and handle a dump that uses ``needed`` partitions. Raises Failed.
+
+        Call this before the first record, and again when a record names a higher partition.
+        """
         topic, is_first = self._topic, not self._partitions
         needed = needed if self._keeps_partitions else 0
         if is_first:
@@ -235,7 +247,7 @@ class Target:
             return 0
 
     async def _create(self) -> int:
-        """Ask as a producer does, so that the broker's auto.create.topics.enable decides."""
+        """Create the topic with a Metadata request, as producers do, so that auto.create.topics.enable applies."""
         from walrusmq.client import BrokerError
         from walrusmq.client.cluster import CREATION_TIMEOUT_S
         from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic

@@ -22,7 +22,7 @@ from walrusmq.client import TopicPartition
 CURSOR = "walrusmq-get"
 """The consumer group whose offsets are the cursor."""
 TURN_TIMEOUT_S = 30.0
-"""How long to wait while other readers have all partitions."""
+"""How long ``get`` waits for an assignment while other readers hold all partitions."""
 
 
 @command("register")
@@ -53,7 +53,7 @@ async def put(topic: str, value: str, as_json: bool, bootstrap: str) -> None:
     """Append an entry to a topic."""
     from walrusmq.client import Admin, Producer
 
-    async with Admin(bootstrap) as admin:  # the broker would create the topic
+    async with Admin(bootstrap) as admin:  # check first, or the broker would auto-create the topic
         await existing(admin, topic)
     async with sending(Producer(bootstrap), topic, "value") as deliveries:
         delivery = await deliveries.send(1, Sent(None, os.fsencode(value)))

@@ -29,7 +29,7 @@ KCAT_FIELDS = PLACE | {"tstype", "ts", "broker", "key", "payload", "headers"}
 HEADER_FIELDS = frozenset({"name", "name" + BASE64, "key", "value", "value" + BASE64})
 NUMBERS = frozenset({"partition", "timestamp", "ts"})
 RPK_LAST_FIELDS = ["timestamp", "partition", "offset"]
-"""rpk's names are the same as ours. Only their order tells its dumps apart."""
+"""The last fields of rpk's records. Its field names are the same as ours, so only their order identifies its dumps."""
 INCOMPLETE = {
     "value_size": "is from `rpk --meta-only`, which leaves out the values: dump the topic without that flag",
     **dict.fromkeys(
@@ -66,14 +66,14 @@ class OtherJson(BadRecord):
 
 
 class _NeedsText(Exception):
-    """`json` has dropped something that matters: how a value was written, or a repeated field."""
+    """Raised to fall back to `_as_written`, because `json` has lost a value's original text or a repeated field."""
 
 
 class DumpReader:
     """Turns lines into records. An object may take several lines, as rpk and jq print it.
 
-    ``missing_value`` says what a record of rpk's without a value is: ``"tombstone"`` or ``"empty"``.
-    With ``content_only``, that holds for any record, and all fields but the key, value and headers are ignored.
+    rpk omits both null and empty values. ``missing_value`` says which is meant: ``"tombstone"`` or ``"empty"``.
+    With ``content_only``, ``missing_value`` applies to any record, and only the key, value and headers are read.
     """
 
     def __init__(self, missing_value: str | None = None, *, content_only: bool = False) -> None:
@@ -100,7 +100,7 @@ class DumpReader:
             try:
                 return self._record(line)
             except json.JSONDecodeError:
-                pass  # it may go on in the next line; if not, the error comes again below
+                pass  # the object may continue on the next line; if not, the error is raised again below
         if self._begun and line.startswith(b"{") and self._begun[-MAX_SHOWN_CHARACTERS:].rstrip()[-1:] not in b"[,:":
             self.finish()  # the next record begins, so this one was cut off
         # Strings can't span lines, so every second piece between quotes is outside of them.
@@ -183,7 +183,7 @@ _decode_whole = json.JSONDecoder(object_pairs_hook=_unique).decode
 
 
 def _quickly(text: str) -> Fields:
-    """Enough for real dumps, whose keys and values are strings, and several times as fast as `_as_written`."""
+    """The fast path for parsing a record whose key and value are strings. `_as_written` handles the other cases."""
     try:
         fields: Fields = _decode_whole(text)
     except ValueError:  # a number may be too long for int()
@@ -300,7 +300,11 @@ def _headers(headers: object, errors: str) -> Iterator[tuple[str, bytes | None]]
 
 
 def _header_pairs(headers: object, errors: str) -> Iterator[tuple[bytes | None, bytes | None]]:
-    """We and rpk list objects. kcat lists names and values in turn, or maps each name to a list of values."""
+    """Yield the names and values of headers.
+
+    Our dumps and rpk's have a list of objects. kcat's have alternating names and values, or map each name to a list of
+    values.
+    """
     items: list[Any] = headers if isinstance(headers, list) else [headers]
     if isinstance(headers, dict):
         for name, values in headers.items():

@@ -1,4 +1,4 @@
-"""The input of ``produce``: reads it without blocking the event loop, checks it ahead, and makes records of it."""
+"""Reads the input of ``produce`` without blocking the event loop, validates it before sending, and parses records."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ CHUNK_BYTES = 256 << 10
 MAX_AHEAD_BYTES = 32 << 20
 """How much of a pipe is held back to be checked before anything is sent."""
 MAX_AHEAD_S = 2.0
-"""How long a pipe is held back, at most. Its writer may never stop."""
+"""The longest time that a pipe's input is buffered for validation, since its writer may never stop."""
 PAUSE_S = 0.25
-"""A pipe that is quiet for this long may be waiting for events, so what it has delivered is sent."""
+"""If a pipe is idle for this long, it is probably a live stream, so the buffered input is sent."""
 
 
 class BadInput(Exception):
@@ -28,7 +28,7 @@ class BadInput(Exception):
 
 
 class Syntax(NamedTuple):
-    """How lines become records. ``topic`` is only for advice."""
+    """The options for parsing lines into records. ``topic`` is only used in error messages."""
 
     topic: str
     separator: bytes = b""
@@ -96,7 +96,7 @@ class LineReader:
 
 
 def _has_lines_ending_in_cr(content: bytes) -> bool:
-    """Some spreadsheets on macOS save text like that. In binary data, a CR means nothing."""
+    """Whether this is text whose lines end in CR alone, as some spreadsheets on macOS save it."""
     return b"\r" in content and content.translate(None, b"\r\t").decode(errors="surrogateescape").isprintable()
 
 

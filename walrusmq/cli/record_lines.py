@@ -38,7 +38,7 @@ BASE64 = "_base64"
 _FIELD = re.compile(r"\{(?:" + "|".join(FIELDS) + r")\b")
 _PERCENT = re.compile(r"%([A-Za-z%])")
 _LEFT_BY_JSON = re.compile("[\x7f-\x9f\u2028\u2029]")
-"""JSON may hold these unescaped, but terminals obey them, or programs take them for the end of a line."""
+"""Characters that JSON leaves unescaped, but that terminals interpret or that programs treat as line breaks."""
 
 
 def value_line(record: Record) -> bytes:
@@ -115,7 +115,7 @@ def unescaped(text: str) -> str:
 
 
 def _with_braces(template: str) -> str:
-    """Translate a format of kcat's. It spells out the newline that ours implies."""
+    """Convert a kcat format to ours. Its trailing newline is dropped, since we add a newline to each line."""
     letters = set(_PERCENT.findall(template)) - {"%"}
     if not letters or _FIELD.search(template):
         return template

@@ -24,7 +24,10 @@ if TYPE_CHECKING:
     from walrusmq.client import Consumer, Record, TopicPartition
 
 READER_TIMEOUT_S = 1.0
-"""How long the last commit waits for a pipe to be read. Its reader may be about to die, or be waiting for our exit."""
+"""How long the last commit waits for the output pipe to be read.
+
+The wait is limited, because the reading program may itself be waiting for our exit.
+"""
 READER_CHECK_S = 0.005
 LEAVING_READER_S = 0.1
 """How long a program such as ``head`` may take to exit after its last read."""
@@ -58,7 +61,7 @@ class Output:
 
     @property
     def is_pipe(self) -> bool:
-        """Whether another program reads it, and may leave early."""
+        """Whether the output is a pipe, whose reader may exit early."""
         return self._pipe is not None
 
     @property
@@ -84,14 +87,14 @@ class Output:
             at += size_bytes
 
     def consumed_bytes(self) -> int:
-        """How much was written, less what was still in the pipe when the system last said. Windows never says."""
+        """The bytes written, minus the bytes last known to be unread in the pipe. Windows can't report unread bytes."""
         unread_bytes = 0 if self._pipe is None else system.unread_bytes(self._pipe)
         if unread_bytes is not None:
             self._consumed_bytes = self.written_bytes - unread_bytes
         return self._consumed_bytes
 
     async def wait_for_reader(self) -> None:
-        """Give a pipe's reader a moment to take the rest. Raises BrokenPipeError if it has left without it."""
+        """Wait briefly for the pipe to be emptied. Raises BrokenPipeError if its reader exits with data unread."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + READER_TIMEOUT_S
         while True:
@@ -114,7 +117,7 @@ class Output:
 
 
 class Printed(NamedTuple):
-    """Records of one partition: their offsets, and where in the output the line of each ends."""
+    """Printed records of one partition: their offsets, and the output position at which each record's line ends."""
 
     where: TopicPartition
     offsets: list[int]
@@ -127,9 +130,9 @@ class Printed(NamedTuple):
 
 
 class Printer:
-    """Prints a consumer's records, and commits those that reach the reader if there is a ``group``.
+    """Prints a consumer's records. With a ``group``, it commits the records that reach the output's reader.
 
-    The consumer's own commits wouldn't do: a batch can be half written, and written lines can die in a pipe.
+    Auto-commit could skip records: a batch may be only half written, and lines in a pipe may never be read.
     """
 
     def __init__(self, line: Line, group: str | None) -> None:
@@ -171,13 +174,13 @@ class Printer:
         lines: list[bytes] = []
         try:
             if isinstance(self._line, DecodingLine):
-                async with self._committing:  # a commit meanwhile would take these records for printed
+                async with self._committing:  # a commit during this wait would count these records as printed
                     await self._line.prepare(records)
             lines += (self._line(record) + b"\n" for record in records)
         except ValueError as error:
             raise Failed(str(error)) from None
         finally:
-            if self._group is not None:  # records without a line must stay uncommitted too
+            if self._group is not None:  # records that failed to format must stay uncommitted too
                 self._drop_delivered(self.output.consumed_bytes())
                 ends = [*accumulate(map(len, lines), initial=self.output.written_bytes)][1:]
                 where = TopicPartition(records[0].topic, records[0].partition)

@@ -16,15 +16,15 @@ if TYPE_CHECKING:
     from walrusmq.client.registry_values import SchemaDeserializer
 
 MAX_SCHEMAS = 1_000
-"""Binary data that begins with byte 0 can name any number of ids. Further ones aren't looked up."""
+"""The most schema ids to look up. Any binary data that begins with a zero byte seems to contain a schema id."""
 MAX_NOTES = 10
 
 
 class DecodingLine:
-    """A line with keys and values as JSON. What can't be decoded stays as it is, and standard error says why.
+    """Formats a record after decoding its key and value to JSON. Undecodable data is kept, with a warning.
 
-    Without a ``registry``, nobody has asked for decoding. Then the first record that seems to name a schema starts a
-    search for the cluster's own, and no failure ends the command.
+    ``registry`` is None if the user didn't ask for decoding. The cluster's own registry is then looked up at the first
+    record that seems to have a schema id, and failures don't end the command.
     """
 
     def __init__(self, line: Line, bootstrap: str, registry: SchemaRegistry | None) -> None:
@@ -35,7 +35,7 @@ class DecodingLine:
         self._told: set[object] = set()
 
     async def prepare(self, records: Sequence[Record]) -> None:
-        """Fetch the schemas that the records name. Raises Failed if that was asked for, and is impossible."""
+        """Fetch the records' schemas. A failure raises Failed only if the user asked for decoding."""
         for record in records:
             for _, _, named in () if self._is_off else _framed(record):
                 if named not in self._loaded and not self._is_off:
@@ -102,7 +102,10 @@ def _place(record: Record) -> str:
 
 
 async def json_encoder(bootstrap: str, subject: str, message: str | None) -> Callable[[bytes], bytes]:
-    """Turns JSON into a value of the subject's latest schema. The result raises ValueError, which names the field."""
+    """Return a function that encodes JSON with the subject's latest schema.
+
+    That function raises ValueError, with the name of the invalid field.
+    """
     from walrusmq.client.registry_values import SchemaSerializer
     from walrusmq.schemas.json_text import read
 

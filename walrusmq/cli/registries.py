@@ -1,4 +1,4 @@
-"""Which schema registry a command asks: the one that is named, with its login and TLS, or the cluster's own."""
+"""Chooses the schema registry for a command: the registry in ``--schema-registry``, or the cluster's own."""
 
 from __future__ import annotations
 
@@ -22,17 +22,17 @@ FINDING_TIMEOUT_MS = 3_000
 _GIVEN = "walrusmq.registry"
 _OPTIONS = {
     "--registry-user": ("NAME", "Log in to the registry as this user."),
-    "--registry-password-file": ("FILE", f"Has the password. Default: {PASSWORD_VARIABLE}, or ask for it."),
+    "--registry-password-file": ("FILE", f"A file with the password. Default: {PASSWORD_VARIABLE}, or ask for it."),
     "--registry-token-file": ("FILE", "Log in with the bearer token in this file."),
     "--registry-tls-ca": ("FILE", "Trust this CA."),
     "--registry-tls-certificate": ("FILE", "Present this certificate."),
-    "--registry-tls-key": ("FILE", "Its key, unless the same file has it."),
+    "--registry-tls-key": ("FILE", "The certificate's private key, if it is in a separate file."),
 }
 
 
 def registry_options(default: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
     """Add ``--schema-registry``, and the options for its login and TLS. `named_registry` reads them."""
-    options = {"--schema-registry": ("URL,...", f"Default: {default}."), **_OPTIONS}
+    options = {"--schema-registry": ("URL,...", f"The registry's URL. Default: {default}."), **_OPTIONS}
 
     def add(function: Callable[..., Any]) -> Callable[..., Any]:
         for flag, (metavar, meaning) in reversed(options.items()):
@@ -64,7 +64,7 @@ def named_url() -> str | None:
 
 
 def named_registry(urls: str) -> SchemaRegistry:
-    """The client for these URLs. It never gets the brokers' login, which may be meant for other servers."""
+    """The client for these URLs. The brokers' credentials are never sent to it, since it may be a third party."""
     return _client(urls, _security(urls))
 
 
@@ -102,9 +102,10 @@ def _security(urls: str) -> dict[str, Any]:
 
 
 async def own_registry(bootstrap: str) -> SchemaRegistry | None:
-    """The registry of the cluster, with the brokers' login and TLS. None if there is none, or we may not know.
+    """Find the cluster's own registry, and connect with the brokers' credentials and TLS.
 
-    Raises RegistryError if the port that a node names doesn't answer for this cluster.
+    Returns None if there is no registry, or if the user may not read the nodes' configs. Raises RegistryError if the
+    announced port doesn't answer, or belongs to another cluster.
     """
     from walrusmq.client.registry import RegistryUnavailable
 
@@ -120,7 +121,10 @@ async def own_registry(bootstrap: str) -> SchemaRegistry | None:
 
 
 async def _checked(url: str, cluster_id: str | None, bootstrap: str, given: dict[str, Any]) -> SchemaRegistry:
-    """Behind a container's mapped ports, the URL may lead to another registry, whose ids mean other schemas."""
+    """Connect to a registry, and check that it belongs to this cluster.
+
+    With a container's mapped ports, the URL may lead to another registry, whose ids mean other schemas.
+    """
     from walrusmq.client.login import SecuredServers
     from walrusmq.client.registry import RegistryError
     from walrusmq.client.registry_http import UNAUTHORIZED
@@ -157,7 +161,7 @@ async def _announced(bootstrap: str) -> tuple[str | None, list[str]]:
         request = describe_request(BROKER, str(node.node_id), [URL_CONFIG])
         try:
             config = configs_in(await cluster.ask_node(node.node_id, request), "finding the registry").get(URL_CONFIG)
-        except (BrokerError, ConnectError, Timeout):  # the node is down, or its configs aren't ours to see
+        except (BrokerError, ConnectError, Timeout):  # the node is down, or we may not read its configs
             return None
         url = urlsplit(config.value if config and config.value else "")
         return f"{url.scheme}://{address_text(node.host, url.port)}" if url.port else None

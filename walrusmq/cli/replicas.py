@@ -1,4 +1,4 @@
-"""The option ``--replicas``, and what the ``topics`` commands say about a topic's copies."""
+"""The option ``--replicas``, and the descriptions of a topic's replicas ("copies") in the ``topics`` commands."""
 
 from __future__ import annotations
 
@@ -45,12 +45,12 @@ def _parsed(_: click.Context, __: click.Parameter, text: str | None) -> Replicas
 
 @dataclass(slots=True)
 class Copies:
-    """The copies of a topic. If its partitions differ, those with the fewest count."""
+    """The replication of a topic. If its partitions differ, this describes the partition with the fewest replicas."""
 
     count: int
-    """As far as the cluster has nodes for them."""
+    """The actual number of replicas, which the number of nodes limits."""
     requested: int = -1
-    """0 for auto, and -1 if the broker doesn't say."""
+    """The requested replication factor: 0 for auto, and -1 if the broker doesn't report it."""
     lacking_segments: int = 0
 
     @property
@@ -70,7 +70,11 @@ class Copies:
 
 
 async def find_copies(admin: Admin, topics: Sequence[TopicDescription]) -> dict[str, Copies]:
-    """By topic. Only WalrusMQ knows more than the number of replicas, and a gateway reports one of those."""
+    """The replication of each topic, by name.
+
+    Other brokers only report the number of replicas. A gateway always lists one replica in Metadata, so this asks for
+    WalrusMQ's own fields.
+    """
     from walrusmq.client.errors import ConnectError
     from walrusmq.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsRequest, TopicRequest
 
@@ -107,7 +111,7 @@ def what_happens_next(changed: Mapping[str, Copies]) -> str:
 async def pages(
     request: DescribeTopicPartitionsRequest, admin: Admin
 ) -> AsyncIterator[DescribeTopicPartitionsResponseTopic]:
-    """The topics of all pages. One that is split between pages comes several times."""
+    """Yield the topics of a paginated response. A topic that is split between pages is yielded several times."""
     while True:
         response = await admin.ask(request)
         for topic in response.topics:

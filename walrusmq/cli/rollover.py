@@ -26,7 +26,11 @@ if TYPE_CHECKING:
     from walrusmq.client.admin import Admin
 
 VERSION = 0
-"""In this version, and with our client id, a single replica only names the next leader."""
+"""The version of AlterPartitionReassignments to send.
+
+In this version and with our client id, WalrusMQ reads a single replica as the next leader, and keeps the replication
+factor.
+"""
 TIMEOUT_MS = 20_000
 """Shorter than the command's own request timeout."""
 PARTITIONS_AT_ONCE = 100

@@ -1,4 +1,4 @@
-"""``walrusmq run``: run a command with a broker or a cluster that lasts just as long."""
+"""``walrusmq run``: start a temporary broker or cluster, run a command, and stop the broker when the command ends."""
 
 from __future__ import annotations
 
@@ -42,7 +42,8 @@ BOOTSTRAP_VARIABLES = (
 TOPIC = re.compile(r"\A([\w.-]+)(?::([1-9][0-9]{0,8}))?\Z", re.ASCII)
 SETTING = re.compile(r"\A([\w.-]+)=(.*)\Z", re.ASCII | re.DOTALL)
 VARIABLE = re.compile(r"\A([\w.]+)\Z", re.ASCII)
-#: Settings that tie a node to a deployment. Their variables are meant for a real node, which this one must not disturb.
+#: Variables for these settings are ignored. They are meant for a real node, whose ports, data and cluster the temporary
+#: broker must not touch.
 OF_A_DEPLOYMENT = re.compile(r".*listen(?:ers?)?|data\.dir|(?:join|restore|remote\.storage)\b.*")
 
 PORT_HELP = f"The port for clients. Further nodes are {STEP} apart. Default: a free one."

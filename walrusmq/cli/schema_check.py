@@ -1,4 +1,4 @@
-"""Judges a schema's file as a registry would, without registering it or its imports."""
+"""Checks a schema file's compatibility for ``walrusmq schemas check``, without registering it or its imports."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ from walrusmq.schemas.schema import InvalidSchema, Schema
 
 
 class Check:
-    """Asks the registry where it can. A file whose imports it lacks is judged here, by the subject's level."""
+    """Asks the registry to check a schema.
+
+    If the file's imports aren't registered yet, the check runs locally, with the subject's compatibility level.
+    """
 
     def __init__(self, registry: SchemaRegistry) -> None:
         self._registry = registry

@@ -38,7 +38,7 @@ def _subject(_: click.Context, __: click.Parameter, subject: str | None) -> str 
 
 
 def _subject_of(file: Path) -> str:
-    """JSON Schemas are often named like ``orders.schema.json``."""
+    """The default subject: ``orders-value`` for ``orders.avsc``, and also for ``orders.schema.json``."""
     return f"{file.stem.removesuffix('.schema')}-value"
 
 
@@ -48,7 +48,9 @@ def _options(function: Command) -> Command:
 
 def _file_options(function: Command) -> Command:
     types = click.Choice(("AVRO", "JSON", "PROTOBUF"), case_sensitive=False)
-    function = click.option("--type", "kind", type=types, help="Default: by the file.")(_options(function))
+    function = click.option("--type", "kind", type=types, help="The schema's format. Default: detected from the file.")(
+        _options(function)
+    )
     function = click.option("-s", "--subject", callback=_subject, help="Default: NAME-value for NAME.avsc.")(function)
     return click.argument("file", type=TypedPath(dir_okay=False, path_type=Path))(function)
 
@@ -72,7 +74,7 @@ async def list_subjects(as_json: bool) -> None:
 
 @schemas.command("show")
 @click.argument("subject", callback=_subject)
-@click.option("--version", type=click.IntRange(1), metavar="N", help="Default: the latest.")
+@click.option("--version", type=click.IntRange(1), metavar="N", help="The version to show. Default: the latest.")
 @_options
 async def show(subject: str, version: int | None, as_json: bool) -> None:
     """Print a subject's schema."""
@@ -106,7 +108,7 @@ async def register(file: Path, subject: str | None, kind: str | None, as_json: b
 async def check(file: Path, subject: str | None, kind: str | None, as_json: bool) -> int:
     """Exit with 0 only if a file is compatible with its subject.
 
-    It changes nothing. Only a subject that --subject names may be new.
+    Nothing is registered. A subject that doesn't exist is an error, unless you name it with --subject.
     """
     from walrusmq.cli.schema_check import Check
     from walrusmq.client.schema_files import read_schema
@@ -115,7 +117,7 @@ async def check(file: Path, subject: str | None, kind: str | None, as_json: bool
     with schema_errors():
         read = read_schema(file, kind)
     is_new = not await registry.has(name)
-    if is_new and subject is None:  # a guess must not let every change pass
+    if is_new and subject is None:  # a wrongly guessed subject would make every schema pass
         raise Failed(f"there is no subject {name}: name the right one, or a new one, with --subject")
     with schema_errors():
         problems = await Check(registry).problems(name, read)
@@ -128,9 +130,11 @@ async def check(file: Path, subject: str | None, kind: str | None, as_json: bool
 
 @schemas.command("delete")
 @click.argument("subject", callback=_subject)
-@click.option("--version", type=click.IntRange(1), metavar="N", help="Default: all.")
-@click.option("--permanent", is_flag=True, help="After a plain delete: its records can't be decoded any more.")
-@click.option("-y", "--yes", is_flag=True, help="Don't ask.")
+@click.option("--version", type=click.IntRange(1), metavar="N", help="The version to delete. Default: all versions.")
+@click.option(
+    "--permanent", is_flag=True, help="Erase a soft-deleted schema. Its records can then no longer be decoded."
+)
+@click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
 @_options
 async def delete(subject: str, version: int | None, permanent: bool, yes: bool, as_json: bool) -> None:
     """Delete a subject, or one of its versions."""

@@ -60,7 +60,7 @@ NO_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 
 
 def _preset_dev_node(ctx: click.Context, _: click.Parameter, folder: str | None) -> Callable[[], None] | None:
-    """Take the settings of a node of `walrusmq dev`. Returns a function that blocks until that command ends."""
+    """Use the settings of a node of `walrusmq dev`. Returns a function that blocks until `walrusmq dev` ends."""
     if folder is None or ctx.resilient_parsing:
         return None
     from walrusmq.cli.dev import node_in, wait_for_end
@@ -102,7 +102,7 @@ async def _serve(settings: Settings, as_json: bool, wait_for_owner: Callable[[],
     try:
         try:
             node = await _started(Node(settings))
-        except Outvoted:  # it has logged why, and has prepared its folder for a second start
+        except Outvoted:  # the node has logged the reason, and has prepared its folder for a second start
             node = await _started(Node(settings))
     except asyncio.CancelledError:
         return 0
@@ -135,7 +135,8 @@ async def _until_stopped(node: Node, ready_file: JsonFile | None, as_json: bool)
     try:
         with published(str(Address(*node.listen_address)), node.cluster_id):
             try:
-                if ready_file:  # after the note, because a script may run a command as soon as this file exists
+                # Write it after publishing the address: a script may run a command as soon as this file exists.
+                if ready_file:
                     ready_file.write(_readiness(node))
             except OSError as error:
                 return _fail_to_write(node.settings, error)
@@ -226,7 +227,7 @@ def _uncancel() -> None:
 
 
 def _readiness(node: Node) -> dict[str, Any]:
-    """With the setting ``listeners``, it also has the address of each name."""
+    """The content of the ready file. With the setting ``listeners``, it includes each listener's address."""
     internal = node.internal_address
     readiness = Readiness(
         pid=os.getpid(),

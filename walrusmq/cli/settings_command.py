@@ -48,7 +48,7 @@ MAIN_SETTINGS = (
     "fsync",
     "log.level",
 )
-"""What most people need. The others are behind ``--help-all``."""
+"""The settings that ``--help`` shows. ``--help-all`` shows the rest too."""
 
 SPELLINGS = f"""
 Each setting x.y.z is the flag --x-y-z, the variable WALRUS_X_Y_Z or the key x.y.z in a TOML file (named by --config or
@@ -108,7 +108,7 @@ class SettingsCommand(Command):
         super().format_epilog(ctx, formatter)
 
     def invoke(self, ctx: click.Context) -> Any:
-        system.raise_file_limit()  # the default of max.open.files follows from it
+        system.raise_file_limit()  # before loading, since the default of max.open.files depends on the limit
         given = ctx.meta.get(PRESET, {}) | {
             option.setting: value
             for option in self.get_params(ctx)
@@ -157,7 +157,7 @@ def _setting_options() -> Iterator[SettingOption]:
 
 
 def _with_switch_value(words: list[str]) -> Iterator[str]:
-    """`SWITCH` alone means true, also before the name of a file."""
+    """Rewrite a bare ``--schema-registry`` to ``--schema-registry=true``, even if a settings file follows it."""
     for word, following in zip(words, [*words[1:], "-"], strict=False):
         is_alone = word == SWITCH and (following.startswith("-") or following.endswith(FILE_ENDINGS))
         yield f"{SWITCH}=true" if is_alone else word

@@ -38,7 +38,7 @@ async def consume_shared(
     from_beginning: bool,
     unreachable_timeout_ms: int,
 ) -> int:
-    """Returns the command's exit status. Whatever ends it, records that weren't written out are put back."""
+    """Consume as a member of a share group, and return the exit code. Unprinted records are always released."""
     from walrusmq.client import Admin, ShareConsumer
 
     async with Admin(bootstrap) as admin:
@@ -73,18 +73,18 @@ async def consume_shared(
 
 
 class Worker:
-    """Accepts each record once the output's reader has had the chance to take its line."""
+    """Prints records, and acknowledges each record once the output's reader has had time to read its line."""
 
     def __init__(self, consumer: ShareConsumer, line: Line) -> None:
         self.output = Output()
         self.has_failed = False
         self._consumer, self._line = consumer, line
         self._accepting: deque[asyncio.Task[None]] = deque()
-        """A task for each list of printed records. The group's limit on locks bounds them."""
+        """One task for each printed batch. The group's limit on record locks bounds their number."""
         self._unanswered: dict[int, list[ShareRecord]] = {}
 
     async def run(self, most: int | None, idle_timeout_ms: int | None) -> None:
-        """Print up to this many records. It never takes one that it won't print."""
+        """Print up to ``most`` records, and don't acquire more than that."""
         left = most
         try:
             while left != 0:
@@ -119,7 +119,11 @@ class Worker:
         await self.output.wait_for_reader()
 
     async def _accept(self, records: list[ShareRecord], *, needs_reader: bool) -> None:
-        """Raises BrokenPipeError if the reader leaves first: programs such as ``head`` drop some of what they read."""
+        """Acknowledge printed records.
+
+        Raises BrokenPipeError if the reader exits first, because programs such as ``head`` discard some of what they
+        read.
+        """
         from walrusmq.client import NotAcknowledged
 
         if needs_reader and self.output.is_pipe:

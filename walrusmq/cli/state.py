@@ -29,7 +29,7 @@ VERSION = 0
 
 @command("state")
 @click.argument("topic")
-@click.option("-p", "--partition", type=int, default=0, metavar="N", help="Default: 0.")
+@click.option("-p", "--partition", type=int, default=0, metavar="N", help="The partition to show. Default: 0.")
 @click.option("--all", "all_partitions", is_flag=True, help="Show all partitions, keyed by number.")
 @click.option("--json", is_flag=True, expose_value=False, help="Print JSON. This command always does.")
 @bootstrap_option

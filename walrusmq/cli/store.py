@@ -49,7 +49,7 @@ def check(url: str | None, as_json: bool, settings: Settings) -> int:
         raise click.UsageError("give the store's URL, or set remote.storage.url")
     try:
         parts = RestoreUrl.of(STORE_URL.parse(url))
-    except ValueError:  # it may have a key in it, so it isn't shown
+    except ValueError:  # don't show the URL, which may contain credentials
         raise click.UsageError(f"the URL must be {STORE_URL.allowed}") from None
     log_to_stderr("warning", settings.log_format)
     try:

@@ -17,7 +17,7 @@ MAX_SHOWN_HOSTS = 10
 
 
 class Served(NamedTuple):
-    """What a handshake has shown."""
+    """The TLS version, certificate and host names that a port presented in a handshake."""
 
     version: str
     certificate: Certificate
@@ -36,7 +36,7 @@ async def served_by(host: str, port: int, bootstrap: str) -> Served | None:
 
 
 async def tls_advice(address: str, bootstrap: str) -> str:
-    """What a port that the command couldn't use really does. Nothing is sent to it but a handshake."""
+    """Diagnose a port that the command couldn't connect to. Only a TLS handshake is sent to it."""
     host, _, port = address.rpartition(":")
     trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE

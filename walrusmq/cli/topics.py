@@ -191,7 +191,7 @@ async def _topic_details(admin: Admin, topic: TopicDescription) -> dict[str, Any
 
 
 async def _own_configs(admin: Admin, topic: str) -> dict[str, str | None] | None:
-    """None for a user who may see the topic, but not its configs: a producer or a consumer."""
+    """The configs that the topic overrides, or None if the user isn't authorized to read them."""
     try:
         configs = await admin.describe_configs(topic)
     except BrokerError as error:
@@ -292,7 +292,7 @@ async def alter(
 
 @topics.command("delete")
 @click.argument("names", metavar="TOPIC...", nargs=-1, required=True)
-@click.option("-y", "--yes", is_flag=True, help="Don't ask.")
+@click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
 @json_option
 @bootstrap_option
 async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: str) -> None:

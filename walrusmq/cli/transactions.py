@@ -30,7 +30,9 @@ def transactions() -> None:
 
 
 @transactions.command("list")
-@click.option("-a", "--all", "shows_all", is_flag=True, help="Also the transactional ids with no open transaction.")
+@click.option(
+    "-a", "--all", "shows_all", is_flag=True, help="Also list the transactional ids with no open transaction."
+)
 @json_option
 @bootstrap_option
 async def list_transactions(shows_all: bool, as_json: bool, bootstrap: str) -> None:
@@ -86,7 +88,7 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
 
 @transactions.command("abort")
 @click.argument("name", metavar="TRANSACTIONAL_ID")
-@click.option("-y", "--yes", is_flag=True, help="Don't ask.")
+@click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
 @json_option
 @bootstrap_option
 async def abort(name: str, yes: bool, as_json: bool, bootstrap: str) -> None:
@@ -132,7 +134,10 @@ async def _unless_expired(admin: Admin, name: str) -> TransactionDescription | N
 
 
 async def _partitions(admin: Admin, found: TransactionDescription, topic: str) -> list[dict[str, Any]]:
-    """Where committed readers stop in the transaction's partitions of a topic. An older one may be the reason."""
+    """The last stable offset in each of the transaction's partitions of a topic.
+
+    Consumers with read_committed stop there. An older transaction may be what holds that offset back.
+    """
     own = [each for each in found.partitions if each.topic == topic]
     stable: dict[TopicPartition, int] = {}
     ends: dict[TopicPartition, int] = {}

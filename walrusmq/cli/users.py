@@ -32,7 +32,9 @@ def _password_options(function: Callable[..., Any]) -> Callable[..., Any]:
     )(function)
     function = click.option("--generate", is_flag=True, help="Make up a strong password, and print it.")(function)
     return click.option(
-        "--new-password-file", metavar="FILE", help="Has the new password. Default: standard input, or ask for it."
+        "--new-password-file",
+        metavar="FILE",
+        help="A file with the new password. Default: standard input, or ask for it.",
     )(function)
 
 
@@ -97,7 +99,7 @@ async def change_password(name: str, as_json: bool, bootstrap: str, **password: 
 
 @users.command("delete")
 @click.argument("name")
-@click.option("-y", "--yes", is_flag=True, help="Don't ask.")
+@click.option("-y", "--yes", is_flag=True, help="Don't ask for confirmation.")
 @json_option
 @bootstrap_option
 async def delete(name: str, yes: bool, as_json: bool, bootstrap: str) -> None:

@@ -1,7 +1,7 @@
 """The APIs between nodes on ``internal.listen``, by their keys. These begin at 10000.
 
-They are framed like Kafka's: request header 2, response header 1, every version flexible. Answers come in any order:
-the correlation id says which request one belongs to. Clients' APIs aren't served there, nor these on a client port.
+They are framed like Kafka's flexible versions, with request header 2 and response header 1. Responses may come in any
+order, and are matched by correlation id. The internal port serves only these APIs, and client ports never do.
 
 The hello negotiates one version per connection, and all other APIs use it. When any API changes, that shared version
 goes up. Hello and HelloProof stay at 0, so that any two nodes can tell each other that they are incompatible.
@@ -18,18 +18,18 @@ from walrusmq.protocol.messages import FIRST_INTERNAL_KEY, Api
 
 
 class Purpose(IntEnum):
-    """The purpose of a connection between two nodes. Each has its own, so that bulk data never delays a heartbeat."""
+    """The purpose of a connection between nodes. Each has its own connection, so bulk data can't delay heartbeats."""
 
     CONTROL = 0
     """Raft, heartbeats, fences, commands on their way to the controller."""
     REPLICATION = 1
-    """Hand-overs and share states. They wait for followers, so they can't share a connection with the stream."""
+    """Forwarded batches and share-group state. These wait for followers, so they must not block `STREAM`."""
     BULK = 2
     """Snapshots, forwarded reads, repair."""
     JOIN = 3
     """A node that isn't a member yet asks to become one; it may have no id."""
     STREAM = 4
-    """Batches for followers, and the closing of shared segments. Older nodes don't know it."""
+    """Batches for followers, and the closing of replicated segments. Older nodes don't support this purpose."""
 
 
 FIRST_VERSION = 0
@@ -43,7 +43,7 @@ EVERY_PURPOSE = frozenset(Purpose)
 class InternalApi(Api):
     """An API between nodes, and the connections on which it is served.
 
-    One that ``is_urgent`` is sent and served however many other requests are unanswered: sessions depend on it.
+    An API with ``is_urgent`` is exempt from the limit on pending requests, because nodes' sessions depend on it.
     """
 
     def __init__(

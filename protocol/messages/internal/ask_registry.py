@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message
 
 @message(api_key=10090, kind="request", versions="0", flexible="0+")
 class AskRegistryRequest:
-    """The sender has checked the client's login. The leader checks its rights."""
+    """A forwarded HTTP request. The sender has authenticated the client, and the leader checks the ACLs."""
 
     method: str = field(String, "0+")
     target: str = field(String, "0+")

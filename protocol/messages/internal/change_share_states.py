@@ -1,4 +1,8 @@
-"""ChangeShareStates: a partition's leader claims or writes share states in their groups' coordinator."""
+"""ChangeShareStates: a partition's leader loads or stores share states at their groups' coordinator.
+
+A *share state* is a share group's progress in one partition. A leader first *claims* the state, which returns it and
+fences earlier leaders. It can then write changes.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +12,7 @@ from walrusmq.protocol.schema import field, message, struct
 
 @struct
 class ShareStateChange:
-    """A claim has only a ``leader_epoch``, and a write only the fields after it."""
+    """A claim or a write. A claim sets ``leader_epoch``, and a write sets the fields after that one instead."""
 
     group_id: str = field(String, "0+")
     topic_id: bytes = field(Uuid, "0+")

@@ -1,4 +1,4 @@
-"""ClaimTransactions: a partition's leader asks a coordinator whether it knows transactions that are open there."""
+"""ClaimTransactions: a leader asks a coordinator which of its partitions' open transactions the coordinator knows."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class OpenInPartition:
 
 @message(api_key=10052, kind="request", versions="0", flexible="0+")
 class ClaimTransactionsRequest:
-    """With ``aborts``, the coordinator aborts those that it knows, and fences their producers."""
+    """The transactions to check. With ``aborts``, the coordinator aborts the known ones, and fences their producers."""
 
     aborts: bool = field(Bool, "0+")
     transactions: list[OpenInPartition] = field(Array(OpenInPartition), "0+")
@@ -26,7 +26,10 @@ class ClaimTransactionsRequest:
 
 @message(api_key=10052, kind="response", versions="0", flexible="0+")
 class ClaimTransactionsResponse:
-    """``are_claimed`` is in request order. It speaks for the ``shards``: partitions of ``__transaction_state``."""
+    """Whether each transaction is known, in request order.
+
+    ``shards`` lists the partitions of ``__transaction_state`` that were searched.
+    """
 
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)

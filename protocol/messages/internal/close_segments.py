@@ -1,4 +1,7 @@
-"""CloseSegments: what a node that closes open segments asks of another node. One request has many questions."""
+"""CloseSegments: the requests with which a node seals replicated segments, and prepares their successors.
+
+One request batches many *questions*. Each question is one `Step` for one partition.
+"""
 
 from __future__ import annotations
 
@@ -12,11 +15,11 @@ class Step(IntEnum):
     """The steps of closing a segment, in their order."""
 
     DESCRIBE = 0
-    """Say where your copy of this fenced segment ends."""
+    """The receiver reports where its replica ends. The segment is fenced, so it accepts no more appends."""
     HOLD = 1
-    """Have the first ``size_bytes`` of it on your disk. The sender has them all."""
+    """The receiver makes sure that it has the first ``size_bytes`` on disk. The sender has all of these bytes."""
     OFFER = 2
-    """Be a member of the next segment, which begins at ``next_first_offset`` with the state in ``producers``."""
+    """The receiver agrees to replicate the next segment, which begins at ``next_first_offset`` with ``producers``."""
 
 
 @struct
@@ -45,7 +48,7 @@ class Answer:
 
 @message(api_key=10023, kind="request", versions="0", flexible="0+")
 class CloseSegmentsRequest:
-    """The receiver first catches up with ``applied_index``. It answers within ``timeout_ms``, done or not."""
+    """The receiver first applies the metadata log up to ``applied_index``. It always answers in ``timeout_ms``."""
 
     applied_index: int = field(Int64, "0+")
     timeout_ms: int = field(Int32, "0+")

@@ -1,4 +1,4 @@
-"""CopySegment: send part of a sealed segment's files to the node that will hold it. Earlier releases do that."""
+"""CopySegment: push part of a sealed segment's files to another node. Earlier releases copy segments this way."""
 
 from __future__ import annotations
 
@@ -8,11 +8,10 @@ from walrusmq.protocol.schema import field, message
 
 @message(api_key=10017, kind="request", versions="0", flexible="0+")
 class CopySegmentRequest:
-    """The parts of each file come in order, the log's first. ``checksum`` is the CRC-32C of the data.
+    """One part of a file. Parts come in order, starting with the log file. ``checksum`` is the data's CRC-32C.
 
-    ``is_complete`` ends the copy, and the files get their final names. The receiver first catches up with
-    ``applied_index``, the sender's place in the metadata log. If the records have no timestamps, the log keeps its
-    time, ``written_ms``.
+    ``is_complete`` ends the copy, and gives the files their final names. The receiver first applies the metadata log up
+    to ``applied_index``. ``written_ms`` preserves the log file's modification time, for records without timestamps.
 
     A request without a topic asks whether the node can pull segments itself. Earlier releases refuse it.
     """

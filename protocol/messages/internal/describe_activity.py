@@ -47,13 +47,13 @@ class GroupOffsets:
 
 @struct
 class ShareOffsets:
-    """Where a share group is in a topic, in columns."""
+    """A share group's progress in a topic's partitions, as parallel lists."""
 
     topic: str = field(String, "0+")
     indexes: list[int] = field(Array(Int32), "0+")
     start_offsets: list[int] = field(Array(Int64), "0+")
     done_counts: list[int] = field(Array(Int64), "0+")
-    """How many offsets after the start are done too."""
+    """How many offsets beyond the start offset the group has already finished."""
 
 
 @struct
@@ -93,7 +93,7 @@ class Repair:
 
 @struct
 class TransactionalPartition:
-    """A partition with transactions near its end. The columns are runs of markers and aborted records."""
+    """A partition with recent transactions. Its lists describe the offset ranges of markers and aborted records."""
 
     topic_id: bytes = field(Uuid, "0+")
     index: int = field(Int32, "0+")
@@ -124,7 +124,7 @@ class LongTransaction:
 
 @struct
 class SickNode:
-    """A node whose disk is sick, and why."""
+    """A node whose disk hangs or fails, with a description of the failure."""
 
     node_id: int = field(Int32, "0+")
     problem: str = field(ErrorText, "0+")
@@ -152,7 +152,7 @@ class DescribeActivityResponse:
     groups_left_out: int = field(Int32, "0+")
     """How many groups didn't fit in the response."""
     is_catching_up: bool = field(Bool, "0+", tag=0)
-    """Whether it has started, and still waits for its copies."""
+    """Whether the node is still restoring its replicas after a start."""
     repairs: list[Repair] = field(Array(Repair), "0+", tag=1)
     repaired_bytes: int = field(Int64, "0+", tag=2)
     repair_problems: list[str] = field(Array(ErrorText), "0+", tag=3)
@@ -161,5 +161,5 @@ class DescribeActivityResponse:
     transactions: list[LongTransaction] = field(Array(LongTransaction), "0+", tag=5)
     in_flight: list[InFlight] = field(Array(InFlight), "0+", tag=6)
     sick_nodes: list[SickNode] = field(Array(SickNode), "0+", tag=7)
-    """From the controller. Nodes that have stepped aside aren't live, so they aren't asked themselves."""
+    """Set only by the controller. A node with a failing disk isn't live, so the overview doesn't ask it directly."""
     unstored_age_ms: int = field(Int64, "0+", tag=9, default=-1)

@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message
 
 @message(api_key=10082, kind="request", versions="0", flexible="0+")
 class DescribeEndsRequest:
-    """The partitions, in columns."""
+    """The partitions, as parallel lists."""
 
     topic_ids: list[bytes] = field(Array(Uuid), "0+")
     indexes: list[int] = field(Array(Int32), "0+")

@@ -38,4 +38,4 @@ class DescribeMembersResponse:
     log_end: int = field(Int64, "0+")
     members: list[MemberState] = field(Array(MemberState), "0+")
     is_copy: bool = field(Bool, "0+", tag=0)
-    """Whether the answering node's metadata is a copy that hasn't caught up."""
+    """Whether the answering node's metadata was restored from a backup, and hasn't caught up yet."""

@@ -21,7 +21,7 @@ class HeardNode:
 
 @message(api_key=10007, kind="response", versions="0", flexible="0+")
 class DescribeNodeResponse:
-    """``segments_led`` are open ones; entries and bytes are those of all its copies of segments.
+    """``segments_led`` counts open segments. The entries and bytes cover all segment replicas on the node.
 
     ``heard`` is empty from a node that isn't the controller.
     """
@@ -34,4 +34,4 @@ class DescribeNodeResponse:
     size_bytes: int = field(Int64, "0+")
     heard: list[HeardNode] = field(Array(HeardNode), "0+")
     disk_problem: str = field(ErrorText, "0+", tag=0)
-    """Why its disk is sick, or empty."""
+    """A description of the node's disk failure, or empty if the disk is healthy."""

@@ -1,4 +1,4 @@
-"""DescribeRecordTimes: a node says when records that it holds were written. The records are in columns."""
+"""DescribeRecordTimes: ask a node for the timestamps of records that it holds, identified by parallel lists."""
 
 from __future__ import annotations
 

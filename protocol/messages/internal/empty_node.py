@@ -1,4 +1,4 @@
-"""EmptyNode: a controller of an earlier release asks a node to hand over its data. It is refused."""
+"""EmptyNode: a controller of an earlier release asks a node to hand over its data. Current nodes refuse this."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class EmptyNodeRequest:
 
 @message(api_key=10018, kind="response", versions="0", flexible="0+")
 class EmptyNodeResponse:
-    """What is left; ``problem`` says why some of it stays for now."""
+    """The data that remains on the node. ``problem`` says why some of it can't move yet."""
 
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)

@@ -21,7 +21,7 @@ class FindTimestampRequest:
 class FindTimestampResponse:
     """``offset`` is -1 if the segment has no such record.
 
-    A search from the segment's end gets the time of its file, ``written_ms``. Older nodes leave it out.
+    If ``start_offset`` is the segment's end, ``written_ms`` is the file's modification time. Older nodes omit it.
     """
 
     error_code: int = field(Int16, "0+")

@@ -1,4 +1,4 @@
-"""HandOverBatches: a node that doesn't lead a partition takes batches to its leader, in order."""
+"""HandOverBatches: a node forwards produced batches, in order, to their partition's current leader."""
 
 from __future__ import annotations
 
@@ -8,7 +8,10 @@ from walrusmq.protocol.schema import field, message, struct
 
 @struct
 class BatchOrigin:
-    """The transactional id of a batch's request, and its ticket. Without a ticket, ``number`` is -1."""
+    """A batch's transactional id, and its ticket: the coordinator's permission to append.
+
+    ``number`` is -1 if there is no ticket.
+    """
 
     transactional_id: str = field(String, "0+")
     adds_partition: bool = field(Bool, "0+")
@@ -39,7 +42,7 @@ class EarlyBatch:
 
 @struct
 class PartitionBatches:
-    """One partition's part of a request for several. The fields mean what the request's own do."""
+    """The batches of one partition. The fields mean the same as in `HandOverBatchesRequest`."""
 
     topic_id: bytes = field(Uuid, "0+")
     partition: int = field(Int32, "0+")
@@ -50,9 +53,10 @@ class PartitionBatches:
 
 @message(api_key=10013, kind="request", versions="0", flexible="0+")
 class HandOverBatchesRequest:
-    """``applied_index`` is the rollover's place in the metadata log: the receiver leads once it has applied that.
+    """The batches. The receiver becomes their leader once it has applied the metadata log up to ``applied_index``.
 
-    With ``early_batch``, there are no batches: the leader asks whether the receiver has seen earlier ones.
+    With ``early_batch``, the direction is reversed and there are no batches: the leader asks whether the receiver has
+    seen earlier batches of that producer.
     """
 
     topic_id: bytes = field(Uuid, "0+")
@@ -68,7 +72,7 @@ class HandOverBatchesRequest:
 
 @struct
 class RecordFault:
-    """What is wrong with the record at this place of its batch."""
+    """An invalid record: its index in the batch, and the reason."""
 
     place: int = field(Int32, "0+")
     text: str | None = field(ErrorText, "0+", nullable="0+", default=None)
@@ -88,7 +92,7 @@ class BatchOutcome:
 
 @struct
 class PartitionOutcomes:
-    """One partition's part of a response for several. The fields mean what the response's own do."""
+    """The outcomes for one partition. The fields mean the same as in `HandOverBatchesResponse`."""
 
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)

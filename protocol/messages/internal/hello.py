@@ -38,12 +38,15 @@ class HelloError(IntEnum):
 
 @message(api_key=10000, kind="request", versions="0", flexible="0+")
 class HelloRequest:
-    """The dialer identifies itself and the node that it wants to reach.
+    """The connecting node identifies itself, and the node that it wants to reach.
 
-    ``node_id`` is -1 and ``cluster_id`` null for one that has none yet, ``expected_node_id`` -1 for anybody.
-    ``start_id`` is generated at each start of the process; ``incarnation`` is 0 before the node has registered.
-    ``listen_host`` and ``listen_port`` say where others reach the dialer, if it knows.
-    ``has_secret``: it insists on proofs. ``has_made_secret``: it can give one, also from the acceptor's file.
+    - ``node_id`` is -1 and ``cluster_id`` is null before the sender has joined a cluster.
+    - ``expected_node_id`` is -1 if any node will do.
+    - ``start_id`` is generated at each start of the process. ``incarnation`` is 0 before the node has registered.
+    - ``listen_host`` and ``listen_port`` are the sender's internal address, if it knows that.
+    - ``has_secret`` means that the sender requires authentication with HelloProof.
+    - ``has_made_secret`` means that it can authenticate with a generated secret, which it may read from the receiver's
+      file.
     """
 
     min_version: int = field(Int16, "0+")
@@ -63,10 +66,10 @@ class HelloRequest:
 
 @message(api_key=10000, kind="response", versions="0", flexible="0+")
 class HelloResponse:
-    """The acceptor identifies itself. ``needs_proof``: a HelloProof must follow before anything else.
+    """The accepting node identifies itself. With ``needs_proof``, the next request must be a HelloProof.
 
-    ``version`` is the negotiated protocol version. After an error, only the range is meaningful.
-    ``secret_path`` is the file of a secret that the acceptor has made, and ``secret_mark`` tells it from others.
+    ``version`` is the negotiated protocol version. After an error, only the range of versions is meaningful. If the
+    node has generated its own secret, ``secret_path`` is that secret's file, and ``secret_mark`` is its fingerprint.
     """
 
     error_code: int = field(Int16, "0+")

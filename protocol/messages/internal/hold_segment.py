@@ -1,4 +1,4 @@
-"""HoldSegment: ask a node to get a whole copy of a sealed segment, and to keep it for a change of its holders."""
+"""HoldSegment: ask a node to fetch a full replica of a sealed segment, before the metadata lists it as a holder."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from walrusmq.protocol.schema import field, message
 
 @message(api_key=10030, kind="request", versions="0", flexible="0+")
 class HoldSegmentRequest:
-    """The node first catches up with ``applied_index``, and refuses unless the segment then has this ``version``.
+    """The receiver applies the metadata log up to ``applied_index``, and then requires the segment's ``version``.
 
-    A generation that the metadata doesn't know yet is pulled from the node that asks. A node that holds the log already
-    checks its size, and with ``must_verify``, every batch.
+    A generation (a rewrite of the segment, as by compaction) that isn't in the metadata yet is fetched from the sender.
+    A node that already has the log checks its size, and with ``must_verify`` also every batch.
     """
 
     topic_id: bytes = field(Uuid, "0+")
@@ -27,9 +27,10 @@ class HoldSegmentRequest:
 
 @message(api_key=10030, kind="response", versions="0", flexible="0+")
 class HoldSegmentResponse:
-    """Without an error or ``is_held``, the work goes on: ask again.
+    """If there is no error and ``is_held`` is false, the copy is still in progress, and the sender asks again.
 
-    CORRUPT_MESSAGE says that no node has some part intact, and REPLICA_NOT_AVAILABLE that one that may is out of reach.
+    CORRUPT_MESSAGE means that part of the segment is damaged on every node. REPLICA_NOT_AVAILABLE means that a node
+    that may have that part intact is unreachable.
     """
 
     error_code: int = field(Int16, "0+")

@@ -1,4 +1,4 @@
-"""IdentifyClient: a node asks a gateway for whom it has opened a connection to that node's client port."""
+"""IdentifyClient: a node asks a gateway which client is behind a connection that the gateway has opened."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""IssueTickets: a partition's leader asks a coordinator whether transactions include its partitions."""
+"""IssueTickets: a partition's leader asks a coordinator whether transactions include its partitions.
+
+A positive answer is a *ticket*, which permits the leader to append that transaction's batches.
+"""
 
 from __future__ import annotations
 

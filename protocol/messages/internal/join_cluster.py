@@ -10,9 +10,9 @@ from walrusmq.protocol.schema import field, message, struct
 class JoinClusterRequest:
     """``node_id`` is -1 to request a new id. ``cluster_id`` is null if the data folder is new.
 
-    ``host`` and ``port`` are the node's ``internal.listen`` as others reach it, ``version`` is WalrusMQ's,
-    ``format_version`` that of its data folder, ``feature_level`` the highest that it knows. ``start_id`` distinguishes
-    a repeated request from another node's.
+    ``host`` and ``port`` are the address at which other nodes reach its ``internal.listen``. ``version`` is its
+    WalrusMQ version, ``format_version`` is its data folder's format, and ``feature_level`` is the highest level that it
+    supports. ``start_id`` distinguishes a retry from another node's request.
     """
 
     node_id: int = field(Int32, "0+", default=-1)
@@ -24,7 +24,7 @@ class JoinClusterRequest:
     format_version: int = field(Int32, "0+")
     feature_level: int = field(Int32, "0+")
     advertised_host: str = field(String, "0+", tag=0)
-    """That of its ``advertised.listener``, if it has one."""
+    """The host of the node's ``advertised.listener``, if that is set."""
     advertised_port: int = field(Uint16, "0+", tag=1)
 
 
@@ -36,7 +36,7 @@ class Member:
     host: str = field(String, "0+")
     port: int = field(Uint16, "0+")
     name: str = field(String, "0+", tag=0)
-    """The name by which the answering node dials it, if there is one."""
+    """The host name that the answering node uses to connect to this member, if any."""
 
 
 @message(api_key=10006, kind="response", versions="0", flexible="0+")
@@ -55,7 +55,7 @@ class JoinClusterResponse:
     controller_id: int = field(Int32, "0+", default=-1)
     members: list[Member] = field(Array(Member), "0+")
     has_zero_epochs: bool = field(Bool, "0+", tag=0)
-    """How the cluster reads the commands of feature level 1."""
+    """Whether the cluster was upgraded from the first release. See `ClusterImage.has_zero_epochs`."""
     replaced_node_id: int = field(Int32, "0+", tag=1, default=-1)
-    """The node that was in this one's place before, and has lost its data folder."""
+    """The id of the node that the joining node replaces, because that node lost its data folder."""
     replaced_incarnation: int = field(Int64, "0+", tag=2)

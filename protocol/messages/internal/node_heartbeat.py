@@ -8,13 +8,16 @@ from walrusmq.protocol.schema import field, message
 
 @message(api_key=10004, kind="request", versions="0", flexible="0+")
 class NodeHeartbeatRequest:
-    """``incarnation`` is the metadata-log index of the node's registration, ``applied_index`` that of its image."""
+    """``incarnation`` is the metadata-log index of the node's registration.
+
+    ``applied_index`` is the last entry that the node has applied.
+    """
 
     node_id: int = field(Int32, "0+")
     incarnation: int = field(Int64, "0+")
     applied_index: int = field(Int64, "0+")
     disk_problem: str = field(ErrorText, "0+", tag=0)
-    """Why its disk is sick, or empty. A sick node sends heartbeats even without a session."""
+    """A description of the node's disk failure, or empty. Such a node sends heartbeats even without a session."""
     is_aside: bool = field(Bool, "0+", tag=1)
 
 
@@ -31,6 +34,6 @@ class NodeHeartbeatResponse:
     controller_id: int = field(Int32, "0+", default=-1)
     term: int = field(Int64, "0+")
     may_step_aside: bool = field(Bool, "0+", tag=0)
-    """For a sick node, with or without an error: a majority is healthy without it."""
+    """For a node with a failing disk: whether it may stop serving, because a majority is healthy without it."""
     live_incarnation: int = field(Int64, "0+", tag=1, default=-1)
-    """For a sick node: its live incarnation, if any. It can't learn that from a log that it can't store."""
+    """For a node with a failing disk: its live incarnation, if any. Its own metadata log may be out of date."""

@@ -90,7 +90,7 @@ class RaftSnapshotResponse:
 
 @struct
 class RaftTimeoutNow:
-    """The leader hands over."""
+    """The leader transfers leadership, by telling a follower to start an election at once."""
 
 
 @struct

@@ -1,4 +1,4 @@
-"""ReadCopy: read a part of another node's copy of a segment, to complete one's own."""
+"""ReadCopy: read part of another node's replica of a segment, in order to complete the sender's own replica."""
 
 from __future__ import annotations
 
@@ -29,4 +29,4 @@ class ReadCopyResponse:
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)
     data: bytes = field(Bytes, "0+", default=b"")
     written_ms: int = field(Int64, "0+", default=-1)
-    """The file's time, if the request's ``end`` was 0."""
+    """The file's modification time, if the request's ``end`` was 0."""

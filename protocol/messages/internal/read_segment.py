@@ -16,7 +16,7 @@ class ReadSegmentRequest:
     offset: int = field(Int64, "0+")
     max_bytes: int = field(Int32, "0+")
     generation: int = field(Int32, "0+", tag=0)
-    """An older log won't do: it may have aborted records that the asking node no longer knows of."""
+    """The oldest acceptable rewrite of the segment. An older one may hold aborted records unknown to the sender."""
 
 
 @struct

@@ -1,4 +1,4 @@
-"""Relay: a node that reaches both ends passes on a request between two that can't reach each other."""
+"""Relay: a third node forwards a request between two nodes that can't reach each other directly."""
 
 from __future__ import annotations
 

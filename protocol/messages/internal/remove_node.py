@@ -14,7 +14,7 @@ class RemoveNodeRequest:
     loses_records: bool = field(Bool, "0+", tag=0)
     """Give up the records that only this node has, if it is dead."""
     replaced_incarnation: int = field(Int64, "0+", tag=1)
-    """Set by a node that has taken its place. It is only removed if it is dead, and hasn't registered since."""
+    """Set by a replacement node. The old node is only removed if it is dead, and has no later incarnation."""
 
 
 @message(api_key=10008, kind="response", versions="0", flexible="0+")

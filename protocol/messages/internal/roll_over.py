@@ -12,8 +12,8 @@ ANY_NODE = -1
 class RollOverRequest:
     """``next_leader`` should lead the next segment; -1: whichever node is next. ``reason`` is a RolloverReason.
 
-    With LEADER_LOST, it goes to a member of a fenced segment, and asks for an unclean election. With AGE, an empty
-    segment stays open.
+    With the reason LEADER_LOST, the request goes to a replica of the leaderless segment, and asks for an unclean
+    election. With the reason AGE, an empty segment stays open.
     """
 
     topic_id: bytes = field(Uuid, "0+")

@@ -19,7 +19,7 @@ class Chunk:
 
 @message(api_key=10022, kind="request", versions="0", flexible="0+")
 class StreamBatchesRequest:
-    """A follower that doesn't know a segment yet first catches up with ``applied_index``."""
+    """A follower that doesn't know a segment yet first applies the metadata log up to ``applied_index``."""
 
     applied_index: int = field(Int64, "0+")
     chunks: list[Chunk] = field(Array(Chunk), "0+")
@@ -27,7 +27,7 @@ class StreamBatchesRequest:
 
 @message(api_key=10022, kind="response", versions="0", flexible="0+")
 class StreamBatchesResponse:
-    """The chunks are stored, except those whose indexes are in ``refused``. The message says why for the first."""
+    """All chunks were stored, except for the indexes in ``refused``. The error message is about the first of those."""
 
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)

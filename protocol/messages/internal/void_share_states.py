@@ -1,4 +1,4 @@
-"""VoidShareStates: a group's coordinator tells a leader that share states were altered or deleted."""
+"""VoidShareStates: a coordinator tells a leader that a share group's offsets were reset or deleted."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message
 
 @message(api_key=10081, kind="request", versions="0", flexible="0+")
 class VoidShareStatesRequest:
-    """The partitions in columns, each with the last state epoch that is void."""
+    """The partitions as parallel lists, each with the highest state epoch that is no longer valid."""
 
     group_id: str = field(String, "0+")
     topic_ids: list[bytes] = field(Array(Uuid), "0+")
@@ -18,7 +18,7 @@ class VoidShareStatesRequest:
 
 @message(api_key=10081, kind="response", versions="0", flexible="0+")
 class VoidShareStatesResponse:
-    """The leader has forgotten them."""
+    """Confirms that the leader has dropped its cached state for these partitions."""
 
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)

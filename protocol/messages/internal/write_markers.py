@@ -1,4 +1,4 @@
-"""WriteMarkers: a coordinator has the leaders of partitions end transactions there."""
+"""WriteMarkers: a transaction coordinator asks partition leaders to append commit or abort markers."""
 
 from __future__ import annotations
 

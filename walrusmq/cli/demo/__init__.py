@@ -15,6 +15,6 @@ NODE_SETTINGS = {
     "replica.rejoin.ms": "2000",
     "repair.delay.ms": "10000",
 }
-"""Things happen in seconds that would take minutes, and old files are soon removed."""
+"""Short intervals, so that the demo shows in seconds what normally takes minutes, and old files are removed soon."""
 MIN_NODES = 3
-"""Fewer nodes can't lose one."""
+"""A smaller cluster can't survive the loss of a node."""

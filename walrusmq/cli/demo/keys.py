@@ -11,7 +11,7 @@ MAX_READ_BYTES = 256
 
 
 class Keys:
-    """Never waits."""
+    """Reads the keyboard without blocking."""
 
     def __init__(self) -> None:
         self.is_terminal = os.isatty(STDIN)

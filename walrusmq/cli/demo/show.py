@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 POLL_S = 0.05
 LOOK_EVERY_S = 0.25
 REQUEST_TIMEOUT_MS = 2_000
-"""For looking at the cluster. A look that fails is simply repeated."""
+"""The timeout for polling the cluster's state. A failed poll is simply repeated."""
 START_TIMEOUT_S = 60.0
 CLOSE_TIMEOUT_S = 1.0
 BACK_AFTER_S = 10.0
@@ -42,7 +42,7 @@ client_log = logging.getLogger("walrusmq.client")
 def run(nodes: Sequence[DevNode], details: list[dict[str, Any]], ready_file: JsonFile | None) -> None:
     """Run until a stop signal, or the key q. Raises Failed."""
     stops: list[int] = []
-    client_log.setLevel(logging.ERROR)  # the outages that they warn of are the show
+    client_log.setLevel(logging.ERROR)  # the demo causes outages on purpose, so hide the clients' warnings
     with contextlib.closing(Keys()) as keys, at_stop_signals(stops.append):
         try:
             asyncio.run(Show(nodes, details, ready_file, keys, stops).run())
@@ -51,7 +51,7 @@ def run(nodes: Sequence[DevNode], details: list[dict[str, Any]], ready_file: Jso
 
 
 class Show:
-    """The nodes, and what was last said about them."""
+    """The running demo: its nodes, and the state of the cluster that it last reported."""
 
     def __init__(
         self,
@@ -71,7 +71,7 @@ class Show:
         self._traffic = traffic.Traffic(self._servers)
         self._began_s = time.monotonic()
         self._down: dict[int, float | None] = {}
-        """When each dead node is restarted. None means: at its key."""
+        """The restart time of each dead node, or None if the node waits for the user to press its key."""
         self._starting: set[int] = set()
         self._open: dict[int, Segment] = {}
         self._awaits_repair = False
@@ -85,7 +85,7 @@ class Show:
                 for task in self._tasks:
                     if task.done():
                         task.result()
-                if self._open:  # the cluster can lose a node by now
+                if self._open:  # the set-up is complete, so nodes may be killed
                     self._tend_nodes()
                 await asyncio.sleep(POLL_S)
             say(f"{self._traffic.summary()}. Removing the cluster")
@@ -186,7 +186,7 @@ class Show:
             self._ready_file.write(list(self._details.values()))
 
     async def _report_changes(self) -> None:
-        """Say which segments have opened since the last look, and when a repair is complete."""
+        """Report the segments that have opened since the last poll, and the end of a repair."""
         for now in await self._admin.describe_segments(traffic.TOPIC):
             if now.end_offset is not None or now.number <= (before := self._open.setdefault(now.partition, now)).number:
                 continue

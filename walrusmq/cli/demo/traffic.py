@@ -17,11 +17,11 @@ SETTINGS = {"walrus.segment.entries": str(SEGMENT_ENTRIES), "retention.ms": "120
 """Retention bounds the disk use."""
 TICK_S = 0.1
 RECORDS_PER_TICK = (5, 3, 2)
-"""For each partition. They differ, so that segments don't all move at once."""
+"""One rate for each partition. The rates differ, so that the segments don't all roll over at once."""
 HEAD_START = 120
 """Each partition begins with this many records, so that the first segment moves within two seconds."""
 PATIENCE_MS = 7 * 24 * 3_600_000
-"""The producer waits for as long as anybody leaves nodes down."""
+"""The producer's delivery timeout. It is very long, because the user may leave nodes down for any time."""
 CUSTOMERS = ("ada", "grace", "linus", "barbara", "ken", "radia", "leslie")
 ITEMS = ("herring", "clams", "squid", "krill", "cod")
 
@@ -42,7 +42,7 @@ class Traffic:
         """Send until cancelled. Raises Failed."""
         try:
             await self._produce(partition)
-        except IndexError as error:  # the next record has created it anew, with fewer partitions
+        except IndexError as error:  # the topic was deleted, and then auto-created with fewer partitions
             raise Failed(f"the demo can't go on without its topic {TOPIC}, which was deleted") from error
 
     async def _produce(self, partition: int) -> None:
@@ -77,7 +77,7 @@ class Traffic:
 
 
 def _number_in(value: bytes | None) -> int | None:
-    """None for a record that the user has sent."""
+    """The sequence number in a demo record, or None for a record that the user has sent."""
     try:
         return int(json.loads(value or b"")["number"])
     except (ValueError, TypeError, KeyError, OverflowError, RecursionError):

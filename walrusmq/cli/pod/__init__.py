@@ -1,4 +1,4 @@
-"""``walrusmq pod``: the commands that the Helm chart runs in its pods. People don't, so the help leaves them out.
+"""``walrusmq pod``: the commands that the Helm chart runs in its pods. The help doesn't list them.
 
 ``node`` runs a node as a pod of a StatefulSet, and ``zones`` finds its zone. ``jobs`` has the chart's hooks.
 """

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from walrusmq.client.admin import Admin
 
 RETRY_S = 1.0
-"""The chart limits how long a job may take."""
+"""The pause between retries. Their number has no limit here, because the chart sets a deadline for each job."""
 
 
 @click.command("scale-down", cls=Command)

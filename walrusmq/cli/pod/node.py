@@ -21,7 +21,7 @@ from walrusmq.runtime.tls.certificate import host_names
 
 CLIENT_PORT, INTERNAL_PORT = 9092, 9093
 SEED_PODS = 3
-"""A new node asks this many of the first pods for the cluster."""
+"""A new node tries to join the cluster through the first pods of the StatefulSet, up to this many."""
 IDLE_MESSAGE = (
     "this pod's node was removed from the cluster: lower the number of pods, or delete the pod to add it again"
 )
@@ -30,9 +30,9 @@ IDLE_MESSAGE = (
 def pod_settings(name: str, namespace: str, pods: int, certified: list[str] | None) -> dict[str, str]:
     """The variables that differ between pods.
 
-    Each of the first ``pods`` has a Service of its own. Its address never changes, so no DNS cache can be out of date.
-    A pod advertises its name in the headless Service only if it has no such Service, or if the ``certified`` host
-    names of its TLS certificate don't cover it.
+    ``pods`` is the number of pods that have their own Service. A Service's address never changes, so DNS caches can't
+    go stale, and the pod advertises that name. It falls back to its name in the headless Service if it has no Service
+    of its own, or if the host names in its TLS certificate (``certified``) don't cover that Service.
     """
     stateful_set, _, ordinal = name.rpartition("-")
 
@@ -93,7 +93,10 @@ def serve(name: str, namespace: str, pods: int, zone: str | None, machine: str |
 
 
 def _set_aside(folder: Path) -> Path:
-    """Empty a data folder, but delete nothing: a node that was removed while it was down may have records."""
+    """Move a data folder's files into a hidden subfolder.
+
+    Nothing is deleted, because a node that was removed while it was down may hold the only replica of some records.
+    """
     from walrusmq.broker.data_folder import IDENTITY_NAME
 
     aside = folder / f".removed-{time.time_ns() // 1_000_000}"  # a node ignores hidden names
@@ -106,7 +109,7 @@ def _set_aside(folder: Path) -> Path:
 
 
 def _become(*arguments: str) -> NoReturn:
-    """Replace this process, whose stopped node has left a timer that would end it."""
+    """Exec another ``walrusmq`` command. This also discards the exit timer that the stopped node has started."""
     sys.stdout.flush()
     os.execv(sys.executable, [sys.executable, "-m", "walrusmq", *arguments])
 

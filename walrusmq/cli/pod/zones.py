@@ -1,4 +1,4 @@
-"""Asks Kubernetes for a machine's zone. Before version 1.35, it doesn't tell a pod by itself."""
+"""Asks the Kubernetes API for a machine's zone. Before version 1.35, Kubernetes doesn't pass the zone to pods."""
 
 from __future__ import annotations
 

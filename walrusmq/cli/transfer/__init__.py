@@ -10,5 +10,6 @@
 - `schemas` copies a schema registry, with its ids.
 - `progress` tells the user.
 
-It uses no transactions. Most consumers read aborted records too, so they would see some twice after an interruption.
+The copy uses no transactions. Most consumers also read aborted records, so they would see duplicates after an
+interruption.
 """

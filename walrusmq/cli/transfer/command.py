@@ -1,4 +1,4 @@
-"""The options of ``walrusmq copy``, and how it ends."""
+"""The command ``walrusmq copy``: its options, its handling of signals, and its exit code."""
 
 from __future__ import annotations
 
@@ -43,7 +43,9 @@ NAMES_SCHEMAS_TOPIC = re.compile(r"(?<![\w.-])_schemas\b", re.ASCII)
     metavar="N",
     help="The replication factor of new topics. Default: the target's.",
 )
-@click.option("--from-registry", metavar="URL,...", help="Copy this schema registry too. May have NAME:PASSWORD@.")
+@click.option(
+    "--from-registry", metavar="URL,...", help="Copy this schema registry too. The URL may contain NAME:PASSWORD@."
+)
 @click.option("--to-registry", metavar="URL,...", help="The schema registry that gets the schemas, with their ids.")
 @click.option("--allow-differences", is_flag=True, help="Exit with 0 even if the target differs from the source.")
 @json_option
@@ -88,14 +90,14 @@ async def copy(
     names = () if no_groups else set(groups) or None
     transfer = Transfer(source, target, topics, names, replicas or CLUSTER_DEFAULT, progress)
     try:
-        if schemas:  # first, so that no record arrives whose id means another schema on the target
+        if schemas:  # Copy schemas first, so that no record arrives whose schema id means another schema on the target.
             transfer.left_out.add(SCHEMAS_TOPIC)
             await schemas.run()
         await transfer.start()
         if follow:
             await _follow(transfer, progress)
         is_equal = await transfer.finish()
-        if schemas:  # again, for those that the last records name
+        if schemas:  # copy the schemas that were registered in the meantime
             await schemas.run()
     except Failed as failure:
         if schemas or not NAMES_SCHEMAS_TOPIC.search(failure.message):

@@ -1,4 +1,4 @@
-"""Gives each group the offsets on the target at which it reads the same records next."""
+"""Translates each group's committed offsets for ``walrusmq copy``, so that it resumes at the same records."""
 
 from __future__ import annotations
 
@@ -34,12 +34,12 @@ class Groups:
         self._journal = journal
         self._progress = progress
         self._settled: dict[str, Offsets] = {}
-        """The source offsets that need no more work."""
+        """For each group, the source offsets that have already been handled."""
 
     async def read(self, partitions: Collection[TopicPartition]) -> dict[str, Offsets]:
         """The groups' offsets in these partitions of the source."""
         names, found = self._names, {}
-        self.left_out.clear()  # each is tried again, unless it is gone
+        self.left_out.clear()  # retry the groups that were left out before
 
         async def read_share_group(name: str) -> None:
             try:
@@ -74,7 +74,7 @@ class Groups:
         return found
 
     async def name_active(self, partitions: Collection[TopicPartition], copied: Mapping[str, Offsets]) -> None:
-        """Leave out the groups that still read these partitions on the source, or have committed since ``copied``."""
+        """Report groups as out of date if they still have members on the source, or have committed since ``copied``."""
 
         async def check_group(name: str) -> None:
             try:
@@ -92,14 +92,14 @@ class Groups:
             states = await self._source.call(self._source.list_groups())
             active = {name for name, state in states.items() if state not in ("Empty", "Dead")} - self.left_out.keys()
             await for_each(active if self._names is None else active.intersection(self._names), check_group)
-        known = dict(self.left_out)  # last, since a member may have committed and left just now
+        known = dict(self.left_out)  # Read the offsets last, since a member may have committed and left just now.
         for name, offsets in (await self.read(partitions)).items():
             if offsets != copied.get(name) and name not in known:
                 self._leave_out(name, "it has just committed on the source. Run this again")
         self.left_out |= known
 
     def check_again(self) -> None:
-        """Have the next `write` look at all groups on the target. They may have been used or deleted there."""
+        """Make the next `write` recheck every group, since groups may have been used or deleted on the target."""
         self._settled.clear()
 
     async def write(self, groups: Mapping[str, Offsets], copies: Mapping[TopicPartition, PartitionCopy]) -> None:
@@ -126,7 +126,7 @@ class Groups:
         await for_each(changed, write_one)
 
     async def _commit(self, name: str, offsets: Offsets) -> str | None:
-        """Returns why that wasn't possible. A group that has read on since the switch never goes back."""
+        """Commit offsets on the target, or return the reason why not. A group that is ahead there isn't rewound."""
         try:
             present, own = await self._target.call(self._target.group_offsets(name)), self.copied.get(name, {})
             for where, offset in offsets.items():

@@ -1,4 +1,8 @@
-"""The journal: a topic of the target that keeps the marks of all copies into that cluster."""
+"""The journal of ``walrusmq copy``: a topic on the target that stores the progress of all copies into that cluster.
+
+Its records are *marks* (see ``marks``), which map source offsets to target offsets. A *run* is one execution of the
+command.
+"""
 
 from __future__ import annotations
 
@@ -26,16 +30,16 @@ WHERE = TopicPartition(TOPIC, 0)
 SETTINGS = {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
 LOST = f"{TOPIC} was deleted on the target during the copy: delete the copied topics there to start again"
 MAX_BOOKMARKS = 256
-"""How many of a partition's marks are remembered by their place. The others are found by reading on from those."""
+"""The size of the sparse index of a partition's marks. Other marks are found by scanning from the nearest entry."""
 LEASE_S = 2.0
-"""A run writes only this long after it has last seen that no other has taken over."""
+"""A run may write for this long after it last checked that no other run has taken over."""
 TAKEOVER_S = 3.0
-"""How long a run waits for the one that it takes over from: its lease, and a batch's way to the broker."""
+"""How long a new run waits after taking over: the old run's lease, plus time for its last batch to arrive."""
 MAX_RENEWALS = 10
 
 
 class Chain:
-    """What is kept in memory of one partition's marks: the last one, and where to look for the others."""
+    """One partition's marks in memory: the last mark, and a sparse index into the journal for the earlier marks."""
 
     def __init__(self, first: Mark, offset: int) -> None:
         self.last = first
@@ -44,7 +48,7 @@ class Chain:
         self._spacing = 1
 
     def add(self, mark: Mark, offset: int) -> None:
-        """Take the next mark, which has this offset in the journal."""
+        """Add the next mark, which is at ``offset`` in the journal."""
         self.last, self.last_offset = mark, offset
         if mark.number % self._spacing == 0:
             self._bookmarks.append((mark.source_offset, offset))
@@ -52,7 +56,10 @@ class Chain:
             self._bookmarks, self._spacing = self._bookmarks[::2], 2 * self._spacing
 
     def where_to_look(self, source_offset: int) -> tuple[int, int]:
-        """The journal's range with the mark for a source offset, and the next. It begins with one of this chain."""
+        """The range of journal offsets that holds the mark covering ``source_offset`` and the mark after it.
+
+        The range begins with a mark of this partition.
+        """
         at = max(bisect_right(self._bookmarks, source_offset, key=lambda each: each[0]), 1)
         last = self._bookmarks[at][1] if at < len(self._bookmarks) else self.last_offset
         return self._bookmarks[at - 1][1], last + 1
@@ -60,7 +67,7 @@ class Chain:
 
 @dataclass(slots=True)
 class _Search:
-    """Looks for the mark that plans a source offset, and for the next mark, in a range of the journal."""
+    """Scans a range of the journal for the mark that covers a source offset, and for the mark after it."""
 
     source_offset: int
     first: int
@@ -77,13 +84,13 @@ class _Search:
 
 
 class Journal:
-    """Writes marks to the journal, reads them back, and translates offsets by them.
+    """Writes marks to the journal, reads them back, and uses them to translate offsets.
 
-    A mark counts only if it is read back with the next number of its partition, so a repeated or late one changes
-    nothing.
+    A mark is valid only if it has the next number of its partition when it is read back. Duplicate and late marks are
+    therefore ignored.
 
-    The journal also keeps two runs apart. A partition belongs to the run that has its last mark, and a run that sees
-    another's mark for one of its partitions stops.
+    The journal also fences concurrent runs. A partition belongs to the run that wrote its last mark, and a run stops
+    when it sees another run's mark for one of its partitions.
     """
 
     def __init__(self, target: Side) -> None:
@@ -135,7 +142,7 @@ class Journal:
         self._seen_s = asked_s
 
     async def hold_lease(self) -> None:
-        """Call this last before a write. Raises Failed if another run has taken over, such as while this one slept."""
+        """Renew the lease if necessary. Call this right before each write. Raises Failed if another run took over."""
         for _ in range(MAX_RENEWALS):
             if self._has_lease():
                 return
@@ -148,7 +155,7 @@ class Journal:
         return all(now_s - seen_s < LEASE_S for now_s, seen_s in zip(_clocks_s(), self._seen_s, strict=True))
 
     async def add(self, mark: Mark) -> None:
-        """Store a mark. An earlier attempt of this run may turn out to have taken its place."""
+        """Store a mark. It is ignored if a delayed earlier attempt has already stored a mark with the same number."""
         mark = replace(mark, run=self.run)
         batch = encode_batch([time.time_ns() // 1_000_000, None, mark.encode(), NO_HEADERS], Codec.LZ4, -1, -1, -1)
         known_end = self._end
@@ -190,7 +197,7 @@ class Journal:
     async def translate(self, places: Iterable[tuple[Key, int]]) -> dict[tuple[Key, int], int]:
         """For each partition and source offset, the target's offset of the first copied record at or after it.
 
-        A plan counts only up to the next mark. The caller limits the last one by what has arrived.
+        A mark applies only up to the next mark. For the last mark, the caller must cap the result at the target's end.
         """
         found, searches = {}, dict[Key, list[_Search]]()
         for key, source_offset in places:
@@ -214,5 +221,5 @@ class Journal:
 
 
 def _clocks_s() -> tuple[float, float]:
-    """The monotonic clock stands still while the machine sleeps, and the other can be set back."""
+    """Read both clocks, since the monotonic clock stops during a suspend, and the wall clock can be set back."""
     return time.monotonic(), time.time()

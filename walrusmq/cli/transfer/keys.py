@@ -16,27 +16,33 @@ from walrusmq.client.offsets import EARLIEST, LATEST
 from walrusmq.protocol.error_codes import ErrorCode
 
 MAX_KEYS_BYTES = 256 << 20
-"""The memory for keys. If a partition has more, both sides are read once for each share of them."""
+"""The memory limit for keys.
+
+If a partition has more keys, they are split by hash, and each part is compared in turn.
+"""
 KEY_OVERHEAD_BYTES = 100
 MAX_CATCH_UPS = 3
-"""Compaction may replace a key's record ahead of the reader by one after the end. So reading goes on to the new end."""
+"""How many times reading continues to a partition's new end.
+
+Compaction may remove a key's record before we read it, in favour of a record beyond the old end.
+"""
 
 
 async def deleted_keys(source: Side, target: Side, topic: TopicPair, number: int) -> AsyncIterator[list[bytes]]:
-    """The keys that have a value on the target, and no record on the source, a share at a time."""
-    where, shares = TopicPartition(topic.name, number), [(1, 0)]
-    while shares:
-        (parts, part), live, size_bytes = shares.pop(), set[bytes](), 0
+    """Yield the keys that have a value on the target but no record on the source, in lists that fit in memory."""
+    where, pending = TopicPartition(topic.name, number), [(1, 0)]
+    while pending:
+        (parts, part), live, size_bytes = pending.pop(), set[bytes](), 0
         async for key, has_value in _keys(target, where, topic.target_id):
             if not has_value:
                 live.discard(key)
-            elif key not in live and _share(key, parts) == part:
+            elif key not in live and _hash_part(key, parts) == part:
                 live.add(key)
                 size_bytes += len(key) + KEY_OVERHEAD_BYTES
             if size_bytes > MAX_KEYS_BYTES and len(live) > 1:
-                shares.append((2 * parts, part + parts))
+                pending.append((2 * parts, part + parts))
                 parts *= 2
-                live = {each for each in live if _share(each, parts) == part}
+                live = {each for each in live if _hash_part(each, parts) == part}
                 size_bytes = sum(len(each) + KEY_OVERHEAD_BYTES for each in live)
         if live:
             async for key, _ in _keys(source, where, topic.source_id):
@@ -44,7 +50,7 @@ async def deleted_keys(source: Side, target: Side, topic: TopicPair, number: int
             yield sorted(live)
 
 
-def _share(key: bytes, parts: int) -> int:
+def _hash_part(key: bytes, parts: int) -> int:
     return int.from_bytes(hashlib.blake2b(key, digest_size=8).digest()) % parts if parts > 1 else 0
 
 

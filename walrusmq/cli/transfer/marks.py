@@ -1,4 +1,4 @@
-"""Marks say which source offset each copied record had. No I/O."""
+"""The checkpoints of ``walrusmq copy``, called *marks*. They map copied records to their source offsets. No I/O."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from walrusmq.protocol.records.header import MAX_SEQUENCE
 
 FORMAT = 1
 MAX_RECORDS = 100_000
-"""How many records a mark covers at most. A run that resumes looks at each batch after the last mark."""
+"""The most records that one mark covers. This bounds the work of resuming, which scans from the last mark."""
 
 Key = tuple[str, str, int]
 """A partition of the target: its topic's name and id, and its number."""
@@ -20,7 +20,7 @@ Key = tuple[str, str, int]
 class Mark:
     """A plan for the records that are written to a partition from ``target_offset`` on, until the next mark.
 
-    It is stored before they are. So it never says how many have arrived: only the partition itself does.
+    A mark is stored before its records are written. Only the target partition itself shows how many have arrived.
     """
 
     key: Key
@@ -37,15 +37,18 @@ class Mark:
     sequence: int
     """The sequence number of the first record."""
     steps: tuple[int, ...] = (0,)
-    """How many source offsets to skip, to take, to skip, and so on. After the last skip, all are taken."""
+    """Alternating counts of source offsets to skip and to copy. All offsets after the last skip are copied."""
     room: int = 0
-    """How many records may be written. A run that has finished leaves none."""
+    """How many records may be written under this mark. It is 0 in the last mark of a finished run."""
     is_repair: bool = False
-    """Its records are tombstones that the source no longer has, so they have no source offsets."""
+    """Whether the records are recreated tombstones that the source has removed. They have no source offsets."""
     has_unchecked_keys: bool = True
-    """Offsets were missing since the keys were last compared, perhaps tombstones. Earlier versions didn't say."""
+    """Whether source offsets were skipped since the keys were last compared, so that tombstones may be missing.
+
+    It defaults to true for the marks of earlier versions, which lack this field.
+    """
     hole: tuple[int, ...] = ()
-    """The last records that the source deleted too early: their first offset and end, and their place on the target."""
+    """The latest range that the source deleted before it was copied: (source start, source end, target offset)."""
 
     def encode(self) -> bytes:
         """The value of its record in the journal."""
@@ -53,7 +56,7 @@ class Mark:
 
     @classmethod
     def decode(cls, value: bytes | None) -> Mark:
-        """Raises ValueError."""
+        """Parse the value of a journal record. Raises ValueError."""
         try:
             fields = json.loads(value or b"")
             is_known = fields.pop("format") == FORMAT
@@ -84,7 +87,7 @@ class Mark:
         return offsets
 
     def source_after(self, written: int) -> int:
-        """Where reading goes on after that many records."""
+        """The source offset at which to continue after ``written`` records of this mark."""
         return self.source_offsets(written - 1, 1)[0] + 1 if written and not self.is_repair else self.source_offset
 
     def sequence_after(self, written: int) -> int:
@@ -98,11 +101,11 @@ class Mark:
         return sum(min(max(source_offset - run.start, 0), len(run)) for run in self._runs())
 
     def covers(self, written: int, offsets: list[int]) -> bool:
-        """Whether the plan has these source offsets next. Without gaps, one mark serves many batches."""
+        """Whether ``offsets`` are the next source offsets in this plan. Without gaps, one mark covers many batches."""
         return written + len(offsets) <= self.room and self.source_offsets(written, len(offsets)) == offsets
 
     def after(self, written: int, offsets: Sequence[int]) -> Mark:
-        """The next mark: it follows that many records, and plans these source offsets."""
+        """Build the next mark, which begins after ``written`` records of this mark and plans the source ``offsets``."""
         source_offset = self.source_after(written)
         return replace(
             self,

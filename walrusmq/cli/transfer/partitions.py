@@ -1,9 +1,12 @@
-"""Copies the records of one partition, each exactly once.
+"""Copies the records of one partition exactly once, for ``walrusmq copy``.
 
-All runs write with the producer id in the partition's marks, and continue its sequence numbers. So the headers of the
-target's batches tell how far the copy has got, and which batches are somebody else's. And the broker refuses a batch
-if one from a killed run has arrived just before it. But brokers forget producers, so that doesn't keep two runs apart:
-a run writes only under a mark of its own, and while it holds the journal's lease.
+Before it writes, a run (one execution of the command) stores a *mark* in the journal: a plan of the next records. All
+runs use the producer id in the partition's marks, and continue its sequence numbers. The batch headers on the target
+therefore show how far the copy has got, and which batches another producer wrote. The broker also rejects a duplicate
+of a killed run's last batch.
+
+Brokers eventually forget producers, so sequence numbers alone can't fence concurrent runs. A run therefore only writes
+under its own mark, and while it holds the journal's lease.
 """
 
 from __future__ import annotations
@@ -32,7 +35,7 @@ if TYPE_CHECKING:
     from walrusmq.cli.transfer.topics import TopicPair
 
 MAX_BATCH_BYTES = 512 << 10
-"""Before compression. It is halved if the target finds a batch too large."""
+"""The size limit of a batch before compression. A batch that the target rejects as too large is split in half."""
 MAX_BATCH_RECORDS = 5_000
 """This also limits the size of a mark."""
 MAX_BYTES_PER_MARK = 64 << 20
@@ -44,10 +47,13 @@ IN_THE_WAY = {
     ErrorCode.INVALID_TIMESTAMP: "raise message.timestamp.after.max.ms",
     ErrorCode.INVALID_RECORD: "set cleanup.policy=delete",
 }
-"""A topic may hold records from before it had its present settings, which the target's topic has from the start."""
+"""Advice for when the target rejects a record.
+
+The source may hold old records that break its topic's current settings, which the target has copied.
+"""
 START_AGAIN = "delete the topic on the target to copy it again"
 SPOILT = "spoilt"
-"""The origin in the marks of a partition that no run can make equal."""
+"""Stored as `Mark.origin` when a target partition has wrong records, and must be deleted and copied again."""
 
 
 def spoilt_in_words(where: TopicPartition) -> str:
@@ -105,9 +111,11 @@ class PartitionCopy:
         return self._has_missed_offsets or self._mark.has_unchecked_keys
 
     async def take_over(self) -> bool:
-        """Stop a run that may still be writing here, if there is one. The caller then waits for its lease to end.
+        """Fence an unfinished earlier run, and return whether there was one.
 
-        The new mark has that run's plan, so a batch that is on its way still fits.
+        The caller must then wait out its lease.
+
+        The new mark repeats that run's plan, so a batch that is still in flight remains valid.
         """
         if not self._mark.room or self._mark.run == self._journal.run:
             return False
@@ -116,12 +124,12 @@ class PartitionCopy:
         return True
 
     async def _add_mark(self, offsets: list[int], **changes: Any) -> None:
-        """Plan these source offsets next. The caller checks whether an earlier attempt has taken its place."""
+        """Store a mark that plans these source offsets. A delayed earlier mark may win, so callers must recheck."""
         mark = replace(self._mark.after(self._written, offsets), has_unchecked_keys=self.has_unchecked_keys)
         await self._journal.add(replace(mark, **changes))
 
     async def _skip_to(self, source_start: int) -> None:
-        """Go past records that the source no longer has. The marks keep that, so that later runs know it too."""
+        """Skip records that the source has deleted. The gap is stored in a mark, so later runs report it too."""
         first, self._has_missed_offsets = self.position, True
         self._progress.fail(self.hole_in_words(first, source_start))
         while self._mark.source_offset < source_start:
@@ -175,7 +183,7 @@ class PartitionCopy:
         self._read_to = end
 
     async def check_keys(self, *, is_compacted: bool) -> None:
-        """Give each key that the source has deleted a tombstone, if its own may have been missed."""
+        """Write a tombstone for each key that the source has deleted, but that still has a value on the target."""
         deleted = 0
         if is_compacted:
             async for keys in deleted_keys(self._source, self._target, self._topic, self.where.partition):
@@ -214,7 +222,8 @@ class PartitionCopy:
     async def _compare(self, first: int, records: Unsent) -> None:
         """Raise Failed unless the target has these very records from offset ``first`` on.
 
-        A late batch of the last run may have taken their place. It has other records if the source was compacted since.
+        A delayed batch of the previous run may have been stored instead. Its records differ if the source has been
+        compacted since.
         """
         start = max(first, (await self._target.offsets([self.where], EARLIEST, READ_UNCOMMITTED))[self.where])
         end = min(first + len(records) // FIELDS, self.target_end)
@@ -281,15 +290,16 @@ class PartitionCopy:
         return True
 
     async def finish(self) -> None:
-        """Note that no more records are on their way, so that the next run has nothing to check."""
+        """Store a final mark that plans no records, so that the next run has nothing to check."""
         if self._mark.room or self._read_to > self._mark.source_offset:
             await self._add_mark([], source_offset=self.position)
 
     async def check_target(self) -> None:
-        """Find out how many records have arrived. Raises Failed if the target has others too, or has lost some."""
+        """Find out how many records have arrived. Raises Failed if the target has foreign records, or has lost some."""
         start = (await self._target.offsets([self.where], EARLIEST, READ_UNCOMMITTED))[self.where]
         end = (await self._target.offsets([self.where], LATEST, READ_UNCOMMITTED))[self.where]
-        await self._journal.catch_up()  # now, because a batch is written after its mark
+        # Read the marks after the offsets: a mark is written before its batches, so none is missed.
+        await self._journal.catch_up()
         if end < self.target_end:
             raise self._lost()
         unseen = max(start, self.target_end)

@@ -1,4 +1,4 @@
-"""The order of the work. A pass brings the target up to date with the source as it was when the pass began."""
+"""Runs ``walrusmq copy`` in passes. A pass copies everything that the source had when the pass began."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ from walrusmq.client.offsets import EARLIEST, LATEST
 from walrusmq.protocol.error_codes import ErrorCode
 
 PAUSE_S = 0.5
-"""Between two passes of a copy that follows."""
+"""With --follow: the pause between two passes."""
 FULL_PASS_EVERY_S = 3.0
-"""How often such a copy also looks for new partitions, and at the groups."""
+"""With --follow: how often a pass also looks for new partitions, and copies the groups' offsets."""
 FAR_BEHIND = 1_000_000
-"""A partition with this many offsets to copy may have a jump among them, which mustn't count as progress."""
+"""A partition this far behind is checked for gaps in its offsets, which would distort the progress bar."""
 LAST_PASSES = 3
-"""How often the last pass is made while the source moves on. A transaction's marker may just be on its way."""
+"""How many times the final pass runs while the source keeps growing, as when a transaction marker is in flight."""
 
 
 class Transfer:
@@ -49,7 +49,7 @@ class Transfer:
     ) -> None:
         self.topics: dict[str, TopicPair] = {}
         self.left_out = {journal.TOPIC}
-        """The topics that a copy of all doesn't take."""
+        """The topics that --all skips."""
         self._source = source
         self._target = target
         self._names = topics
@@ -61,7 +61,7 @@ class Transfer:
         self._cluster_id: str | None = None
         self._producer_id: int | None = None
         self._alone_at_s = 0.0
-        """From then on, no run that this one has taken over from can write."""
+        """The time at which the leases of all earlier runs have expired, so that this run may write."""
 
     async def start(self) -> None:
         """Connect, and copy what the source has."""
@@ -69,7 +69,7 @@ class Transfer:
             await side.call(side.start())
         self._cluster_id = (await self._source.call(self._source.describe_cluster())).cluster_id
         if self._cluster_id == (await self._target.call(self._target.describe_cluster())).cluster_id:
-            # Containers from one image may share their cluster's id, but not those of their topics.
+            # Containers from one image may have the same cluster id, so compare the topic ids too.
             theirs, ours = await self._source_topics(), await self._target_topics()
             if all(name in ours and ours[name].topic_id == each.topic_id for name, each in theirs.items()):
                 raise Failed(f"the source and the target are the same cluster, {self._cluster_id}")
@@ -101,7 +101,7 @@ class Transfer:
         return ids != {name: each.source_id for name, each in self.topics.items()}
 
     async def finish(self) -> bool:
-        """Make the last pass, and name each difference. Returns whether the target equals the source."""
+        """Make the last pass, and report each difference. Returns whether the target equals the source."""
         self.groups.check_again()
         for _ in range(LAST_PASSES):
             offsets = await self._full_pass()
@@ -124,7 +124,7 @@ class Transfer:
         return not (self._progress.has_failed or self.groups.left_out)
 
     async def _name_missing(self) -> None:
-        """Name the records that the target lacks before its end."""
+        """Report records that the target's own retention or compaction has removed, or that were never copied."""
         keeping = await self._keeping(self.topics)
         for name, (theirs, ours) in keeping.items():
             if ours.is_compacted and not theirs.is_compacted:
@@ -138,7 +138,7 @@ class Transfer:
         for where, copy in self._copies.items():
             if copy.hole and starts[where] < copy.hole[2]:
                 self._progress.fail(copy.hole_in_words(*copy.hole[:2]))
-            # Each side expires whole segments, so records that are past the source's own limits may go here first.
+            # Retention removes whole segments, so the target may be first to drop records that have expired on both.
             theirs, ours = keeping[where.topic]
             is_by_size = 0 <= theirs.retention_bytes <= ours.retention_bytes
             if starts[where] and not is_by_size and not (theirs.is_compacted and ours == theirs):
@@ -159,7 +159,7 @@ class Transfer:
         return f"copied {count(records, 'record')} of {topics}, and the offsets of {count(groups, 'group')}"
 
     async def _full_pass(self) -> dict[str, Offsets]:
-        """Returns the groups' offsets on the source."""
+        """Copy topics, records and offsets. Returns the groups' offsets on the source."""
         await self._prepare_topics()
         offsets = await self.groups.read(self._copies)  # first, so that the records before them get copied
         await self._copy_records()
@@ -190,7 +190,7 @@ class Transfer:
             await copy.check_keys(is_compacted=any(each.is_compacted for each in keeping[copy.where.topic]))
 
     async def _keeping(self, topics: Collection[str]) -> dict[str, tuple[Keeping, Keeping]]:
-        """On the source, and on the target."""
+        """The retention policy of each topic, as a pair for the source and the target."""
         found = {}
 
         async def ask(name: str) -> None:

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 BAR_AFTER_S = 1.0
 LINE_EVERY_S = 5.0
 MAX_NOTES = 10_000
-"""How many different notes are remembered. Further ones are still printed."""
+"""How many distinct messages are remembered in order to suppress repeats. Further messages are still printed."""
 
 
 class CopyProgress:
@@ -31,7 +31,7 @@ class CopyProgress:
         """How many records this run has copied, by topic."""
         self.notes: dict[str, None] = {}
         self.has_failed = False
-        """Whether something was named that makes the target differ from the source."""
+        """Whether a difference between the target and the source has been reported."""
         self._left: dict[TopicPartition, tuple[int, int, Gaps]] = {}
         self._total = self._done = 0
         self._began_s = self._told_s = time.monotonic()
@@ -39,7 +39,7 @@ class CopyProgress:
         self._status = ""
 
     def begin(self, ranges: Mapping[TopicPartition, tuple[int, int, Gaps]]) -> None:
-        """Begin a pass over these source offsets: the first, the end, and the gaps that don't count."""
+        """Begin a pass. ``ranges`` has each partition's first source offset, its end, and the gaps in between."""
         self._left = dict(ranges)
         self._total, self._done = sum(count_between(*each) for each in ranges.values()), 0
         self._began_s = time.monotonic()
@@ -66,20 +66,20 @@ class CopyProgress:
             self._bar = None
 
     def status(self, line: str) -> None:
-        """Say how a copy that follows is doing: only if that has changed, and not too often."""
+        """Print the status of --follow if it has changed, at most once every `LINE_EVERY_S`."""
         if line != self._status and (not self._status or time.monotonic() - self._told_s > LINE_EVERY_S):
             self._status, self._told_s = line, time.monotonic()
             self.say(line)
 
     def notify(self, line: str) -> None:
-        """Say what isn't carried over, once."""
+        """Print a message about something that isn't copied, unless it has been printed before."""
         if line not in self.notes:
             self.say(line)
             if len(self.notes) < MAX_NOTES:
                 self.notes[line] = None
 
     def fail(self, line: str) -> None:
-        """Name a difference that this run can't make right. It goes on with the rest, and exits with an error."""
+        """Report a difference that this run can't fix. The copy continues, but exits with an error."""
         self.has_failed = True
         self.notify(line)
 

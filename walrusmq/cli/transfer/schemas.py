@@ -1,4 +1,4 @@
-"""Copies a schema registry over its REST API. Ids and versions stay, since records and references name them."""
+"""Copies a schema registry over its REST API. Ids and versions are preserved, since records and schemas use them."""
 
 from __future__ import annotations
 
@@ -17,7 +17,11 @@ from walrusmq.runtime.saved_text import unquoted
 
 SCHEMAS_TOPIC = "_schemas"
 MAX_ROUNDS = 3
-"""A deleted version is imported in one round and deleted in the next. Only then can its schema be imported again."""
+"""The most rounds of importing.
+
+A soft-deleted version is imported in one round and deleted in the next. Only then can a later version with the same
+schema be imported.
+"""
 MAX_SUBJECTS = 1_000_000
 _CONTENT = ("schema", "schemaType", "references", "metadata", "ruleSet")
 _WAY_OUT = "copy into an empty registry"
@@ -40,7 +44,7 @@ class Place(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """What a registry has at a place. ``content`` is the body that registers it."""
+    """A registered version of a subject. ``content`` is the request body that registers it."""
 
     id: int
     guid: str | None
@@ -71,7 +75,7 @@ class RegistrySide:
             raise Failed(f"the {self._name}'s registry, at {method} {path}: {error}") from error
 
     async def get(self, path: str, kind: type, *, may_lack: bool = False) -> Any:
-        """An answer of this type. With ``may_lack``, an empty one stands for a 404."""
+        """GET a JSON value of the type ``kind``. With ``may_lack``, a 404 gives an empty value instead of an error."""
         answer = await self.ask("GET", path, unless=(HTTPStatus.NOT_FOUND,) if may_lack else ())
         answer = kind() if answer is None and may_lack else answer
         self._check(isinstance(answer, kind), path)
@@ -89,7 +93,7 @@ class RegistrySide:
     async def listing(self) -> Listing:
         """Every version in every context, the soft-deleted ones included."""
         subjects: set[str] = set()
-        for prefix in ("", "&subjectPrefix=:*:"):  # a registry without contexts finds nothing for the second
+        for prefix in ("", "&subjectPrefix=:*:"):  # only registries with contexts support the second form
             found: set[str] = set()
             # Some registries cut a long list short, and others ignore the offset.
             while new := await self._all(f"/subjects?deleted=true&offset={len(found)}{prefix}", str) - found:
@@ -103,7 +107,8 @@ class RegistrySide:
             self._check(subject not in ("", ".", ".."), "/subjects")
             path = f"/subjects/{quoted(subject)}/versions"
             versions = await self._all(f"{path}?deleted=true", int, may_lack=True)
-            live = await self._all(path, int, may_lack=True)  # second, so that a new version isn't taken for deleted
+            # List the live versions second, so that a newly registered version doesn't look deleted.
+            live = await self._all(path, int, may_lack=True)
             for version in versions:
                 answer = await self.get(f"{path}/{version}?deleted=true", dict)
                 self._check(_is_a_version(answer), f"{path}/{version}")
@@ -128,7 +133,7 @@ def _is_a_version(answer: dict[str, Any]) -> bool:
 
 
 class SchemaCopy:
-    """Gives the target what the source has. It keeps no state, so it can be repeated after an interruption.
+    """Imports the source's schemas into the target. It keeps no state, so it can be repeated after an interruption.
 
     It changes nothing if an id or a version of the source means something else on the target.
     """
@@ -162,7 +167,8 @@ class SchemaCopy:
         await self._refuse_clashes(theirs, ours)
         order = _in_order(theirs)
         subjects = {place.subject for place in theirs}
-        await for_each(subjects & {place.subject for place in ours}, self._end_import)  # of an interrupted run
+        # An interrupted run may have left subjects in import mode.
+        await for_each(subjects & {place.subject for place in ours}, self._end_import)
         for _ in range(MAX_ROUNDS):
             missing = _missing(order, theirs, ours)
             deleted = [at for at in reversed(order) if theirs[at].is_deleted and at in ours and not ours[at].is_deleted]
@@ -195,7 +201,7 @@ class SchemaCopy:
                 )
 
     async def _are_alike(self, subject: str, theirs: dict[str, Any], ours: dict[str, Any]) -> bool:
-        """Registries print one schema differently, so the target decides whether two texts are one."""
+        """Whether two schemas are equivalent. Registries format schemas differently, so this asks the target."""
         if theirs == ours:
             return True
         path, unknown = f"/subjects/{quoted(subject)}?deleted=true", (404, 422)
@@ -240,13 +246,17 @@ class SchemaCopy:
 
 
 def _missing(order: list[Place], theirs: Listing, ours: Listing) -> list[Place]:
-    """A registry may drop a deleted version when its schema is registered again. The id still resolves then."""
+    """The versions that the target lacks.
+
+    A soft-deleted version doesn't count if the target has its id in that subject, since registries may drop such a
+    version when its schema is registered again.
+    """
     ids = {(place.subject, entry.id) for place, entry in ours.items()}
     return [at for at in order if at not in ours and not (theirs[at].is_deleted and (at.subject, theirs[at].id) in ids)]
 
 
 def _in_order(listing: Listing) -> list[Place]:
-    """Each version after the earlier ones of its subject, and after those that it refers to."""
+    """Sort versions so that each follows its subject's earlier versions, and the versions that it references."""
     sorter: TopologicalSorter[Place] = TopologicalSorter()
     latest: dict[str, Place] = {}
     for place, entry in sorted(listing.items()):

@@ -1,4 +1,4 @@
-"""The requests to one of the two clusters. Errors say which of them it was."""
+"""The client for one *side* of ``walrusmq copy``: the source or the target cluster. Its errors name the side."""
 
 from __future__ import annotations
 
@@ -35,11 +35,11 @@ MAX_AT_ONCE = 8
 TIMEOUT_MS = 30_000
 """How long a request is retried. That outlasts a failover."""
 FETCH_WAIT_MS = 500
-"""Only records that exist are fetched, but they may have to come from another node or an object store."""
+"""The wait of a fetch. The records exist already, but may have to come from another node or an object store."""
 
 _FLAGS = re.compile("--(?=" + "|".join(flag.removeprefix("--") for flag in SECURITY_OPTIONS) + ")")
 _LISTING = re.compile(r"`walrusmq (?:topics|groups) list")
-"""Advice that would ask the cluster on this machine, whichever side is meant."""
+"""Matches the commands that error messages suggest. They need ``--bootstrap`` added, to reach the right cluster."""
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -62,7 +62,7 @@ def with_flags_of(option: str, message: str) -> str:
 
 
 class Side(Admin):
-    """The source or the target. Its own methods raise SideFailed; put those of `Admin` in `call`."""
+    """The source or the target. Its own methods raise SideFailed. Wrap inherited methods in `call` to get the same."""
 
     def __init__(self, name: str, option: str, servers: str) -> None:
         super().__init__(servers, request_timeout_ms=TIMEOUT_MS, client_id="walrusmq-copy")
@@ -102,7 +102,7 @@ class Side(Admin):
         return await self.retried("asking for a producer id", attempt)
 
     async def retried(self, what: str, attempt: Callable[[], Awaitable[R]]) -> R:
-        """Repeat an attempt while that may help."""
+        """Call ``attempt``, and retry it after retriable errors until the timeout."""
         return await self.call(self._retry(what, attempt, [code for code in ErrorCode if code.is_retriable]))
 
     async def connect(self, where: TopicPartition) -> None:

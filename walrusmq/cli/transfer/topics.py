@@ -23,7 +23,7 @@ INHERITED = frozenset(
         "retention.ms",
     }
 )
-"""These decide which records are kept. So they are copied even where the topic has them from its broker."""
+"""These configs decide which records are kept, so they are copied even if the topic only inherits them."""
 NO_LIMIT = str(2**63 - 1)
 FOR_OLD_RECORDS = {
     "message.timestamp.type": "CreateTime",
@@ -50,7 +50,7 @@ class TopicPair(NamedTuple):
 
 
 class Keeping(NamedTuple):
-    """Which records a topic keeps. A limit of -1 is none."""
+    """A topic's retention policy. -1 means no limit."""
 
     is_compacted: bool
     retention_ms: int
@@ -58,7 +58,7 @@ class Keeping(NamedTuple):
 
     @classmethod
     async def of(cls, side: Side, name: str) -> Keeping:
-        """Ask a cluster."""
+        """Read a topic's retention policy from a cluster."""
         configs = await side.retried(f"asking for the settings of {name}", lambda: side.describe_configs(name))
         values = {setting: each.value for setting, each in configs.items()}
         policy = values.get("cleanup.policy") or ""
@@ -103,7 +103,7 @@ async def make_room(
 
 
 async def copy_settings(source: Side, target: Side, name: str, progress: CopyProgress) -> None:
-    """Give the target's topic the source's settings, except for those that it has set itself."""
+    """Copy a topic's configs to the target, except for configs that the target topic already overrides."""
     theirs = await source.call(source.describe_configs(name))
     ours = await target.retried(f"asking for the settings of {name}", lambda: target.describe_configs(name))
     wanted = {}

@@ -1,7 +1,10 @@
-"""Lets a service keep a ``command:`` or ``entrypoint:`` that starts Kafka. Only our image uses this.
+"""Lets a Compose service keep a ``command:`` or ``entrypoint:`` that starts Kafka.
 
-A real shell runs the command. It finds stand-ins for the scripts of Apache's, Confluent's and Bitnami's images, which
-end in `kafka_server_start`. Whatever the command has set up for Kafka either counts, or stops the start.
+Only our container image uses this.
+
+A real shell runs the command. Our image has replacements ("stand-ins") for the start scripts of Apache's, Confluent's
+and Bitnami's images, and they all finally call `kafka_server_start`. Any configuration that the command has prepared
+for Kafka is either applied, or makes the start fail with an explanation.
 """
 
 from __future__ import annotations
@@ -28,13 +31,13 @@ if TYPE_CHECKING:
     from walrusmq.protocol.scram import Credential
 
 STAND_IN = "/opt/kafka/bin/stand-in"
-#: Scripts are searched for `_LOST` up to these limits.
+#: Limits on how many of the user's scripts, and how much of each, are searched for the patterns in `_LOST`.
 MAX_SCRIPTS = 100
 MAX_SCRIPT_BYTES = 1 << 20
-#: Keeps the service's command. A shell replaces itself with its last program, and then no process shows it.
+#: This variable preserves the service's command. A shell execs its last program, so the process list may not show it.
 COMMAND_VARIABLE = "_WALRUS_SERVICE_COMMAND"
 TEMPLATE = "/etc/confluent/docker/kafka.properties.template"
-#: Lines whose protection would be lost, and what to do about them. A line must match all patterns.
+#: Script lines that would secure Kafka but have no effect here, each with advice. A line must match all its patterns.
 _LOST = {
     (re.compile(r"\bkafka-acls\b"),): (
         "calls kafka-acls, which this image lacks: replace it with `walrusmq acls`. See docs/acls.md"
@@ -68,7 +71,7 @@ BITNAMIS_VARIABLES = {"KAFKA_CONF_FILE": BITNAMIS_FILE, "KAFKA_CONF_DIR": os.pat
 OTHER_FOLDERS = ("/etc/kafka/secrets", "/opt/bitnami/kafka/config/certs")
 _START = "exec /opt/kafka/bin/kafka-server-start.sh --with-variables"
 _NOTHING = ": WalrusMQ needs nothing here"
-#: ``configure`` is sourced, so that variables which a command inserts there count.
+#: The text of each stand-in, by path. ``configure`` is sourced, so variables that a user's command adds to it apply.
 SCRIPTS = {
     f"{CONFLUENT}/run": f"set -e\n. {CONFLUENT}/configure\n{CONFLUENT}/ensure\nexec {CONFLUENT}/launch",
     f"{CONFLUENT}/launch": f". {CONFLUENT}/bash-config\n{_START} {CONFLUENTS_FILE}",
@@ -92,7 +95,11 @@ SCRIPTS = {
 
 
 def install() -> None:
-    """Put the stand-ins into the image. Services run as any user, and edit Kafka's scripts and samples."""
+    """Install the stand-ins while the image is built.
+
+    Kafka's scripts and sample files are made writable for everybody, because services edit them and may run as any
+    user.
+    """
     from walrusmq.kafka_images.settings.start_line import SAMPLE
 
     def put(path: str, text: str, mode: int) -> None:
@@ -123,14 +130,17 @@ def install() -> None:
 
 
 def run_program(words: Sequence[str]) -> None:
-    """Replace this process with the service's command. Returns if the first word may be a misspelt one of ours."""
+    """Replace this process with the service's command.
+
+    This returns only if the first word may be a misspelt ``walrusmq`` command.
+    """
     program = shutil.which(words[0]) if os.path.exists(STAND_IN) else None
     if program is not None:
         import signal
 
         for ignored_by_python in (signal.SIGPIPE, signal.SIGXFSZ):
             signal.signal(ignored_by_python, signal.SIG_DFL)
-        # through a shell, which also runs a script without #!
+        # Go through a shell, because a shell can also run a script that has no #! line.
         variables = {**BITNAMIS_VARIABLES, **os.environ, COMMAND_VARIABLE: " ".join(words)}
         os.execve("/bin/sh", ["sh", "-c", 'exec "$@"', "sh", *words], variables)
     if shutil.which(words[0]) or re.search(r"/|\.sh\Z|kafka", words[0]):
@@ -170,8 +180,12 @@ def _refuse_lost_protection() -> None:
 
 
 def _command_lines() -> Iterator[str]:
-    """The service's command, and those of this process's ancestors, and of what a replaced shell has left running."""
-    from walrusmq.runtime.system.linux import Linux  # the image's system
+    """Yield the command lines that may have set up this broker.
+
+    These are the service's command, and the command lines of this process's ancestors and of the shell's background
+    jobs.
+    """
+    from walrusmq.runtime.system.linux import Linux  # the image always runs Linux
 
     yield os.environ.get(COMMAND_VARIABLE, "")
     parents = Linux().parent_ids()
@@ -185,10 +199,10 @@ def _command_lines() -> Iterator[str]:
 
 
 def _callers() -> Iterator[tuple[str, str]]:
-    """The command lines that have led here, and the scripts that these name, each with its place."""
+    """Yield the location and text of each command line that started this process, and of each script it names."""
     texts = [("the service's `command:`", line) for line in _command_lines()]
     seen = set[str]()
-    for where, text in texts:  # it grows
+    for where, text in texts:  # the loop appends the scripts that it finds
         yield where, text
         named = set(re.findall(r"[\w./-]++(?:\*\.sh)?", text))
         for path in {path for each in named for path in glob.glob(each)} - seen:
@@ -224,7 +238,7 @@ def random_uuid() -> None:
     help="Have no effect.",
 )
 def format_storage(config: str, add_scram: tuple[str, ...]) -> None:
-    """Note the users for the first start. A folder that a node has used stays as it is."""
+    """Save the users of --add-scram for the first start. A folder that a node has used stays as it is."""
     if not add_scram:
         return
     from walrusmq.broker.data_folder import IDENTITY_NAME
@@ -246,7 +260,7 @@ def format_storage(config: str, add_scram: tuple[str, ...]) -> None:
 
 
 def _scram_user(text: str) -> tuple[str, Credential]:
-    """Read one ``--add-scram``. No error repeats it."""
+    """Parse one ``--add-scram`` argument. Errors never quote it, since it contains a password."""
     from walrusmq.broker.metadata.users import check_hashing, checked_mechanism
     from walrusmq.protocol.errors import KafkaError
     from walrusmq.protocol.scram import MIN_ITERATIONS, SALT_BYTES, SCRAM_MECHANISMS, Credential

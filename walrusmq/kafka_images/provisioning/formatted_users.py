@@ -1,4 +1,4 @@
-"""The users of ``kafka-storage format --add-scram``. They wait in the data folder for the node's first start."""
+"""The file in which ``kafka-storage format --add-scram`` leaves its users for the first start of the node."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from walrusmq.protocol.scram import Credential, ScramMechanism
 from walrusmq.runtime import shared_files
 from walrusmq.runtime.saved_text import read_text
 
-#: With the dot, the folder still counts as new.
+#: The name begins with a dot, so that a data folder with only this file still counts as empty.
 NAME = ".formatted-users"
 
 Users = dict[str, list[Credential]]
 
 
 def write(folder: str, users: Users) -> None:
-    """Store the salted credentials, for their owner's eyes only. Raises OSError."""
+    """Store the salted credentials in a file that only its owner can read. Raises OSError."""
     rows = [
         [name, each.mechanism, each.iterations, each.salt.hex(), each.stored_key.hex(), each.server_key.hex()]
         for name, credentials in users.items()
@@ -37,7 +37,7 @@ def find(folder: str) -> str | None:
 
 
 def read(path: str) -> Users:
-    """Raises OSError, ValueError."""
+    """Read the users that `write` has stored. Raises OSError, ValueError."""
     users: Users = {}
     try:
         for name, mechanism, iterations, *keys in json.loads(read_text(path)):

@@ -1,7 +1,8 @@
-"""The users that a set-up for Kafka lists. As in Kafka, each is there as long as its line is.
+"""Creates and removes the users that Kafka's JAAS settings or Bitnami's variables list.
 
-The metadata log doesn't say where a user came from. So a node notes in its data folder which credentials its list
-stands for. A user whose password has been changed in another way since then is no longer the list's.
+As in Kafka, such a user exists only as long as the list names it. The metadata log doesn't say where a user came from,
+so each node records in its data folder which credentials came from its list. A credential that has since been changed
+by other means is never removed.
 """
 
 from __future__ import annotations
@@ -30,12 +31,12 @@ FILE_NAME = "listed-users.json"
 
 
 async def remove_unlisted(settings: Settings, image: ClusterImage, proposer: Proposer, files: Files) -> None:
-    """Remove the credentials that an earlier list has made. Raises KafkaError, OSError, SettingError."""
+    """Remove the credentials of users that are no longer listed. Raises KafkaError, OSError, SettingError."""
     stored = _stored_hashes(settings, files)
     for name in sorted(image.users.by_name.keys() - settings.listed_users.keys()) if stored else ():
         stale = [each for each in image.users.by_name.get(name, {}).values() if _hash(name, each) in stored]
         for credential in stale:
-            with contextlib.suppress(ResourceNotFound):  # another node has been faster
+            with contextlib.suppress(ResourceNotFound):  # another node has removed it already
                 await proposer.propose(DeleteCredential(name=name, mechanism=credential.mechanism))
         if stale:
             logger.warning("removed the password of %r, whom Kafka's settings no longer list", name)
@@ -44,7 +45,7 @@ async def remove_unlisted(settings: Settings, image: ClusterImage, proposer: Pro
 async def set_listed(settings: Settings, image: ClusterImage, proposer: Proposer, files: Files) -> None:
     """Give the listed users their passwords. Raises KafkaError, OSError, SettingError.
 
-    This happens at each start: whoever changes a password there expects the old one to stop working.
+    This happens at each start, so that changing a password in the list invalidates the old password.
     """
     for name, password in settings.listed_users.items():
         stored = dict(image.users.by_name.get(name, {}))

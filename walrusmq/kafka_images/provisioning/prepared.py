@@ -1,4 +1,4 @@
-"""Creates what a set-up for Kafka has prepared: the users from formatting the storage, and listed topics."""
+"""Creates the users of ``kafka-storage format --add-scram``, and the topics of ``KAFKA_CREATE_TOPICS``."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ logger = logging.getLogger("walrusmq.node")
 
 
 async def make_formatted_users(settings: Settings, proposer: Proposer) -> None:
-    """Create them only in a cluster without users, so that no deleted user or old password comes back.
+    """Create the users of ``--add-scram``. Raises SettingError, KafkaError.
 
-    Raises SettingError, KafkaError.
+    They are only created in a cluster without users, so that no deleted user or old password comes back.
     """
     if (path := formatted_users.find(settings.data_dir)) is None:
         return
@@ -40,7 +40,10 @@ async def make_formatted_users(settings: Settings, proposer: Proposer) -> None:
 
 
 async def make_listed_topics(settings: Settings, image: ClusterImage, proposer: Proposer) -> None:
-    """Create the missing ones. A topic that asks for more copies than there are nodes gains them as nodes come."""
+    """Create the listed topics that don't exist.
+
+    If a topic asks for more replicas than there are live nodes, it gets the default replication factor.
+    """
     for name, partitions, replicas, policy in settings.listed_topics:
         if name in image.topics_by_name:
             continue

@@ -1,11 +1,11 @@
-"""Takes a set-up that was written for Kafka: a ``server.properties``, or the variables of Kafka's container images.
+"""Translates a *set-up* for Kafka (a ``server.properties``, or the variables of Kafka's images) into our settings.
 
-- ``given`` reads it, and keeps track of what becomes of each entry.
-- ``start_line`` adds what a start script has passed, and ``older_images`` reads a few variables of their time.
-- ``ports`` works out the listeners, ``protection`` TLS and users, and ``quorum`` the cluster.
-  ``jaas`` reads the lists of users.
-- ``image`` has the defaults of our own image, and finds the user's volume.
-- ``translation`` calls them in turn.
+- ``given`` reads the set-up, and tracks whether each entry was used.
+- ``start_line`` adds the arguments of ``kafka-server-start``. ``older_images`` reads a few legacy variables.
+- ``ports`` translates the listeners, ``protection`` translates TLS and users, and ``quorum`` translates the controller
+  quorum. ``jaas`` parses the lists of users.
+- ``image`` has the defaults of our own container image, and finds the user's volume.
+- ``translation`` runs these steps in order.
 
-What has no counterpart here is reported. If it would protect something, the node refuses to start.
+An entry that we don't support is logged. If ignoring it would weaken security, the node refuses to start.
 """

@@ -14,7 +14,7 @@ from walrusmq.runtime.saved_text import UnreadableText, read_password, read_text
 
 #: Kafka has about 400 settings.
 MAX_ENTRIES = 2000
-#: The line at the start names this many entries of each kind.
+#: The log line at the start names at most this many entries for each `Fate`.
 MAX_NAMED = 60
 #: Variables of the images that aren't named after their setting.
 OTHER_NAMES = {"CLUSTER_ID": "cluster.id", "KAFKA_KRAFT_CLUSTER_ID": "cluster.id"}
@@ -28,7 +28,7 @@ FROM_FILES = (
     "tls.client.auth",
     "tls.type",
 )
-#: In these settings, `` #`` may be a part of the value. In others it begins a comment, although Kafka has none there.
+#: In these settings, `` #`` may be part of the value. Elsewhere we treat it as a trailing comment, unlike Kafka.
 _VERBATIM = re.compile(r"password|secret|jaas\.config")
 _NAME = re.compile(r"[\w.-]*+", re.ASCII)
 _PLACEHOLDER = re.compile(r"\$\{\w++:[^}]{0,1000}+\}")
@@ -53,15 +53,16 @@ class Entry(NamedTuple):
 
     @property
     def named(self) -> str:
-        """What an error calls it. A variable's name already says where it is."""
+        """The entry's name for an error message. An entry from a file also gets its location."""
         return f"{self.label} ({self.where})" if self.source is Source.FILE else self.label
 
 
 class KafkaSetup:
     """Kafka's settings while they are being translated.
 
-    ``entries`` has those that are still to be dealt with, by dotted name. Each step takes or drops its own, and
-    `report` says what became of them. ``own`` has the settings that were given in our way, which win.
+    ``entries`` holds the untranslated entries, by dotted name. Each step consumes or drops the entries that it handles,
+    and `report` lists the outcomes. ``own`` holds the native settings (flags, ``WALRUS_*`` and TOML), which have
+    priority.
     """
 
     def __init__(self, own: Mapping[str, str], is_known: Callable[[str], bool]) -> None:
@@ -79,7 +80,8 @@ class KafkaSetup:
         try:
             for number, name, text in entries(read_text(path)):
                 value = unescaped(text if _VERBATIM.search(name) else re.split(r"\s#", text)[0])
-                is_name = self.is_known(dotted(name)) or (value and "." in name)  # or a password on a line of its own
+                # Anything else may be a password on a line of its own, which must not be logged.
+                is_name = self.is_known(dotted(name)) or (value and "." in name)
                 if is_name and not _VERBATIM.search(name) and (advice := backslash_advice(name, text)):
                     self.warnings.append(advice)
                 self.add(
@@ -104,7 +106,7 @@ class KafkaSetup:
         """Add an entry, which wins over an earlier one. Raises SettingError."""
         is_empty = not unquoted(entry.text) and name != "log.cleanup.policy"
         is_empty |= name in self.entries and is_blank_guard(name, entry.text)
-        # Compose makes a variable empty if it has no value for it. That mustn't turn off what is set elsewhere.
+        # Compose passes an unset variable as an empty one. An empty value must not erase a value from another source.
         if name in self.entries and not (
             is_empty and (entry.source is Source.KAFKAS_VARIABLE or GUARDS.fullmatch(name))
         ):
@@ -122,15 +124,15 @@ class KafkaSetup:
         return unquoted(self.entries[name].text) if name in self.entries else ""
 
     def in_force(self, name: str) -> str:
-        """The same, unless the setting is also given in our own way."""
+        """The effective value: the native setting if it is given, and otherwise `text`."""
         return self.own.get(name) or self.text(name)
 
     def has(self, name: str) -> bool:
-        """Whether a setting is given, here or in our own way."""
+        """Whether a setting is given, either as an entry or as a native setting."""
         return name in self.own or name in self.entries
 
     def consume(self, name: str) -> Entry | None:
-        """Remove an entry that the caller puts to use. Raises SettingError."""
+        """Remove and return an entry, and record it as used. Raises SettingError."""
         entry = self.entries.pop(name, None)
         if entry is not None:
             if _PLACEHOLDER.search(entry.text):
@@ -145,7 +147,7 @@ class KafkaSetup:
                 self.settle(self.entries.pop(name), Fate.NO_EFFECT)
 
     def imply(self, name: str, text: str, cause: Entry) -> None:
-        """Add a setting that follows from an entry, unless it is given."""
+        """Add a setting that the entry ``cause`` implies, unless that setting is already given."""
         if not self.has(name):
             self.entries[name] = cause._replace(text=text)
 
@@ -154,7 +156,7 @@ class KafkaSetup:
         self.entries[name] = self.entries[name]._replace(text=text)
 
     def settle(self, entry: Entry, fate: Fate) -> None:
-        """Note what has become of an entry. One that has led to any setting counts as taken."""
+        """Record an entry's outcome for `report`. Once an entry is `Fate.TAKEN`, it stays so."""
         if self._fates.get(entry.label) is not Fate.TAKEN:
             self._fates[entry.label] = fate
 
@@ -180,7 +182,7 @@ class KafkaSetup:
 
 
 def kafkas_variables(environ: Mapping[str, str]) -> dict[str, str]:
-    """The variables that Kafka's images read, with their dotted names. Those that win come last."""
+    """The variables that Kafka's images read, with their dotted names, in order of rising priority."""
     found = [
         variable
         for variable, text in environ.items()
@@ -196,12 +198,19 @@ def name_of(variable: str) -> str:
 
 
 def dotted(name: str) -> str:
-    """The images spell ``_`` and ``-`` in several ways. Only listeners' names have them, so all become dots."""
+    """Normalize a name to lower case with dots.
+
+    The images escape ``_`` and ``-`` in different ways. These characters only occur in listeners' names, so they can
+    all become dots.
+    """
     return re.sub(r"[._-]+", ".", name.lower())
 
 
 def secret_in(path: str, cause: Entry) -> str:
-    """The one line of a file that an entry names. Raises SettingError, without the name: it may be the secret."""
+    """Read a password from the file that ``cause`` names.
+
+    Raises SettingError. The error omits the path, in case the user gave the password itself by mistake.
+    """
     try:
         return read_password(path)
     except (OSError, UnreadableText) as error:

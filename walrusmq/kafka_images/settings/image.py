@@ -1,4 +1,8 @@
-"""The defaults of our container image. They give way to a set-up for Kafka, and to a volume at Kafka's place."""
+"""The default addresses and data folder of our container image.
+
+Kafka's settings override these defaults, and so does a volume that is mounted where one of Kafka's images keeps its
+data.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,7 @@ from walrusmq.runtime.sockets import is_wildcard
 DATA_FOLDER = "/data"
 CLIENT_PORT = 9092
 HTTP_PORT = 9094
-#: For set-ups that have a listener on `HTTP_PORT`. The health check in the Dockerfile knows both.
+#: The HTTP port if one of Kafka's listeners already uses `HTTP_PORT`. The Dockerfile's health check tries both.
 SPARE_HTTP_PORT = 9404
 #: Where Kafka's images keep their data. The Dockerfile creates these, so that a new volume there is writable.
 KAFKAS_FOLDERS = ("/var/lib/kafka/data", "/bitnami/kafka/data", "/tmp/kraft-combined-logs", "/tmp/kafka-logs")
@@ -53,10 +57,10 @@ def mounted_file(besides: str | None = None) -> str | None:
 
 
 def default_addresses(setup: KafkaSetup, *, is_cluster: bool, is_protected: bool) -> dict[str, str]:
-    """The image's addresses, as far as the set-up leaves room for them."""
+    """The image's default addresses, except where they would conflict with Kafka's listeners."""
     ports = ports_in(setup)
     taken = {each.address.port for each in ports}
-    # Kafka has no page that shows records, so a protected set-up mustn't get one that other machines reach.
+    # Our overview page shows records, which a user of Kafka doesn't expect. So a secured node keeps it on loopback.
     host = LOOPBACK if is_protected else ALL_INTERFACES
     defaults = {"http.listen": f"{host}:{SPARE_HTTP_PORT if HTTP_PORT in taken else HTTP_PORT}"}
     if "listeners" not in setup.entries and not (is_protected and ports):
@@ -72,9 +76,10 @@ def default_addresses(setup: KafkaSetup, *, is_cluster: bool, is_protected: bool
 def fitting_addresses(
     defaults: dict[str, str], settings: Settings, blanks: set[str], *, is_protected: bool
 ) -> dict[str, str]:
-    """Those of the defaults that open nothing beyond what the merged settings ask for.
+    """Select the default addresses that don't expose the node more than the user's settings do.
 
-    On a node that is open to all anyway, they win over a TOML file, so that the image's ports stay the same.
+    On an unprotected node, a default also overrides a wildcard address from a TOML file, so that the image's published
+    ports keep working.
     """
 
     def is_narrow(address: Address) -> bool:
@@ -108,7 +113,7 @@ def data_folder(asked: str | None, warnings: list[str]) -> str:
     chosen = asked or next(iter(volumes), DATA_FOLDER)
     if asked is not None and not _has(asked, IDENTITY_NAME) and not _has(asked, KAFKAS_IDENTITY_NAME):
         if inner := [each for each in KAFKAS_FOLDERS[:2] if Path(each).is_relative_to(asked)]:
-            chosen = inner[0]  # the image has put that folder there, so the outer one isn't empty
+            chosen = inner[0]  # the image has created this subfolder, so the requested folder isn't empty
         elif volumes and not _is_below(asked, mounts):
             chosen = volumes[0]
             warnings.append(f"log.dirs names {asked}, which is on no volume: the data is in the volume {chosen}")
@@ -119,7 +124,10 @@ def data_folder(asked: str | None, warnings: list[str]) -> str:
 
 
 def keep_stored_ids(setup: KafkaSetup, folder: str) -> None:
-    """Earlier images ignored Kafka's variables, so the ids in their folder may differ from those."""
+    """Prefer the node id and cluster id that the default data folder already has.
+
+    Our earlier images ignored Kafka's variables, so the stored ids may differ from the configured ones.
+    """
     try:
         stored = json.loads(read_text(os.path.join(folder, IDENTITY_NAME))) if folder == DATA_FOLDER else None
     except (OSError, ValueError):  # the folder is new, or the node will say what is wrong with it
@@ -130,7 +138,7 @@ def keep_stored_ids(setup: KafkaSetup, folder: str) -> None:
 
 
 def _mounts() -> set[str]:
-    """`os.path.ismount` misses a volume that is on the same device as the container."""
+    """List the mount points. `os.path.ismount` alone misses a volume on the same device as the container."""
     try:
         lines = read_text(MOUNTS).splitlines()
     except (OSError, UnreadableText):

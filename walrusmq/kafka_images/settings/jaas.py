@@ -1,4 +1,4 @@
-"""Reads JAAS text, and Bitnami's lists of users. What could be read in two ways is refused.
+"""Parses JAAS text, and Bitnami's lists of users. Ambiguous input is refused.
 
 No error repeats any of the text, since it holds passwords.
 """
@@ -21,7 +21,7 @@ _TOKEN = re.compile(
 _QUOTED = re.compile(r""""(?:[^"\\]|\\.)*+"|'(?:[^'\\]|\\.)*+'""")
 _BARE_NAME = re.compile(r"\w[\w$.@+-]*+")
 _BARE_VALUE = re.compile(r"[\w$.*-]++", re.ASCII)
-#: As Java's StreamTokenizer reads them. It knows no \u.
+#: The escape sequences of Java's StreamTokenizer, which doesn't support \u.
 _ESCAPE = re.compile(r"\\([0-3][0-7]{0,2}|[4-7][0-7]?|.)")
 _ESCAPED = dict(zip("abfnrtv", "\a\b\f\n\r\t\v", strict=True))
 _QUOTES = "\"'\u2018\u2019\u201c\u201d\u201e"
@@ -57,7 +57,7 @@ def read_sections(text: str) -> dict[str, list[Module]]:
         if not _consume(tokens, "}"):
             raise UnreadableText("has a section that doesn't end with };")
         _consume(tokens, ";")
-    if not sections:  # taking it for an empty list would remove all listed users
+    if not sections:  # treating an empty file as an empty list would remove all listed users
         raise UnreadableText("is empty")
     return sections
 
@@ -77,7 +77,7 @@ def read_user_lists(names: str, passwords: str) -> dict[str, str]:
 
 
 def each_once(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
-    """The values by name. Raises UnreadableText if a name has two."""
+    """Collect pairs into a dict. Raises UnreadableText if a name occurs with two different values."""
     found: dict[str, str] = {}
     for name, value in pairs:
         if found.setdefault(name, value) != value:
@@ -125,7 +125,7 @@ def _consume(tokens: deque[str], sign: str) -> bool:
 
 
 def _word(tokens: deque[str], bare: re.Pattern[str]) -> str | None:
-    """The next token's text, if it is in quotes or needs none."""
+    """Consume the next token. Returns its text if it is quoted or matches ``bare``, and otherwise None."""
     token = tokens.popleft() if tokens else ""
     if _QUOTED.fullmatch(token):
         return _ESCAPE.sub(_unescaped, token[1:-1])

@@ -1,4 +1,4 @@
-"""Works out the listeners of a set-up for Kafka. A list that can't be parsed is left for its setting to refuse."""
+"""Works out the listeners from Kafka's settings. An invalid list is skipped here, and `Settings.load` reports it."""
 
 from __future__ import annotations
 
@@ -46,7 +46,10 @@ def protocols_in(setup: KafkaSetup) -> dict[str, str]:
 
 
 def imply_controller_listener(setup: KafkaSetup) -> None:
-    """Take a listener CONTROLLER on the quorum's port for the controller's. Some images set that in their own file."""
+    """Treat a listener named CONTROLLER on a port of the quorum as the controller's listener.
+
+    Some images set ``controller.listener.names`` in their built-in file, so users leave it out.
+    """
     quorum = f"{setup.text('controller.quorum.voters')},{setup.text('controller.quorum.bootstrap.servers')}"
     for port in ports_in(setup) if "listeners" in setup.entries else ():
         if port.name == "CONTROLLER" and str(port.address.port) in re.findall(r":([0-9]++)", quorum):
@@ -54,7 +57,7 @@ def imply_controller_listener(setup: KafkaSetup) -> None:
 
 
 def imply_listeners(setup: KafkaSetup) -> None:
-    """The images of Apache and Confluent listen on all interfaces, at each port that they advertise."""
+    """Derive ``listeners`` as Apache's and Confluent's images do: all interfaces, at each advertised port."""
     advertised = setup.entries.get("advertised.listeners")
     if advertised is not None and advertised.source is Source.KAFKAS_VARIABLE and not setup.is_bitnamis:
         ports = ports_in(setup, "advertised.listeners")
@@ -63,7 +66,10 @@ def imply_listeners(setup: KafkaSetup) -> None:
 
 
 def name_advertised_hosts(setup: KafkaSetup, host: str | None) -> None:
-    """Kafka advertises its host name in place of an empty host. We take ``host``, or what each client has dialed."""
+    """Fill in the empty hosts in ``advertised.listeners``, where Kafka would use its host name.
+
+    If ``host`` is None, such an entry is removed, and each client is given the address that it connected to.
+    """
     kept = []
     for word in setup.text("advertised.listeners").replace(",", " ").split():
         parsed = _parsed(word)
@@ -78,7 +84,7 @@ def name_advertised_hosts(setup: KafkaSetup, host: str | None) -> None:
 
 
 def _parsed(text: str) -> tuple[NamedAddress, ...]:
-    """Parse it just as the setting does. A listener that was missed here would start without its protection."""
+    """Parse listeners exactly as the setting does. A listener that was missed here would start unprotected."""
     try:
         return _LISTENERS.parse(plain_text("listeners", _LISTENERS, text))
     except ValueError:

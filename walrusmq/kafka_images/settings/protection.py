@@ -1,4 +1,7 @@
-"""Translates TLS, users and the authorizer. Whatever would let more clients in than Kafka did stops the start."""
+"""Translates Kafka's settings for TLS, SASL users and the authorizer.
+
+If a translation would admit clients that Kafka would have refused, the start fails with a SettingError.
+"""
 
 from __future__ import annotations
 
@@ -24,19 +27,20 @@ BITNAMIS_FOLDERS = ("/bitnami/kafka/config", "/opt/bitnami/kafka/config")
 MAX_USERS = 200
 CLIENT_AUTH = "ssl.client.auth"
 BETWEEN_NODES = "security.inter.broker.protocol"
-#: With one of these, `BETWEEN_NODES` has our meaning. For Kafka, it names a listener.
+#: If one of these native settings is given, `BETWEEN_NODES` is the protocol of our internal port. In Kafka, it selects
+#: one of the listeners.
 OWN_PORTS = ("listen", "internal.listen", "join")
 LOGIN_MODULES = ("PlainLoginModule", "ScramLoginModule", "OAuthBearerLoginModule")
 #: The mechanisms whose JAAS options list no users.
 WITHOUT_USERS = ("scram.sha.256", "scram.sha.512", "oauthbearer", "gssapi")
-#: For each of Kafka's stores: our setting, and how to convert one.
+#: For Java's keystore and truststore: our corresponding setting, and advice on converting the file to PEM.
 STORES = {
     "keystore": ("ssl.certificate.location", KEYSTORE_ADVICE),
     "truststore": ("ssl.ca.location", TRUSTSTORE_ADVICE),
 }
 
 _ABOUT_LISTENERS = re.compile(r"listener|ssl\.|sasl\.|tls\.|client\.(?:users|passwords)")
-#: What a listener may override without letting more clients in.
+#: The per-listener overrides that can be ignored without weakening security.
 _HARMLESS = re.compile(
     r"(?:(?!ssl\.|sasl\.|reauth|principal).)*|ssl\.(?:endpoint\..*|(?:key|trust)store\.(?:password|type))"
 )
@@ -44,13 +48,14 @@ _HARMLESS = re.compile(
 _VALIDATOR = re.compile(
     r"org\.apache\.kafka\.common\.security\.oauthbearer\.(?:secured\.)?OAuthBearerValidatorCallbackHandler"
 )
-#: The options of OAuthBearerLoginModule with which a broker gets its own token. All others may check those of clients.
+#: The options of OAuthBearerLoginModule that only obtain the broker's own token. Any other option may affect how
+#: clients' tokens are validated.
 _GETS_TOKENS = re.compile(
     r"clientId|clientSecret|scope|(?:extension_|unsecuredLogin|ssl\.).*|oauth\.(?:client\.(?:id|secret)|token\.endpoint\.uri)"
 )
 
 _ANY, _CLOSED = re.compile(r"\S"), re.compile(r"(?i)SSL|SASL|://(?!:|0\.0\.0\.0:)")
-#: Settings whose absence lets more clients in, with what a value that restricts looks like.
+#: Settings that restrict access, each with a pattern that matches its restrictive values.
 RESTRICTING = {
     "listeners": _CLOSED,
     PROTOCOL_MAP: _CLOSED,
@@ -70,12 +75,12 @@ RESTRICTING = {
     "http.security.protocol": _CLOSED,
     "gateway.security.protocol": _CLOSED,
 }
-#: How similar (0 to 1) an unknown name must be to one of those. The names of clients' settings are less so.
+#: An unknown name this similar (0 to 1) to a name in `RESTRICTING` counts as a typo. Clients' settings score lower.
 MISSPELT_LIKENESS = 0.85
 
 
 class Section(NamedTuple):
-    """Login modules, and what an error calls the place where they are."""
+    """A list of JAAS login modules. ``named`` is their location, for error messages."""
 
     named: str
     modules: list[jaas.Module]
@@ -84,7 +89,7 @@ class Section(NamedTuple):
 def asks_for_security(setup: KafkaSetup) -> bool:
     """Whether the set-up has an authorizer, or has settings for listeners while one of them has TLS or logins.
 
-    This only chooses defaults that are as closed as Kafka's. `protection_of` decides whether the node is protected.
+    The result is only used to choose safe defaults. `protection_of` decides whether the node is protected.
     """
     if "authorizer.class.name" in setup.entries or "authorizer" in setup.entries:
         return True
@@ -92,7 +97,10 @@ def asks_for_security(setup: KafkaSetup) -> bool:
 
 
 def refuse_protection_without_listeners(setup: KafkaSetup) -> None:
-    """Without ``listeners``, the node has one port that is open to all. Raises SettingError if that wasn't meant."""
+    """Raise SettingError if the settings imply security, but ``listeners`` is missing.
+
+    The node would otherwise open a single unprotected port.
+    """
     if setup.has("listeners"):
         return
     asks = {
@@ -106,22 +114,23 @@ def refuse_protection_without_listeners(setup: KafkaSetup) -> None:
     }
     asks |= {name: True for name in setup.entries if re.fullmatch(r"listener\.name\..+\.sasl\.jaas\.config", name)}
     asks |= {name: setup.text(name).lower() == "required" for name in setup.entries if name.endswith(".client.auth")}
-    if setup.has("listen"):  # that port is open on purpose, and this is our own setting too
+    # The user has chosen a plaintext port, and ssl.client.auth may be meant as our native setting.
+    if setup.has("listen"):
         asks.pop("ssl.client.auth", None)
     if asking := [setup.entries[name] for name, does in asks.items() if does and name in setup.entries]:
         raise setup.refusal(asking[0], "asks for TLS or logins, but no listener has them: set listeners")
 
 
 def refuse_misspelt_protection(setup: KafkaSetup, unknown: dict[str, Entry]) -> None:
-    """Raise SettingError for an unknown name that was probably meant to keep clients out. Others are ignored."""
+    """Raise SettingError if an unknown name looks like a misspelt security setting."""
     import difflib
 
     missing = [name for name in RESTRICTING if not setup.has(name) and not setup.has(KAFKAS_NAMES.get(name, name))]
     for name, entry in unknown.items():
         meant = difflib.get_close_matches(name, missing, n=1, cutoff=MISSPELT_LIKENESS)
-        if name.endswith("security.protocol") and meant != [name]:  # that of some client
+        if name.endswith("security.protocol") and meant != [name]:  # this is probably a client's setting
             continue
-        if name.count(".") > CLIENT_AUTH.count("."):  # it may be one listener's
+        if name.count(".") > CLIENT_AUTH.count("."):  # it may be a per-listener override
             ending = ".".join(name.split(".")[-3:])
             meant = meant or difflib.get_close_matches(ending, [CLIENT_AUTH], cutoff=MISSPELT_LIKENESS)
         is_mapped = meant == ["listeners"] and maps_to_protection(setup.in_force(PROTOCOL_MAP))
@@ -133,7 +142,7 @@ def refuse_misspelt_protection(setup: KafkaSetup, unknown: dict[str, Entry]) -> 
 
 
 def translate_protection(setup: KafkaSetup, *, is_cluster: bool) -> dict[str, str]:
-    """Returns the users that the set-up lists, with their passwords. Raises SettingError."""
+    """Translate TLS and SASL, and return the listed users with their passwords. Raises SettingError."""
     ports = [each for each in ports_in(setup) if not each.is_for_controllers]
     is_tls_between_nodes = _translate_between_nodes(setup, is_cluster=is_cluster)
     users = _translate_logins(setup, [each for each in ports if each.protocol.startswith("SASL")])
@@ -147,12 +156,16 @@ def translate_protection(setup: KafkaSetup, *, is_cluster: bool) -> dict[str, st
 
 
 def _translate_between_nodes(setup: KafkaSetup, *, is_cluster: bool) -> bool:
-    """Whether the nodes use TLS. Our nodes have one port for what Kafka's controllers and brokers tell each other."""
+    """Decide whether nodes connect to each other with TLS.
+
+    Our internal port replaces both Kafka's controller listener and its inter-broker listener, so it uses TLS if either
+    of them does.
+    """
     named = setup.text("inter.broker.listener.name").upper()
     protocols = [each.protocol for each in ports_in(setup) if each.is_for_controllers or each.name == named]
     needs_tls = any(each.endswith("SSL") for each in (*protocols, setup.text(BETWEEN_NODES).upper()))
     cause = setup.entries.get(BETWEEN_NODES) or setup.entries.get("listeners")
-    is_cluster = is_cluster or setup.has("internal.listen")  # others may join it
+    is_cluster = is_cluster or setup.has("internal.listen")  # other nodes may join this one
     setup.drop(BETWEEN_NODES)
     if is_cluster and needs_tls and cause is not None:
         setup.imply(BETWEEN_NODES, "SSL", cause)
@@ -171,7 +184,7 @@ def _translate_tls(setup: KafkaSetup, ports: list[Port], *, is_tls_between_nodes
     for prefix in prefixes:
         _translate_store(setup, prefix, "keystore", is_needed=True)
         _translate_store(setup, prefix, "truststore", is_needed=needs_ca)
-    if "ssl.certificate.location" in setup.own:  # the password was that of the old key
+    if "ssl.certificate.location" in setup.own:  # the password belongs to the keystore that this replaces
         setup.drop("ssl.key.password", "ssl.key.credentials")
     elif entry := setup.consume("ssl.key.credentials"):
         setup.imply("ssl.key.password", secret_in(os.path.join(SECRETS_FOLDER, unquoted(entry.text)), entry), entry)
@@ -182,7 +195,7 @@ def _translate_store(setup: KafkaSetup, prefix: str, store: str, *, is_needed: b
     if name not in setup.entries:
         return
     kind = setup.text(f"{prefix}ssl.{store}.type") or setup.text(f"ssl.{store}.type")
-    # A listener's own CAs decide who gets in there, so those of the whole node can't stand in for them.
+    # A listener's own truststore decides which clients it admits, so the node-wide CAs can't replace it.
     is_replaced = setup.has(prefix + ours) or (store == "keystore" and ours in setup.own)
     if is_replaced or not is_needed:
         setup.drop(name)
@@ -195,7 +208,7 @@ def _translate_store(setup: KafkaSetup, prefix: str, store: str, *, is_needed: b
 
 
 def _translate_bitnamis_tls(setup: KafkaSetup, ports: list[Port]) -> None:
-    """Its files have fixed names, and clients need a certificate unless a variable says otherwise."""
+    """Translate Bitnami's TLS variables. Its files have fixed names, and it requires client certificates by default."""
     cause = _listeners(setup)
     auth = setup.consume("tls.client.auth") or cause._replace(text="required")
     if any(each.protocol == "SSL" for each in ports):
@@ -220,7 +233,7 @@ def _translate_bitnamis_tls(setup: KafkaSetup, ports: list[Port]) -> None:
 
 
 def _listeners(setup: KafkaSetup) -> Entry:
-    """The cause of what follows from the listeners alone."""
+    """The entry to name as the cause of a setting that the listeners imply."""
     return setup.entries.get("listeners") or Entry("", "listeners", "implied by listeners", Source.KAFKAS_VARIABLE)
 
 
@@ -229,8 +242,11 @@ def _bitnamis_file(name: str) -> str | None:
 
 
 def _translate_logins(setup: KafkaSetup, ports: list[Port]) -> dict[str, str]:
-    """Kafka has users and mechanisms for each listener. Ours apply to all, so they must be the same."""
-    setup.drop("sasl.jaas.config")  # a broker uses it only to log in to others
+    """Translate SASL, and return the users with their passwords.
+
+    Kafka has users and mechanisms for each listener. Ours apply to the whole node, so all listeners must agree.
+    """
+    setup.drop("sasl.jaas.config")  # Kafka uses it only to authenticate to other brokers
     if not ports or _VALIDATOR.fullmatch(setup.text("sasl.server.callback.handler.class")):
         setup.drop("sasl.server.callback.handler.class")
     if not ports:
@@ -335,7 +351,7 @@ def _refuse_token_checks(setup: KafkaSetup, section: Section) -> None:
 
 
 def _check_overrides(setup: KafkaSetup) -> None:
-    """Refuse what is left of ``listener.name.*``, if it decides who gets in at a listener for clients."""
+    """Refuse any untranslated ``listener.name.*`` entry that affects the security of a client listener."""
     ports = ports_in(setup)
     for name in [name for name in setup.entries if name.startswith("listener.name.")]:
         port, entry = _port_of(setup, name, ports), setup.entries[name]
@@ -356,13 +372,19 @@ def _check_overrides(setup: KafkaSetup) -> None:
 
 
 def _has_open_tls(setup: KafkaSetup) -> bool:
-    """Whether a listener with TLS lacks its own ``ssl.client.auth``, so that a misspelt name may mean it."""
+    """Whether a TLS listener has no ``ssl.client.auth`` of its own.
+
+    An override with a misspelt listener name may have been meant for that listener.
+    """
     ports = (each for each in ports_in(setup) if each.protocol.endswith("SSL") and not each.is_for_controllers)
     return not all(setup.has(f"{_prefix(each)}ssl.client.auth") for each in ports)
 
 
 def _port_of(setup: KafkaSetup, name: str, ports: list[Port]) -> Port | None:
-    """One listener's name may begin with another's: ``a.ssl.client.auth`` is about A, even if there is an A_SSL."""
+    """Find the listener that an override belongs to.
+
+    One listener's name may be a prefix of another's: ``a.ssl.client.auth`` belongs to A, even if there is an A_SSL.
+    """
     fitting = [each for each in ports if name.startswith(_prefix(each))]
     return max(fitting, key=lambda each: (setup.is_known(name[len(_prefix(each)) :]), len(each.name)), default=None)
 

@@ -13,7 +13,7 @@ from walrusmq.runtime.address import Address, is_loopback
 VOTERS = "controller.quorum.voters"
 SERVERS = "controller.quorum.bootstrap.servers"
 ZOOKEEPER = "zookeeper.connect"
-#: More than one copy needs more than one broker.
+#: A value above 1 in any of these settings suggests a cluster of several brokers.
 COUNTS_OF_COPIES = (
     "default.replication.factor",
     "min.insync.replicas",
@@ -28,7 +28,10 @@ _MEMBER = re.compile(r"(?:([0-9]{1,10})@)?\[?([\w.:-]{1,255}?)\]?:([0-9]{1,5})")
 
 
 def translate_quorum(setup: KafkaSetup, *, is_protected: bool) -> bool:
-    """Returns whether the node belongs to a cluster of several. Raises SettingError if it can't find the others."""
+    """Translate the quorum, and return whether the cluster has other nodes.
+
+    Raises SettingError if the settings don't say how to reach them.
+    """
     roles = re.findall(r"\w+", setup.text("process.roles").lower())
     if roles == ["controller"]:
         raise setup.refusal(
@@ -50,7 +53,7 @@ def translate_quorum(setup: KafkaSetup, *, is_protected: bool) -> bool:
 
 
 def _refuse_one_of_several(setup: KafkaSetup) -> None:
-    """Only ZooKeeper knows the other brokers. So look for signs that there are some."""
+    """Refuse a ZooKeeper-based configuration that seems to have other brokers, since we can't discover them."""
     for name in ("broker.id", "node.id", *COUNTS_OF_COPIES):
         if re.fullmatch(r"[0-9]{1,10}", text := setup.text(name)) and int(text) > 1:
             why = f"is {text}, so this looks like one of several brokers, which can't find each other through ZooKeeper"
@@ -110,7 +113,11 @@ def _is_mine(address: Address, listener: Port | None, setup: KafkaSetup) -> bool
 
 
 def _imply_secret(setup: KafkaSetup, cause: Entry, members: list[str], *, is_protected: bool) -> None:
-    """Kafka's controllers are open to anybody unless the set-up says otherwise. Only then may ours be."""
+    """Derive ``cluster.secret`` from the quorum's settings, for a cluster without security.
+
+    Anybody can compute this secret, just as anybody can reach Kafka's plaintext controllers. A secured cluster must set
+    its own.
+    """
     if is_protected or "authorizer" in setup.own or "listeners" in setup.own:
         raise setup.refusal(
             cause,

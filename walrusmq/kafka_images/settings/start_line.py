@@ -1,4 +1,4 @@
-"""What a start script has passed to ``kafka-server-start``: a file, and ``--override``. Both win over the variables."""
+"""Reads the arguments of ``kafka-server-start``: a file, and ``--override``. Both win over ``KAFKA_*`` variables."""
 
 from __future__ import annotations
 
@@ -11,15 +11,16 @@ from typing import NamedTuple
 from walrusmq.broker.settings.sources import KAFKAS_NAMES, SettingError, Source
 from walrusmq.kafka_images.settings.given import Entry, KafkaSetup, dotted, kafkas_variables
 
-#: The image's stand-ins put the arguments into this variable, quoted as for a shell.
+#: Our replacement for ``kafka-server-start`` passes its arguments in this variable, quoted as for a shell.
 VARIABLE = "KAFKA_SERVER_START"
-#: A first word that says that the image's own script starts the server. That one reads the variables in any case.
+#: The image's own start scripts pass this as the first argument. ``KAFKA_*`` variables are then always read.
 WITH_VARIABLES = "--with-variables"
-#: The image has a link to a file with only this line wherever Kafka's images have a sample, or generate a file.
+#: Wherever Kafka's images have a sample or generated properties file, our image has a link to a placeholder file. This
+#: is the placeholder's only key.
 SAMPLE_NAME = "walrus.sample"
 SAMPLE = f"{SAMPLE_NAME}=This line stands for the KAFKA_* variables. Lines after it win over them.\n"
 USE_VARIABLES = "give its settings as KAFKA_* variables: see docs/from-kafka.md"
-#: Variables that would protect the node, with what such a value looks like.
+#: Security settings, each with a pattern that matches the values that enable security.
 _PROTECTING = {
     "listeners": re.compile(r"(?i)SSL|SASL"),
     "authorizer.class.name": re.compile(r"\w"),
@@ -28,7 +29,7 @@ _PROTECTING = {
 
 
 class StartLine(NamedTuple):
-    """The arguments. ``overrides`` are names and values."""
+    """The parsed arguments of ``kafka-server-start``. ``overrides`` are pairs of a name and a value."""
 
     file: str
     overrides: list[tuple[str, str]]
@@ -36,7 +37,10 @@ class StartLine(NamedTuple):
 
     @classmethod
     def of(cls, environ: Mapping[str, str]) -> StartLine | None:
-        """None unless a script has started the node. Raises SettingError, without a word that may be a password."""
+        """Parse the arguments, or return None if no script started the node.
+
+        Raises SettingError. The error quotes no argument, since one may be a password.
+        """
         if VARIABLE not in environ:
             return None
         try:
@@ -57,10 +61,10 @@ class StartLine(NamedTuple):
 
 
 def read_file(setup: KafkaSetup, path: str) -> bool:
-    """Add a file's entries. Returns whether it is one of the image's samples. Raises SettingError.
+    """Add a file's entries, and return whether it is one of the image's placeholders. Raises SettingError.
 
-    ``>>`` writes through the link, but ``sed -i`` replaces it. Such an edit looks for lines of Kafka's own file, so it
-    has missed, and it may have been meant to close a port.
+    Appending with ``>>`` keeps the link, and is allowed. ``sed -i`` replaces the link, and is refused: it expected the
+    lines of Kafka's own file, so it changed nothing, and it may have been meant to secure a port.
     """
     setup.read_file(path)
     is_sample = setup.entries.pop(SAMPLE_NAME, None) is not None
@@ -73,20 +77,20 @@ def read_file(setup: KafkaSetup, path: str) -> bool:
 
 
 def is_untouched(path: str) -> bool:
-    """Whether the file is one of the image's samples, and nothing has been added."""
+    """Whether the file is one of the image's placeholders, and nothing has been appended to it."""
     try:
         with open(path, "rb") as file:
             return os.path.islink(path) and file.read(len(SAMPLE) + 1) == SAMPLE.encode()
-    except OSError:  # whoever reads it says why
+    except OSError:  # the error is reported when the file is parsed
         return False
 
 
 def read_start(
     setup: KafkaSetup, start: StartLine, environ: Mapping[str, str], mounted: str | None, ours: str | None
 ) -> None:
-    """Read what Kafka would have read, the weakest first. Raises SettingError.
+    """Read the sources that Kafka would have read, in order of rising priority. Raises SettingError.
 
-    ``ours`` is the properties file that ``WALRUS_CONFIG`` names. It always counts.
+    ``ours`` is the properties file that ``WALRUS_CONFIG`` names. It is always read.
     """
     if not os.path.exists(start.file) and not start.reads_variables:
         raise SettingError(
@@ -99,7 +103,7 @@ def read_start(
         if mounted is not None:
             read_file(setup, mounted)
         setup.read_variables(environ)
-    else:  # Kafka itself reads no variable, and one that it ignores mustn't open a port here
+    else:  # Kafka would ignore the variables in this case, so they must not open a port here
         if ours is not None:
             read_file(setup, ours)
         setup.read_variables({name: text for name, text in environ.items() if name == "KAFKA_OPTS"})
@@ -107,14 +111,15 @@ def read_start(
         read_file(setup, start.file)
     for name, text in start.overrides:
         setup.add(dotted(name), Entry(text, name, "flag --override", Source.FILE))
-    if not reads_variables and not any(map(setup.is_known, setup.entries)):  # the line that wrote it may have failed
+    # A file without settings suggests that the script failed to write it.
+    if not reads_variables and not any(map(setup.is_known, setup.entries)):
         raise SettingError(f"kafka-server-start names {start.file}, which has no setting of a broker")
     if not reads_variables:
         _refuse_unread_protection(setup, start, environ)
 
 
 def _refuse_unread_protection(setup: KafkaSetup, start: StartLine, environ: Mapping[str, str]) -> None:
-    """Raise SettingError if a variable asks for a protection about which the files say nothing."""
+    """Raise SettingError if an ignored variable would enable security that the files don't configure."""
     for variable, name in kafkas_variables(environ).items():
         if name not in _PROTECTING or not _PROTECTING[name].search(environ[variable]):
             continue

@@ -1,4 +1,4 @@
-"""Turns a set-up for Kafka, and the defaults of our image, into settings."""
+"""Turns Kafka's properties and variables, and our container image's defaults, into settings for `Settings.load`."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ SYNONYMS = (
     ("log.roll.ms", "log.roll.hours"),
     ("authorizer", "authorizer.class.name"),
 )
-#: What the JVM, ZooKeeper, earlier versions of Kafka and the images' own scripts take.
+#: Names that belong to the JVM, ZooKeeper, earlier versions of Kafka or the images' scripts. They aren't typos.
 _FOREIGN = re.compile(
     r"(?:zookeeper|confluent|jmx|log4j|tools|kraft|tls|controller|inter\.broker|client|certificate|ssl\.key)\..*"
     r"|ssl\.(?:key|trust)store\..*|(?:.*\.)?opts|enable\.kraft|version|log\.message\.format\.version|initial\.controllers"
@@ -61,9 +61,10 @@ def translate(
     is_in_image: bool,
     wished_folder: str | None,
 ) -> Translation:
-    """``environ`` is None if Kafka's variables aren't read. ``own`` has the settings that win. Raises SettingError.
+    """Run all steps of the translation. Raises SettingError.
 
-    ``wished_folder`` is our own ``data.dir``, if the image may overrule it as it does ``log.dirs``.
+    ``environ`` is None if Kafka's variables aren't read. ``own`` has the native settings, which have priority.
+    ``wished_folder`` is the value of ``WALRUS_LOG_DIRS``. As with ``log.dirs``, the image may choose another folder.
     """
     setup = _read(file, environ, own, known, is_in_image=is_in_image)
     topics = listed_topics(setup)
@@ -80,7 +81,8 @@ def translate(
     if is_in_image:
         addresses = image.default_addresses(setup, is_cluster=is_cluster, is_protected=protected)
         defaults = _place_data(setup, wished_folder)
-    elif is_cluster and "listeners" in setup.entries:  # the usual port may be that of the next node on this machine
+    # The default HTTP port may belong to another node on this machine, so use a free one.
+    elif is_cluster and "listeners" in setup.entries:
         setup.imply("http.listen", f"{LOOPBACK}:0", setup.entries["listeners"])
     settings = _settle(setup, known)
     settings |= {name: image.DEFAULT._replace(text=text) for name, text in defaults.items()}
@@ -90,7 +92,7 @@ def translate(
 
 
 def unread_variables(environ: Mapping[str, str], known: Mapping[str, Setting]) -> list[tuple[int, str]]:
-    """The line to log where variables look like a broker's settings, but may be meant for clients."""
+    """A log line about ``KAFKA_*`` variables that look like a broker's settings, but aren't being read."""
     is_setting = _is_kafkas(known)
     found = [each for each, name in kafkas_variables(environ).items() if is_setting(name) and each != "CLUSTER_ID"]
     line = f"not read, since clients may use them too: {', '.join(found[:MAX_NAMED])}. To read them, set "
@@ -131,7 +133,7 @@ def _read(
     refuse_misspelt_protection(setup, unknown)
     if setup.text("broker.id") == "-1":  # ZooKeeper would choose one
         setup.drop("broker.id")
-    if not re.fullmatch(r"[A-Za-z0-9_-]{22}", setup.text("cluster.id")):  # Kafka takes any text
+    if not re.fullmatch(r"[A-Za-z0-9_-]{22}", setup.text("cluster.id")):  # Kafka accepts any text, but we need a UUID
         setup.drop("cluster.id")
     setup.drop("metadata.log.dir")
     return setup
@@ -149,7 +151,7 @@ def _choose_among_synonyms(setup: KafkaSetup) -> None:
 
 
 def _place_data(setup: KafkaSetup, wished_folder: str | None) -> dict[str, str]:
-    """The image's choice of a folder, unless it is the one that was asked for."""
+    """Choose the data folder in the container. Returns no setting if the requested folder can be used."""
     name = next((each for each in ("log.dirs", "log.dir") if each in setup.entries), None)
     if "data.dir" in setup.entries or ("data.dir" in setup.own and wished_folder is None):
         return {}
