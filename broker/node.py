@@ -101,11 +101,12 @@ LEAVE_TIMEOUT_S = 0.8
 class Node:
     """A broker in the running event loop: ``async with Node(settings) as node``, or ``start`` and ``stop``.
 
-    :param settings: The node's settings, from `Settings.load`. The node works on a copy.
-    :param files: The file system. Tests pass one that injects disk faults.
-    :param clock: The source of wall-clock and monotonic time. The default is the system's clock.
-    :param new_route: Builds the route (codecs and handler) of one version of an API. Tests use it to inject faults.
-    :param bucket: An object store to use instead of connecting to ``remote.storage.url``, which must still be set.
+    Args:
+        settings: The node's settings, from `Settings.load`. The node works on a copy.
+        files: The file system. Tests pass one that injects disk faults.
+        clock: The source of wall-clock and monotonic time. The default is the system's clock.
+        new_route: Builds the route (codecs and handler) of one version of an API. Tests use it to inject faults.
+        bucket: An object store to use instead of connecting to ``remote.storage.url``, which must still be set.
     """
 
     def __init__(

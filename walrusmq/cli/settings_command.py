@@ -57,6 +57,8 @@ Each setting x.y.z is the flag --x-y-z, the variable WALRUS_X_Y_Z or the key x.y
 """
 KAFKAS_OTHERS = "walrusmq.kafkas_others"
 """The key in the context's ``meta`` for the hidden flags, which are only added when an option isn't recognised."""
+TYPED_WORDS = "walrusmq.typed_words"
+"""The key in the context's ``meta`` for the words of the command line, each without its ``=VALUE``."""
 PRESET = "walrusmq.preset"
 """The key in the context's ``meta`` for settings that another option implies. Flags override them."""
 SWITCH = "--schema-registry"
@@ -90,6 +92,8 @@ class SettingsCommand(Command):
     def _parse_flags(self, ctx: click.Context, args: list[str]) -> list[str]:
         args = list(_with_switch_value(args))
         words = list(args)  # click consumes the list
+        if not ctx.resilient_parsing:  # shell completion needs all flags
+            ctx.meta[TYPED_WORDS] = {word.partition("=")[0] for word in words}
         try:
             return super().parse_args(ctx, args)
         except click.NoSuchOption:
@@ -101,7 +105,15 @@ class SettingsCommand(Command):
             raise click.UsageError(str(unknown_setting(name, Source.FLAG, SETTINGS)), ctx) from None
 
     def get_params(self, ctx: click.Context) -> list[click.Parameter]:
-        return [*super().get_params(ctx), *ctx.meta.get(KAFKAS_OTHERS, ())]
+        """Leave out the flags of settings that weren't typed. click would process each of them at every start."""
+        params = [*super().get_params(ctx), *ctx.meta.get(KAFKAS_OTHERS, ())]
+        if (typed := ctx.meta.get(TYPED_WORDS)) is None:
+            return params
+        return [each for each in params if not isinstance(each, SettingOption) or each.opts[0] in typed]
+
+    def get_help(self, ctx: click.Context) -> str:
+        ctx.meta.pop(TYPED_WORDS, None)
+        return super().get_help(ctx)
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         self.epilog = SPELLINGS if SHOWS_ALL in ctx.meta else None
