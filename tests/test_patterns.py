@@ -7,6 +7,7 @@ import importlib
 import re
 import signal
 import time
+from collections import defaultdict
 from pathlib import Path
 from re import _parser as parser
 
@@ -36,8 +37,8 @@ def patterns_in(path):
     module = ".".join(path.relative_to(ROOT).with_suffix("").parts)
     names = vars(importlib.import_module(module if module.startswith("walrusmq.") else f"walrusmq.{module}"))
     for call in ast.walk(ast.parse(source)):
-        function = ast.unparse(call.func).removeprefix("re.") if isinstance(call, ast.Call) else ""
-        if function not in FLAGS_AT or ast.unparse(call.func) == function:
+        function = getattr(call.func, "attr", "") if isinstance(call, ast.Call) else ""
+        if function not in FLAGS_AT or ast.unparse(call.func) != f"re.{function}":
             continue
         flags = [*call.args[FLAGS_AT[function] :], *(each.value for each in call.keywords if each.arg == "flags")]
         try:
@@ -65,7 +66,10 @@ def patterns():
     paths = [path for package in PACKAGES for path in (ROOT / package).rglob("*.py") if path == path.resolve()]
     found = [each for path in paths for each in patterns_in(path)]
     assert len(found) > 15
-    return [*found, *patterns_of_settings()]
+    methods_by_pattern = defaultdict(set)  # many settings share one pattern
+    for pattern, methods in (*found, *patterns_of_settings()):
+        methods_by_pattern[pattern] |= methods
+    return list(methods_by_pattern.items())
 
 
 def examples(items, before=""):

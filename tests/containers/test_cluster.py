@@ -26,6 +26,8 @@ from benchmarks.containers import PARTITIONS, CheckedTraffic, ContainerCluster, 
 
 SETTINGS = {"WALRUS_MONITOR_CHECK_MS": "100", "WALRUS_MAX_SEGMENT_ENTRIES": "25"}
 MAX_NODES = 5
+#: Every 25 records cost a rollover on three nodes. The producer never slows down, so a busy machine must keep up.
+RECORDS_PER_S = 75
 
 
 @pytest.fixture(scope="module")
@@ -123,7 +125,8 @@ def cut_off(node: Container) -> Iterator[None]:
 
 
 @pytest.mark.parametrize(
-    ("fault", "number", "metric"), [(killed, 1, "up"), (paused, 2, "up"), (cut_off, 3, "walrus_ready")]
+    ("fault", "number", "metric"),
+    [(killed, 1, "up"), pytest.param(paused, 2, "up", marks=pytest.mark.soak), (cut_off, 3, "walrus_ready")],
 )
 def test_no_record_is_lost_when_a_node_is(
     cluster: ContainerCluster,
@@ -135,7 +138,7 @@ def test_no_record_is_lost_when_a_node_is(
     victim = cluster.nodes[number - 1]
     others = [node.get_bootstrap_server() for node in cluster.nodes if node is not victim]
     series = f'{metric}{{node="{number}"}}'
-    with CheckedTraffic(cluster.bootstrap, fault.__name__) as traffic:
+    with CheckedTraffic(cluster.bootstrap, fault.__name__, records_per_s=RECORDS_PER_S) as traffic:
         traffic.wait_for_progress()
         wait_for_series(prometheus, f"{series} == 1")
         with fault(victim.get_wrapped_container()):
@@ -164,7 +167,7 @@ def test_a_node_without_a_majority_is_alive_but_not_ready(cluster: ContainerClus
 
 
 def test_a_fourth_node_joins_and_gets_segments(cluster: ContainerCluster, prometheus: Container) -> None:
-    with CheckedTraffic(cluster.bootstrap, "growth") as traffic:
+    with CheckedTraffic(cluster.bootstrap, "growth", records_per_s=RECORDS_PER_S) as traffic:
         traffic.wait_for_progress()
         cluster.new_node().start()
         until(lambda: len(cluster.nodes) in segment_holders(cluster, "growth"))

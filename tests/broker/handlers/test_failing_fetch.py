@@ -9,9 +9,10 @@ from support.crash_disk import CrashDisk
 from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.embedded_clusters import leading, put, roll, three_nodes
 from support.reading import found_in, only_partition
-from support.waiting import until
+from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.handlers.records import fetch_errors
+from walrusmq.broker.partitions import pending_reads
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.fetch import FetchPartition
 from walrusmq.protocol.messages.metadata import MetadataRequest
@@ -55,14 +56,24 @@ async def timed(wire, request):
 
 async def test_a_segment_out_of_reach_is_reported_after_max_wait_and_delays_no_other_records(tmp_path, monkeypatch):
     monkeypatch.setattr(fetch_errors, "MAX_HOLD_MS", FOREVER_MS)
+    monkeypatch.setattr(pending_reads, "RETRY_S", 3600)  # the test decides when the cached error expires
+
+    async def code_after_max_wait(wire, *other_partitions):
+        code, ms = await timed(wire, with_partitions(fetch("t", 0, max_wait_ms=WAIT_MS), *other_partitions))
+        assert ms >= WAIT_MS - 2
+        return code
+
     async with with_a_dead_holder(tmp_path) as nodes:
-        for connect in (Wire.to, Wire.through):
-            async with await connect(nodes[0]) as wire:
-                others = (1, 2) if connect == Wire.through else (1,)
-                for wait_ms in (WAIT_MS, WAIT_MS, 600):  # the last one outlasts the cached error
-                    code, ms = await timed(wire, with_partitions(fetch("t", 0, max_wait_ms=wait_ms), *others))
-                    assert ms >= wait_ms - 2
-                    assert code == ErrorCode.KAFKA_STORAGE_ERROR or connect == Wire.through
+        async with await Wire.to(nodes[0]) as wire, asyncio.timeout(PATIENCE_S):
+            while not await code_after_max_wait(wire, 1):
+                pass  # the response is empty until the read from the dead node has failed
+            assert await code_after_max_wait(wire, 1) == ErrorCode.KAFKA_STORAGE_ERROR
+            with monkeypatch.context() as patch:  # the error expires while the fetch waits
+                patch.setattr(pending_reads.PendingReads, "error", lambda self, key: self._errors.pop(key, None))
+                assert await code_after_max_wait(wire, 1) == ErrorCode.KAFKA_STORAGE_ERROR
+        async with await Wire.through(nodes[0]) as wire:
+            for _ in range(2):
+                await code_after_max_wait(wire, 1, 2)
         async with await Wire.to(nodes[0]) as wire:
             request = with_partitions(fetch("t", 0, max_wait_ms=FOREVER_MS), 1)
             wire.send(request, 12)
