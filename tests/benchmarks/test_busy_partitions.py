@@ -4,6 +4,7 @@ from benchmarks import busy_partitions
 
 
 @pytest.mark.slow
+@pytest.mark.soak
 def test_each_number_of_partitions_gets_a_row_with_and_without_the_other_writer(capsys):
     busy_partitions.main(["--partitions", "1", "4", "--seconds", "0.1", "--runs", "1"])
     rows = [line.strip("| ").split(" | ") for line in capsys.readouterr().out.splitlines()[4:]]

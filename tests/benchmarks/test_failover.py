@@ -17,6 +17,7 @@ def test_a_row_has_the_pauses_of_both_kinds_of_partitions(capsys: pytest.Capture
 
 
 @pytest.mark.slow
+@pytest.mark.soak
 def test_a_large_failover_kills_a_node_that_leads_partitions() -> None:
     figures = failover.large_failover(local_cluster, 12)
     assert 0 < figures.led <= 12

@@ -120,7 +120,7 @@ def table(records: list[Any]) -> dict[bytes, bytes]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(3, 300))
+@pytest.mark.parametrize("seed", seeds(2, 300))
 def test_after_each_exit_with_0_records_and_positions_are_equal(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(partitions, "MAX_BATCH_RECORDS", 3)
     monkeypatch.setattr(journal, "MAX_BOOKMARKS", 2)

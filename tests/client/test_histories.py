@@ -229,7 +229,7 @@ class History:
         assert values <= self.handled
 
 
-@pytest.mark.parametrize("seed", seeds(4, 200))
+@pytest.mark.parametrize("seed", seeds(2, 200))
 async def test_each_record_is_handled_before_it_is_committed_and_each_send_is_stored_or_reported(cluster, seed):
     async with Admin(cluster.bootstrap_servers) as admin:
         await History(cluster, admin, seed).run()

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 import uvloop
 from support.broker_process import BrokerProcess
+from support.seeds import soak_only
 
 from walrusmq.client import (
     Admin,
@@ -50,10 +51,11 @@ async def test_records_of_a_partition_keep_the_order_of_the_calls(bootstrap: str
 
 
 @pytest.mark.slow
-async def test_a_million_records_stay_in_order_with_a_small_buffer(bootstrap: str, topic: str) -> None:
+@pytest.mark.parametrize("count", [200_000, *soak_only(1_000_000)])
+async def test_many_records_stay_in_order_with_a_small_buffer(bootstrap: str, topic: str, count: int) -> None:
     largest = seen = 0
     async with Producer(bootstrap, max_buffer_bytes=500_000, linger_ms=10_000) as producer:
-        for number in range(1_000_000):
+        for number in range(count):
             await producer.enqueue(topic, b"%d" % number)
             largest = max(largest, producer._accumulator.size_bytes)
     assert 500_000 <= largest < 500_100
@@ -61,7 +63,7 @@ async def test_a_million_records_stay_in_order_with_a_small_buffer(bootstrap: st
         async for record in consumer.read(until="end"):
             assert record.value == b"%d" % seen
             seen += 1
-    assert seen == 1_000_000
+    assert seen == count
 
 
 async def test_send_nowait_raises_when_the_buffer_is_full(bootstrap: str, topic: str) -> None:

@@ -208,6 +208,7 @@ def run(folder: Path, commands: int) -> None:
 
 
 @pytest.mark.timeout(480)
+@pytest.mark.soak
 def test_a_thousand_commands_survive_every_restart(tmp_path: Path) -> None:
     run(tmp_path, 1_008)
 

@@ -11,6 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.lossy_disk import LossyDisk, PowerLoss
+from support.seeds import seeds
 from support.strict_files import StrictFiles
 
 from walrusmq.consensus.entry import Entry, encode_entries
@@ -474,7 +475,7 @@ class Run:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(200))
+@pytest.mark.parametrize("seed", seeds(50, 200))
 def test_a_disk_that_fails_and_drops_unsynced_bytes_loses_nothing_confirmed(seed: int) -> None:
     run = Run(seed)
     for _ in range(6):

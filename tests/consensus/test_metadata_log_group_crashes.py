@@ -11,6 +11,7 @@ import time
 import pytest
 from support.log_group import LogGroup
 from support.lossy_disk import PowerLoss
+from support.seeds import seeds
 from support.waiting import PATIENCE_S
 
 from walrusmq.consensus import metadata_log
@@ -146,7 +147,7 @@ async def abandon(log: MetadataLog) -> None:
     log._proposals.refuse_waiting(metadata_log.LogNotRunning("the member has crashed"))
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", seeds(3, 8))
 async def test_acknowledged_commands_are_applied_once_everywhere_and_refused_ones_nowhere(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -127,7 +127,7 @@ def open_descriptors() -> int:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(20, 60))
+@pytest.mark.parametrize("seed", seeds(8, 60))
 async def test_a_crash_at_any_moment_loses_no_answered_proposal(seed: int) -> None:
     chance = random.Random(seed)
     disk = LossyDisk(seed)

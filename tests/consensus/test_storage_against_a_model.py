@@ -176,7 +176,7 @@ class Member:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(100, 300))
+@pytest.mark.parametrize("seed", seeds(30, 300))
 def test_after_any_crash_the_folder_is_in_an_allowed_state(seed: int) -> None:
     member = Member(seed)
     chance = member.chance

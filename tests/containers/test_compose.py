@@ -18,6 +18,7 @@ from docker.models.containers import Container
 from support import isolation
 from support.broker_process import free_port
 from support.containers import has_all_copies, run, wait_for_series
+from support.seeds import soak_only
 
 from benchmarks.containers import CheckedTraffic, until
 
@@ -130,7 +131,7 @@ while True:
 
 
 @pytest.mark.parametrize("more_files", ["same subnet"], indirect=True)
-@pytest.mark.parametrize("folders", ["as they are", "of an earlier version", "without the first"])
+@pytest.mark.parametrize("folders", ["as they are", *soak_only("of an earlier version", "without the first")])
 def test_after_down_and_up_no_node_dials_the_strangers_that_have_its_peers_old_addresses(
     folders: str, compose: Callable[..., str], engine: docker.DockerClient, base_image: str
 ) -> None:

@@ -51,7 +51,12 @@ def swapped(text: str, image: str) -> tuple[str, str]:
 
 @pytest.mark.parametrize(
     ("name", "inner_port", "node_ids"),
-    [("apache", 19092, [1]), ("confluent", 29092, [1]), ("bitnami", 9092, [0]), ("three", 19092, [1, 2, 3])],
+    [
+        ("apache", 19092, [1]),
+        pytest.param("confluent", 29092, [1], marks=pytest.mark.soak),
+        ("bitnami", 9092, [0]),
+        ("three", 19092, [1, 2, 3]),
+    ],
 )
 def test_with_only_the_image_changed_both_kinds_of_clients_work_and_the_records_outlive_the_containers(
     name: str,

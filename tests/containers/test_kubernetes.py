@@ -150,6 +150,7 @@ def kubelet(manifests: Manifests, image: str, engine: docker.DockerClient) -> It
         yield kubelet
 
 
+@pytest.mark.soak
 def test_a_rolling_update_drains_each_pod_and_loses_nothing(kubelet: Kubelet, image: str) -> None:
     numbers = "n=0; until [ -e /tmp/enough ]; do n=$((n+1)); echo $n; sleep 0.05; done; echo $n >/tmp/last"
     client = DockerContainer(image, entrypoint="sleep infinity", network=kubelet.network)
@@ -184,6 +185,7 @@ def test_after_a_full_stop_two_pods_with_new_addresses_are_enough(kubelet: Kubel
     assert run(kubelet.pods[1], "walrusmq", "consume", "greetings") == "hello\n"
 
 
+@pytest.mark.soak
 def test_pod_0_with_an_empty_volume_replaces_its_node_even_if_it_starts_first(kubelet: Kubelet) -> None:
     def identity() -> dict[str, Any]:
         return json.loads(run(kubelet.pods[0], "cat", "/data/node.json"))

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.pages import PAGES
 from support.wire_vectors.vectors import read_vectors
 
 from walrusmq import __version__
@@ -15,9 +16,6 @@ from walrusmq.broker.handlers import HANDLER_MODULES
 from walrusmq.broker.handlers.api_versions import FEATURES
 
 ROOT = Path(__file__).parents[2]
-PAGES = sorted(
-    [*ROOT.glob("*.md"), *(ROOT / "docs").glob("*.md"), *ROOT.glob("tests/*.md"), *ROOT.glob("tests/*/*.md")]
-)
 
 
 def anchors(page: Path) -> set[str]:
@@ -53,21 +51,6 @@ def test_every_page_that_a_message_or_a_deployment_file_names_exists() -> None:
     named = {name for text in texts for name in re.findall(r"docs/[\w-]+\.md", text)}
     assert named
     assert [name for name in named if not (ROOT / name).exists()] == []
-
-
-def test_every_promise_names_its_test() -> None:
-    tables = (ROOT / "tests" / "promises.md").read_text().split("| promise | checked by |\n| --- | --- |\n")[1:]
-    rows = [row for table in tables for row in table.partition("\n\n")[0].splitlines()]
-    assert rows
-    assert [row for row in rows if "| `tests/" not in row] == []
-
-
-@pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
-def test_every_test_that_a_page_names_exists(page: Path) -> None:
-    for path, name in re.findall(r"`(tests/[\w/]+\.py)(?:::(\w+))?`", page.read_text()):
-        source = ROOT / path
-        assert source.exists(), path
-        assert not name or f"def {name}(" in source.read_text(), f"{path}::{name}"
 
 
 def test_the_compatibility_page_gives_a_reason_for_each_api_of_kafka_that_isnt_served() -> None:

@@ -44,6 +44,7 @@ def test_the_tests_on_the_page_pass(files: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
+@pytest.mark.soak
 def test_the_tests_on_the_page_pass_against_apache_kafka(files: Path, tmp_path: Path) -> None:
     """Those that break the broker, or set it up, are skipped."""
     with running_kafka(tmp_path) as address:

@@ -1,7 +1,7 @@
-"""Measures every cell of the client table in tests/interop/README.md.
+"""Measures the cells of the client table in tests/interop/README.md.
 
 Each cell runs against one of four nodes: a single node, or one of a three-node cluster. Every client and every feature
-is tested on all four. Soak runs test every cell on every node.
+is assigned to all four. Soak runs test every cell on every node. Other runs leave out a few cells of the Java clients.
 """
 
 from __future__ import annotations
@@ -21,11 +21,16 @@ from support.waiting import eventually
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(800)]
 
 NODES = 4
+#: Each of these cells would start a JVM for a feature that the other Java client covers.
+SOAK_FEATURES = {
+    "Java": ("none", "gzip"),
+    "Java (2019)": ("snappy", "lz4", "zstd", "first", "static", "cooperative", "restart", "seek", "times", "lag"),
+}
 CELLS = [
     pytest.param(
         Cell(name, feature, first_node),
         id=f"{name}-{feature}-{first_node}",
-        marks=[pytest.mark.soak] if first_node else [],
+        marks=[pytest.mark.soak] if first_node or feature in SOAK_FEATURES.get(name, ()) else [],
     )
     for first_node in range(NODES)
     for name in CLIENTS

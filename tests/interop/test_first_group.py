@@ -7,6 +7,7 @@ from confluent_kafka import Consumer, KafkaError, Producer
 from confluent_kafka.admin import AdminClient, ConfigResource
 from interop.compat.programs import CLIENTS, NotHere, Verdict, Workshop, measured
 from support.broker_process import BrokerProcess, StartBroker
+from support.seeds import soak_only
 from support.waiting import PROCESS_PATIENCE_S
 
 INTERNAL_TOPIC = "__consumer_offsets"
@@ -14,7 +15,7 @@ INTERNAL_TOPIC = "__consumer_offsets"
 
 @pytest.mark.slow
 @pytest.mark.timeout(800)
-@pytest.mark.parametrize("name", ["confluent-kafka", "Java", "aiokafka"])
+@pytest.mark.parametrize("name", ["confluent-kafka", "aiokafka", *soak_only("Java")])
 def test_the_first_group_of_a_new_node_reads_without_delay(
     start_broker: StartBroker, workshop: Workshop, name: str
 ) -> None:

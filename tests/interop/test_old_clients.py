@@ -125,6 +125,7 @@ def test_kafka_python_from_2020(broker: BrokerProcess, topic: str, tmp_path: Pat
 
 
 @pytest.mark.usefixtures("rolls_over")
+@pytest.mark.soak
 def test_librdkafka_from_2021(broker: BrokerProcess, topic: str, tmp_path: Path) -> None:
     python = working_python("3.9", "3.8")
     if python is None:

@@ -15,6 +15,7 @@ from zipfile import ZipFile
 import pytest
 from support.broker_process import BrokerProcess
 from support.pages import Terminal, snippets
+from support.seeds import soak_only
 
 from walrusmq import __version__
 
@@ -166,7 +167,7 @@ def test_an_editable_install_links_the_folders_for_type_checkers(clone: Path) ->
         assert (clone / "walrusmq" / name).samefile(clone / name)
 
 
-@pytest.mark.parametrize("form", ["clone", "zip", "git+file"])
+@pytest.mark.parametrize("form", ["clone", *soak_only("zip", "git+file")])
 def test_a_copy_as_windows_makes_it_installs(source: Path, tmp_path: Path, form: str) -> None:
     """It has no symbolic links, and the clone's lines end in CR LF."""
     origin = shutil.copytree(source, tmp_path / "origin", ignore=shutil.ignore_patterns("*.egg-info", "build"))

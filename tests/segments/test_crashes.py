@@ -30,7 +30,7 @@ pytestmark = pytest.mark.slow
 
 STEPPED_SEEDS = 80
 """Their threads run step by step, so a seed replays exactly. The later seeds, of soak runs, have real threads."""
-SEEDS = seeds(STEPPED_SEEDS, 200)
+SEEDS = seeds(30, 200)
 LIVES = 4
 CHECKPOINT_BYTES = 2000
 STEPS = 25

@@ -1,4 +1,4 @@
-"""Seeds for randomized tests: a few for every run, many for soak runs."""
+"""Parameters for tests, such as random seeds: a few for every run, and many more for soak runs."""
 
 from __future__ import annotations
 
@@ -13,4 +13,9 @@ has_soak_seeds = True
 def seeds(quick: int, soak: int, *known: int) -> list[Any]:
     """The first ``quick`` seeds, those ``known`` to have found bugs, and in soak runs all up to ``soak``."""
     more = range(quick, soak if has_soak_seeds else quick + 1)  # without any parameter, pytest would report a skip
-    return [*range(quick), *known, *(pytest.param(seed, marks=pytest.mark.soak) for seed in more)]
+    return [*range(quick), *known, *soak_only(*more)]
+
+
+def soak_only(*values: object) -> list[Any]:
+    """Values of one parameter that only ``pytest -m soak`` runs."""
+    return [pytest.param(value, marks=pytest.mark.soak) for value in values]

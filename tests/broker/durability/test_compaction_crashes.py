@@ -28,7 +28,7 @@ from walrusmq.segments.log.partition_folder import LOG
 
 pytestmark = pytest.mark.slow
 
-SEEDS = seeds(20, 40)
+SEEDS = seeds(6, 40)
 LIVES = 4
 KEYS = 8
 LONGEST_LIFE_S = 0.15

@@ -15,6 +15,7 @@ import pytest
 from support.image_check import check_image
 from support.image_commands import create, register, roll, topic_id
 from support.image_log import started
+from support.seeds import soak_only
 
 from walrusmq.broker.metadata.command_encoding import decode_command, encode_command
 from walrusmq.broker.metadata.image import ClusterImage
@@ -41,7 +42,7 @@ async def test_the_same_folder_survives_twenty_restarts(tmp_path: Path) -> None:
         await again.log.stop()
 
 
-@pytest.mark.parametrize("count", [1000, 4000, 7000])
+@pytest.mark.parametrize("count", [7000, *soak_only(1000, 4000)])
 @pytest.mark.timeout(60)
 async def test_thousands_of_topics_survive_a_restart(tmp_path: Path, count: int) -> None:
     """The largest count is enough to trigger a snapshot, which must reach the disk."""

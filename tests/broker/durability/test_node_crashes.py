@@ -28,7 +28,7 @@ from walrusmq.protocol.records.batch import Producer
 
 pytestmark = pytest.mark.slow
 
-SEEDS = seeds(80, 200, 1613, 2011, 2113)
+SEEDS = seeds(20, 200, 1613, 2011, 2113)
 LIVES = 2
 WINDOW = 5
 """The number of requests that an idempotent producer has in flight, as in real clients."""

@@ -176,7 +176,7 @@ async def run_history(folder: Path, seed: int, count: int = 1, copies: int = 1) 
         await History(nodes, seed, copies).run()
 
 
-@pytest.mark.parametrize("seed", seeds(6, 200))
+@pytest.mark.parametrize("seed", seeds(3, 200))
 async def test_a_single_node_shows_exactly_the_committed_records(tmp_path: Path, seed: int) -> None:
     await run_history(tmp_path, seed)
 

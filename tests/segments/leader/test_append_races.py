@@ -135,7 +135,7 @@ class _History:
         self._replace(index)
 
 
-@pytest.mark.parametrize("seed", seeds(50, 3000, 687, 1220, 1855))
+@pytest.mark.parametrize("seed", seeds(20, 3000, 687, 1220, 1855))
 async def test_appends_keep_their_promises(tmp_path: Path, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(append_queue, "MAX_INLINE_BYTES", LARGE_BYTES)
     monkeypatch.setattr(append_queue, "MAX_WAITING_BATCHES_PER_PARTITION", 8)
