@@ -18,6 +18,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from interop.compat.programs import Workshop
 from support import seeds, through_gateway
+from support.more_time import MORE_TIME
 from support.systems import IS_LINUX
 from support.waiting import PATIENCE_S
 
@@ -39,15 +40,6 @@ settings.load_profile("repeatable")
 #: With the default of 700, the garbage collector scans the collected tests and their modules over and over.
 YOUNG_OBJECTS = 20_000
 gc.set_threshold(YOUNG_OBJECTS)
-
-MORE_TIME = {
-    # A busy machine can delay any write. A node would then log a warning and move its writes to a thread.
-    "walrusmq.segments.leader.slow_writes.SLOW_WRITE_S": math.inf,
-    "walrusmq.segments.leader.partition.SLOW_WRITE_S": math.inf,
-    "walrusmq.segments.follower.follower_log.SLOW_WRITE_S": math.inf,
-    # On a busy machine, a stop can take longer than a node waits for it.
-    "walrusmq.broker.node.MAX_STOP_S": PATIENCE_S,
-}
 
 
 def pytest_configure(config: pytest.Config) -> None:

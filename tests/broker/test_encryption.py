@@ -14,6 +14,7 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.serialization import pkcs12
 from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.embedded_clusters import put, roll, three_nodes
+from support.long_leases import LONG_LEASES
 from support.reading import found_in, only_partition
 from support.tls import issue, tls_wire, trusting
 from support.waiting import PATIENCE_S, until
@@ -151,7 +152,7 @@ async def test_each_answer_names_the_nodes_by_the_listener_that_the_client_came_
     given = {
         "listeners": "SSL://127.0.0.1:0,INSIDE://127.0.0.1:0",
         "listener_security_protocol_map": "INSIDE:PLAINTEXT",
-        "lease_ms": 60_000,  # a node without a lease names no leader
+        **LONG_LEASES,  # a node without a lease names no leader
         "offsets_topic_num_partitions": 1,
     }
     async with three_nodes(

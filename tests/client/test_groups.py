@@ -7,20 +7,13 @@ from contextlib import closing, suppress
 import pytest
 from aiokafka import AIOKafkaConsumer
 from aiokafka.coordinator.assignors.range import RangePartitionAssignor
+from support.producing import fill
 from support.waiting import PROCESS_PATIENCE_S, until
 
 from walrusmq import blocking
 from walrusmq.client import Admin, BrokerError, Consumer, Producer, TopicPartition, group
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
-
-
-async def fill(bootstrap: str, topic: str, records: int, partitions: int) -> None:
-    async with Admin(bootstrap) as admin:
-        await admin.create_topic(topic, partitions=partitions)
-    async with Producer(bootstrap) as producer:
-        for number in range(records):
-            await producer.enqueue(topic, b"%d" % number, partition=number % partitions)
 
 
 def quick(bootstrap: str, topic: str, **how: object) -> Consumer:

@@ -9,6 +9,7 @@ from collections.abc import Callable
 
 import pytest
 from support.lost_commits import commits_lost
+from support.producing import fill
 from support.waiting import PROCESS_PATIENCE_S, until
 
 from walrusmq import blocking
@@ -44,13 +45,6 @@ async def values(bootstrap: str, topic: str, count: int = 0, **how: str) -> list
     async with Consumer(bootstrap, topic, **how) as consumer, asyncio.timeout(PROCESS_PATIENCE_S):
         found = [(await consumer.getone()).value for _ in range(count)]
         return found + [record.value async for record in consumer.read(until="end")]
-
-
-async def fill(bootstrap: str, topic: str, count: int, partitions: int = 1) -> None:
-    async with Admin(bootstrap) as admin, Producer(bootstrap) as producer:
-        await admin.create_topic(topic, partitions=partitions)
-        for number in range(count):
-            await producer.enqueue(topic, b"%d" % number, partition=number % partitions)
 
 
 async def write(producer: Producer, topic: str, *sent: bytes, then: Callable[[], object] = lambda: None) -> None:

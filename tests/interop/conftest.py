@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 from support.broker_process import BrokerProcess, StartBroker
+from support.more_time import give_more_time
 from support.topics import make_topic
 
 #: The monitor runs often, so a full segment is sealed quickly. Replaced files are deleted immediately.
@@ -24,8 +25,9 @@ def ended_well(broker: BrokerProcess) -> None:
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
     """One broker for all tests of a module."""
-    broker = BrokerProcess(tmp_path_factory.mktemp("broker"), SETTINGS).start()
-    yield broker
+    broker = BrokerProcess(tmp_path_factory.mktemp("broker"), SETTINGS)
+    broker.prepare = give_more_time
+    yield broker.start()
     ended_well(broker)
 
 

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Any
 
 import pytest
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaException, TopicPartition
 from confluent_kafka.admin import (
     AclBinding,
     AclBindingFilter,
@@ -20,6 +19,7 @@ from confluent_kafka.admin import (
 from kafka import KafkaAdminClient
 from kafka.structs import TopicPartition as PythonPartition
 from support.broker_process import BrokerProcess
+from support.confluent import produce_numbers
 from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.protocol.errors import ErrorCode
@@ -39,13 +39,6 @@ def python(broker: BrokerProcess) -> Iterator[KafkaAdminClient]:
     client.close()
 
 
-def fill(broker: BrokerProcess, topic: str, **config: Any) -> None:
-    producer = Producer({"bootstrap.servers": broker.bootstrap, **config})
-    for number in range(RECORDS):
-        producer.produce(topic, b"%d" % number, partition=0)
-    assert producer.flush(PROCESS_PATIENCE_S) == 0
-
-
 def watermarks(broker: BrokerProcess, topic: str) -> tuple[int, int]:
     consumer = Consumer({"bootstrap.servers": broker.bootstrap, "group.id": "none"})
     low, high = consumer.get_watermark_offsets(TopicPartition(topic, 0), PROCESS_PATIENCE_S)
@@ -62,7 +55,7 @@ def test_confluent_kafka_adds_partitions(broker: BrokerProcess, topic: str, conf
 
 
 def test_confluent_kafka_deletes_records(broker: BrokerProcess, topic: str, confluent: AdminClient) -> None:
-    fill(broker, topic)
+    produce_numbers(broker.bootstrap, topic, range(RECORDS))
     (future,) = confluent.delete_records([TopicPartition(topic, 0, 4)]).values()
     assert future.result(PROCESS_PATIENCE_S).low_watermark == 4
     assert watermarks(broker, topic) == (4, RECORDS)
@@ -89,7 +82,7 @@ def test_confluent_kafka_lists_no_credentials(confluent: AdminClient) -> None:
 def test_kafka_python_adds_partitions_and_deletes_records(
     broker: BrokerProcess, topic: str, python: KafkaAdminClient
 ) -> None:
-    fill(broker, topic)
+    produce_numbers(broker.bootstrap, topic, range(RECORDS))
     python.create_partitions({topic: 3})
     assert len(python.describe_topics([topic])[0]["partitions"]) == 3
     python.delete_records({PythonPartition(topic, 0): 6})
@@ -99,7 +92,7 @@ def test_kafka_python_adds_partitions_and_deletes_records(
 def test_kafka_python_reads_sizes_producers_and_the_quorum(
     broker: BrokerProcess, topic: str, python: KafkaAdminClient
 ) -> None:
-    fill(broker, topic, **{"enable.idempotence": True})
+    produce_numbers(broker.bootstrap, topic, range(RECORDS), **{"enable.idempotence": True})
     (node,) = python.describe_log_dirs()
     (folder,) = node["log_dirs"]
     sizes = {each["name"]: each["partitions"][0]["partition_size"] for each in folder["topics"]}

@@ -33,13 +33,13 @@ def topic_names(broker: BrokerProcess) -> set[str]:
 
 @pytest.fixture
 def no_complaints(caplog: pytest.LogCaptureFixture, broker: BrokerProcess) -> Iterator[None]:
-    """Check that no client library logged an error and the broker logged no warning, except of a slow disk."""
+    """Check that no client library logged an error and the broker logged no warning."""
     before = len(broker.log_text())
     yield
     logged = [each for each in caplog.get_records("call") if "kafka" in each.name]
     assert [each.getMessage() for each in logged if each.levelno >= logging.ERROR] == []
     warnings = [line for line in broker.log_text()[before:].splitlines() if "WARN" in line.upper()]
-    assert [line for line in warnings if "a thread does all writes" not in line] == []
+    assert warnings == []
 
 
 @pytest.mark.usefixtures("no_complaints")

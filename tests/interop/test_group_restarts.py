@@ -11,8 +11,9 @@ from typing import Any
 import pytest
 from aiokafka import AIOKafkaConsumer
 from aiokafka import TopicPartition as AioPartition
-from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
 from support.broker_process import BrokerProcess, StartBroker
+from support.confluent import produce_numbers
 from support.topics import make_topic
 from support.waiting import PROCESS_PATIENCE_S, until
 
@@ -23,13 +24,6 @@ SESSION_S = 25.0
 PARTITIONS = 4
 RECORDS = 400
 DOWN_S = 0.5
-
-
-def produce(bootstrap: str, topic: str, numbers: range) -> None:
-    producer = Producer({"bootstrap.servers": bootstrap, "message.timeout.ms": 30_000})
-    for number in numbers:
-        producer.produce(topic, b"%d" % number, partition=number % PARTITIONS)
-    assert producer.flush(PROCESS_PATIENCE_S) == 0
 
 
 def restart(broker: BrokerProcess, ending: str) -> float:
@@ -108,7 +102,7 @@ def test_members_resume_within_a_session_and_commits_are_exact(
     topic = make_topic(broker, partitions=PARTITIONS)
     members = Members(broker, topic, is_static=is_static)
     members.poll_until(lambda: [len(each.assignment()) for each in members.consumers] == [2, 2])
-    produce(broker.bootstrap, topic, range(RECORDS))
+    produce_numbers(broker.bootstrap, topic, range(RECORDS), PARTITIONS)
     members.poll_until(lambda: len(members.seen) > RECORDS // 2)
     assigned = [sorted(each.partition for each in consumer.assignment()) for consumer in members.consumers]
 
@@ -121,7 +115,7 @@ def test_members_resume_within_a_session_and_commits_are_exact(
         assert committed.offset in allowed, "what was confirmed is there, or what was tried behind it"
     asked.close()
 
-    produce(broker.bootstrap, topic, range(RECORDS, 2 * RECORDS))
+    produce_numbers(broker.bootstrap, topic, range(RECORDS, 2 * RECORDS), PARTITIONS)
     members.poll_until(lambda: set(members.seen) == set(range(2 * RECORDS)))
     assert sorted(members.resumed) == [0, 1], "each of them went on"
     assert max(members.resumed.values()) - ready_s < SESSION_S
@@ -168,10 +162,10 @@ async def resume(broker: BrokerProcess, topic: str) -> None:
             await consumer.stop()
 
     members = [asyncio.create_task(member()) for _ in range(2)]
-    await loop.run_in_executor(None, produce, broker.bootstrap, topic, range(RECORDS))
+    await loop.run_in_executor(None, produce_numbers, broker.bootstrap, topic, range(RECORDS), PARTITIONS)
     await until(lambda: len(seen) > RECORDS // 2, PROCESS_PATIENCE_S)
     ready_s = await loop.run_in_executor(None, restart, broker, "kill")
-    await loop.run_in_executor(None, produce, broker.bootstrap, topic, range(RECORDS, 2 * RECORDS))
+    await loop.run_in_executor(None, produce_numbers, broker.bootstrap, topic, range(RECORDS, 2 * RECORDS), PARTITIONS)
     await until(lambda: any(number >= RECORDS for number in seen), PROCESS_PATIENCE_S)
     assert time.monotonic() - ready_s < SESSION_S
     await until(lambda: set(seen) == set(range(2 * RECORDS)), PROCESS_PATIENCE_S)

@@ -6,9 +6,10 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from confluent_kafka import Consumer, ConsumerGroupState, ConsumerGroupTopicPartitions, Producer, TopicPartition
+from confluent_kafka import Consumer, ConsumerGroupState, ConsumerGroupTopicPartitions, TopicPartition
 from confluent_kafka.admin import AdminClient, OffsetSpec
 from support.broker_process import BrokerProcess
+from support.confluent import produce_numbers
 from support.topics import make_topic
 from support.waiting import PROCESS_PATIENCE_S
 
@@ -19,13 +20,6 @@ READINGS = 300
 @pytest.fixture
 def admin(broker: BrokerProcess) -> AdminClient:
     return AdminClient({"bootstrap.servers": broker.bootstrap})
-
-
-def fill(broker: BrokerProcess, topic: str, count: int) -> None:
-    producer = Producer({"bootstrap.servers": broker.bootstrap})
-    for number in range(count):
-        producer.produce(topic, b"%d" % number, partition=0)
-    assert producer.flush(PROCESS_PATIENCE_S) == 0
 
 
 def consumer(broker: BrokerProcess, group: str, **config: object) -> Consumer:
@@ -49,7 +43,7 @@ def lag(admin: AdminClient, group: str, topic: str) -> int:
 def test_an_empty_group_keeps_its_lag(broker: BrokerProcess, admin: AdminClient) -> None:
     """The consumer commits 10 of 100 records and closes."""
     topic = make_topic(broker)
-    fill(broker, topic, RECORDS)
+    produce_numbers(broker.bootstrap, topic, range(RECORDS))
     member = consumer(broker, "left")
     member.subscribe([topic])
     seen = 0
@@ -71,7 +65,7 @@ def test_the_lag_of_an_active_group_is_never_negative_and_ends_at_0(broker: Brok
 
     def write() -> None:
         while not is_over.is_set():
-            fill(broker, topic, 20)
+            produce_numbers(broker.bootstrap, topic, range(20))
 
     def read() -> None:
         member = consumer(broker, "works")

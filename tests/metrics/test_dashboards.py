@@ -12,6 +12,7 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 from support.clusters import ClusterOfProcesses, cluster
+from support.long_leases import LONG_LEASES
 from support.pages import snippets
 from support.prometheus import BOARDS, DEPLOY, Prometheus, running_prometheus
 from support.raw_client import RawClient
@@ -60,9 +61,7 @@ COMMUNITY_QUERIES = [
 
 @pytest.fixture(scope="module")
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterOfProcesses]:
-    with cluster(
-        tmp_path_factory.mktemp("nodes"), 3, settings=SETTINGS | {"lease.ms": 30_000, "replica.lag.time.max.ms": 30_000}
-    ) as nodes:
+    with cluster(tmp_path_factory.mktemp("nodes"), 3, settings=SETTINGS | LONG_LEASES) as nodes:
         yield nodes
 
 

@@ -69,9 +69,10 @@ class BrokerProcess:
         command: Sequence[str] | None = None,
         environment: Mapping[str, str] | None = None,
     ) -> None:
-        """``settings`` are dotted names; ``command`` stands in for ``walrusmq``; ``environment`` is added to ours.
+        """The names in ``settings`` have dots or underscores.
 
-        Without the last two, the process is forked. Pass `installed_command` to test the start itself.
+        ``command`` replaces ``walrusmq``, and ``environment`` is added to the variables of this process.
+        If neither is given, the process is forked. Pass `installed_command` to test the start itself.
         """
         self.folder = folder
         self.data = folder / "data"
@@ -105,7 +106,8 @@ class BrokerProcess:
             "http.listen": self._addresses["http_listen"],
             **self.settings,
         }
-        flags = [part for name, value in settings.items() for part in (f"--{name.replace('.', '-')}", str(value))]
+        by_flag = {"--" + name.replace(".", "-").replace("_", "-"): str(value) for name, value in settings.items()}
+        flags = itertools.chain.from_iterable(by_flag.items())
         arguments = ["serve", *flags, "--ready-file", str(self._ready_file)]
         if self._is_forked:
             self._process = ForkedCommand(arguments, self._environment, self.folder, self.log, self.prepare)

@@ -5,6 +5,9 @@ from __future__ import annotations
 import time
 from typing import Any
 
+#: For an `AwakeClock` that timers read every 10 ms. A longer gap between two readings is a pause of the process.
+MAX_TIMER_GAP_S = 0.02
+
 
 class MovedClock:
     """A node's clock: ``now_ms`` only changes when a test moves it, and ``monotonic`` is the real one."""
@@ -31,17 +34,3 @@ class StoppedClock(MovedClock):
         for _ in range(round(seconds * 8)):
             self.seconds += 1 / 8
             node.awake.monotonic()
-
-
-class SteadyTime:
-    """Real seconds, without those in which the process stood still. Read it at least every 10 ms, as timers do."""
-
-    MAX_STEP_S = 0.02
-
-    def __init__(self) -> None:
-        self._now_s = self._read_s = time.monotonic()
-
-    def __call__(self) -> float:
-        before_s, self._read_s = self._read_s, time.monotonic()
-        self._now_s += min(self._read_s - before_s, self.MAX_STEP_S)
-        return self._now_s

@@ -37,6 +37,14 @@ def produce(bootstrap: str, topic: str, records: Sequence[Sample], **config: obj
     return offsets
 
 
+def produce_numbers(bootstrap: str, topic: str, numbers: range, partitions: int = 1, **config: Any) -> None:
+    """Send each number as text, to the partition ``number % partitions``. ``config`` has librdkafka's dotted names."""
+    producer = Producer({"bootstrap.servers": bootstrap, **config})
+    for number in numbers:
+        producer.produce(topic, b"%d" % number, partition=number % partitions)
+    assert producer.flush(TIMEOUT_S) == 0
+
+
 def delivered_offset(message: Message, expected: int) -> int:
     """The offset in a delivery report, or ``expected`` if it has none. The caller must read the record back.
 

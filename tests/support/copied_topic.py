@@ -12,6 +12,7 @@ from support.broker_process import free_address
 from support.crash_disk import CrashDisk
 from support.embedded import Wire, batch_of, produce, settings
 from support.embedded_clusters import is_settled, voters
+from support.long_leases import LONG_LEASES
 from support.reading import only_partition, read_compacted
 from support.waiting import until
 
@@ -24,8 +25,8 @@ from walrusmq.protocol.messages.create_topics import (
     CreateTopicsRequest,
 )
 
-PATIENT = {"replica_lag_time_max_ms": 30_000, "lease_ms": 30_000, "auto_leader_rebalance_enable": "false"}
-"""A busy machine must not decide who is a member."""
+PATIENT = {**LONG_LEASES, "auto_leader_rebalance_enable": "false"}
+"""With these settings, only the test changes a partition's leader and replicas."""
 
 
 class Nodes(dict[int, Node]):

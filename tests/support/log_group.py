@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable
 from typing import Any, Protocol
 
-from support.clocks import SteadyTime
+from support.clocks import MAX_TIMER_GAP_S
 from support.journal import Journal
 from support.lossy_disk import LossyDisk
 from support.waiting import until
@@ -17,6 +18,7 @@ from walrusmq.consensus.raft.config import RaftConfig
 from walrusmq.consensus.raft.configuration import AddLearner, Configuration, PromoteLearners, QuorumMember
 from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.raft.types import Message
+from walrusmq.runtime.awake_clock import AwakeClock
 
 FOLDER = "/data/metadata"
 FOUNDER = Configuration((QuorumMember(1, "node1", 1, is_voter=True),))
@@ -72,7 +74,7 @@ class LogGroup:
         self.forwards = 0
         self.failures: list[BaseException] = []
         self.settings = settings
-        self._monotonic = SteadyTime()  # or a pause of this process would depose the leader
+        self._monotonic = AwakeClock(time.monotonic, MAX_TIMER_GAP_S).monotonic  # a pause must not depose the leader
 
     async def before_forward_is_answered(self) -> None:
         """Tests replace this to delay a response."""

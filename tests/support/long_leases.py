@@ -1,5 +1,7 @@
-"""Settings for a `Cluster` whose test can't bear a failover that it hasn't caused."""
+"""Settings for a cluster whose test would fail if a busy machine caused a failover.
 
-#: The kit's own are so short that all nodes lose their leases if the process stands still for two seconds.
-#: A killed node is still noticed at once, since it refuses connections. A paused or isolated one isn't.
-LONG_LEASES = {"lease_ms": 20_000, "replica_lag_time_max_ms": 20_000}
+A node's own lease expires by the real clock, even while its process gets no CPU. With these settings, a killed node is
+still noticed at once, because it refuses connections. A paused or isolated node is noticed only after its lease.
+"""
+
+LONG_LEASES = {"lease_ms": 30_000, "replica_lag_time_max_ms": 30_000}

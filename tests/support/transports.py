@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable
 from typing import Any
 
 from support.broker_process import free_port
-from support.clocks import SteadyTime
+from support.clocks import MAX_TIMER_GAP_S
 from support.hellos import identity
 from support.waiting import until
 
@@ -23,8 +24,6 @@ from walrusmq.runtime.address import Address
 from walrusmq.runtime.awake_clock import AwakeClock
 
 QUICK = TransportTimes(
-    connect_ms=60_000,
-    handshake_ms=60_000,
     control_silence_ms=300,
     replication_silence_ms=300,
     bulk_silence_ms=300,
@@ -34,7 +33,7 @@ QUICK = TransportTimes(
     reconnect_max_ms=50,
     id_taken_ms=500,
 )
-"""Short timeouts, except for those of a dial: they would count the time in which a busy machine stalls the node."""
+"""Short timeouts. Connecting and the handshake keep their real limits."""
 
 
 class Node:
@@ -70,7 +69,7 @@ class Node:
             secret=self._secret,
             limits=self._limits,
             times=self._times,
-            awake=AwakeClock(SteadyTime()),
+            awake=AwakeClock(time.monotonic, MAX_TIMER_GAP_S),
         )
 
     async def start(self) -> Node:

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from support.embedded import Wire, create_topic, running_node, settings
 from support.embedded_clusters import again, put, roll, three_nodes
+from support.long_leases import LONG_LEASES
 from support.waiting import until
 
 from walrusmq.broker.metadata.commands import EndSession, Loss
@@ -159,7 +160,7 @@ async def test_a_loss_that_could_not_be_reported_is_left_for_the_next_start(tmp_
 
 async def test_a_node_gives_up_its_lease_before_it_reports_a_loss(tmp_path: Path, caplog) -> None:
     """The report ends its incarnation at once, and a node whose disk is failing may not hear of that."""
-    async with three_nodes(tmp_path, lease_ms=60_000) as (one, two, three):
+    async with three_nodes(tmp_path, **LONG_LEASES) as (one, two, three):
         await one.kill()
         await two.kill()
         report = asyncio.create_task(three.cluster.report_loss())

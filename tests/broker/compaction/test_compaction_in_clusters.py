@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from support.embedded import Wire, create_topic, produce, running_node
 from support.embedded_clusters import known_to_all, leading, put, roll, three_nodes
+from support.long_leases import LONG_LEASES
 from support.reading import only_partition, read_compacted
 from support.waiting import until
 
@@ -21,7 +22,7 @@ SETTINGS: dict[str, Any] = {
     "log_cleaner_backoff_ms": 20,
     "log_cleaner_min_cleanable_ratio": 0,
     "segment_rotation": "off",
-    "lease_ms": 60_000,
+    **LONG_LEASES,
 }
 LEADERS = (1, 2, 3, 1, 2, 1)
 """The leader of each of the topic's segments."""
@@ -124,7 +125,7 @@ async def test_a_round_planned_before_a_partition_left_and_came_back_touches_not
         await roll(nodes, "t", 1)
 
     async def scenario() -> None:
-        async with three_nodes(tmp_path, log_cleaner_backoff_ms=600_000, lease_ms=60_000) as nodes:
+        async with three_nodes(tmp_path, log_cleaner_backoff_ms=600_000, **LONG_LEASES) as nodes:
             one, two, _ = nodes
             async with await Wire.to(one) as wire:
                 topic_id = await create_topic(wire, "t", cleanup_policy="compact", min_cleanable_dirty_ratio="0")

@@ -11,6 +11,7 @@ import pytest
 import pytest_asyncio
 from support.embedded import Wire, create_topic, fetch
 from support.embedded_clusters import leading, put, roll, three_nodes
+from support.long_leases import LONG_LEASES
 from support.reading import Found, found_in, only_partition
 from support.waiting import PATIENCE_S, until
 
@@ -27,7 +28,7 @@ POSITIONS = {"length": 8, "value": 100}
 @pytest_asyncio.fixture(scope="module", loop_scope="module")
 async def nodes(tmp_path_factory: pytest.TempPathFactory) -> AsyncIterator[Sequence[Node]]:
     folder = tmp_path_factory.mktemp("nodes")
-    async with three_nodes(folder, lease_ms=60_000, auto_leader_rebalance_enable="false") as up:
+    async with three_nodes(folder, **LONG_LEASES, auto_leader_rebalance_enable="false") as up:
         yield up
 
 

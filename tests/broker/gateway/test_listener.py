@@ -14,6 +14,7 @@ import pytest_asyncio
 from support.embedded import Wire, batch_of, fetch, produce, running_node
 from support.embedded_clusters import again, leading, others, put, three_nodes
 from support.live_events import get
+from support.long_leases import LONG_LEASES
 from support.random_requests import ROUTES, RandomRequests
 from support.reading import found_in, only_partition
 from support.waiting import until
@@ -46,7 +47,7 @@ Nodes = tuple[Node, Node, Node]
 #: With so long a lease, no node is declared dead during a test.
 SETTINGS: dict[str, Any] = {
     "gateway_listen": 0,
-    "lease_ms": 60_000,
+    **LONG_LEASES,
     "fsync": "never",
     "auto_leader_rebalance_enable": "false",
 }

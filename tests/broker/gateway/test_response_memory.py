@@ -11,6 +11,7 @@ import pytest
 import pytest_asyncio
 from support.embedded import Wire, create_topic
 from support.embedded_clusters import put, three_nodes
+from support.long_leases import LONG_LEASES
 from support.systems import needs_files
 from support.waiting import until
 
@@ -26,7 +27,7 @@ pytestmark = [pytest.mark.asyncio(loop_scope="module"), needs_files(2048)]
 LIMIT_BYTES = 8 << 20
 VALUE = bytes(900_000)
 CLIENTS = 40
-SETTINGS = {"gateway_listen": 0, "lease_ms": 60_000, "fsync": "never", "group_initial_rebalance_delay_ms": 0}
+SETTINGS = {"gateway_listen": 0, **LONG_LEASES, "fsync": "never", "group_initial_rebalance_delay_ms": 0}
 
 
 @pytest_asyncio.fixture(scope="module", loop_scope="module")

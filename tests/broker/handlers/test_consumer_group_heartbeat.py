@@ -5,6 +5,7 @@ from support.embedded import Wire, create_topic, running_node
 from support.embedded_clusters import known_to_all, three_nodes
 from support.group_members import commit, committed, join_request, loaded, make_coordinator
 from support.live_events import get
+from support.long_leases import LONG_LEASES
 
 from walrusmq import Acl
 from walrusmq.broker.metadata.commands import COPIES_LEVEL
@@ -99,7 +100,7 @@ async def test_a_pattern_follows_the_rights_of_its_member(tmp_path):
 
 @pytest.mark.slow
 async def test_the_gateway_finds_each_groups_coordinator(tmp_path):
-    settings = {"gateway_listen": "127.0.0.1:0", "offsets_topic_num_partitions": 3, "lease_ms": 60_000}
+    settings = {"gateway_listen": "127.0.0.1:0", "offsets_topic_num_partitions": 3, **LONG_LEASES}
     async with three_nodes(tmp_path, **settings) as nodes, await Wire.through(nodes[0]) as wire:
         await create_topic(wire, "t")
         await make_coordinator(wire)

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from support.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.embedded_clusters import known_to_all, put, roll, three_nodes
+from support.long_leases import LONG_LEASES
 
 from walrusmq.broker.node import Node
 from walrusmq.protocol.errors import ErrorCode
@@ -79,7 +80,7 @@ async def test_only_requested_partitions_that_exist_are_reported_once_each(tmp_p
 
 
 async def test_each_node_reports_only_the_segments_it_holds(tmp_path: Path) -> None:
-    async with three_nodes(tmp_path, lease_ms=60_000) as nodes, await Wire.to(nodes[0]) as wire:
+    async with three_nodes(tmp_path, **LONG_LEASES) as nodes, await Wire.to(nodes[0]) as wire:
         await create_topic(wire, "t")
         await known_to_all(nodes, "t")
         (first,) = {node.image.topics_by_name["t"].partitions[0].open.leader for node in nodes}

@@ -8,6 +8,7 @@ import pytest
 from support.crash_disk import CrashDisk
 from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.embedded_clusters import leading, put, roll, three_nodes
+from support.long_leases import LONG_LEASES
 from support.reading import found_in, only_partition
 from support.waiting import PATIENCE_S, until
 
@@ -29,7 +30,7 @@ def _any_pause_is_a_repeat(monkeypatch):
 @asynccontextmanager
 async def with_a_dead_holder(folder):
     """Partition 0 has a segment on a node that is down. Partition 1 has the same leader, and 2 has another."""
-    async with three_nodes(folder, gateway_listen="127.0.0.1:0", lease_ms=60_000) as nodes:
+    async with three_nodes(folder, gateway_listen="127.0.0.1:0", **LONG_LEASES) as nodes:
         async with await Wire.to(nodes[0]) as wire:
             await create_topic(wire, "t", 3)
         await roll(nodes, "t", 3)
@@ -128,7 +129,7 @@ async def test_any_other_error_comes_at_once_and_then_ever_more_slowly(tmp_path,
 async def test_a_different_error_is_not_held_back(tmp_path, monkeypatch):
     monkeypatch.setattr(fetch_errors, "FIRST_HOLD_MS", FOREVER_MS)
     monkeypatch.setattr(fetch_errors, "MAX_HOLD_MS", FOREVER_MS)
-    async with three_nodes(tmp_path, lease_ms=60_000) as nodes, await Wire.to(nodes[0]) as wire:
+    async with three_nodes(tmp_path, **LONG_LEASES) as nodes, await Wire.to(nodes[0]) as wire:
         await create_topic(wire, "t")
         request = fetch("t", 0, max_wait_ms=FOREVER_MS)
         nodes[0].led.moves.is_redirecting = True

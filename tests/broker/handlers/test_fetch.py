@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.open_files import WatchedFiles
+from support.producing import put_zeros
 from support.reading import Found, found_in, only_partition, read_all
 from support.waiting import until
 
@@ -36,13 +37,6 @@ async def on_a_node(folder: Path, **given: Any) -> AsyncIterator[tuple[Node, Wir
     async with running_node(folder, **given) as node, await Wire.to(node) as wire:
         await create_topic(wire, "t", 3)
         yield node, wire
-
-
-async def fill(wire: Wire, count: int, *, topic: str = "t", partition: int = 0, size: int = 1000) -> None:
-    """Produce ``count`` batches of one record each."""
-    for _ in range(count):
-        part = only_partition(await wire.ask(produce(topic, batch_of(bytes(size)), partition=partition), 9))
-        assert part.error_code == 0
 
 
 def wanting(
@@ -98,7 +92,7 @@ async def test_fetching_many_partitions_stays_within_the_open_file_limit(tmp_pat
     ):
         await create_topic(wire, "t", partitions)
         for index in range(partitions):
-            await fill(wire, 1, partition=index, size=100_000)
+            await put_zeros(wire, 1, partition=index, size=100_000)
         files.open_on_loop.clear()  # such as the metadata log
         files.most_open_on_loop = 0
         deaf.writer.transport.pause_reading()  # type: ignore[attr-defined]
@@ -115,7 +109,7 @@ async def test_fetching_many_partitions_stays_within_the_open_file_limit(tmp_pat
 
 async def test_a_fetch_is_empty_at_the_end_and_out_of_range_beyond_it(tmp_path: Path) -> None:
     async with on_a_node(tmp_path) as (_, wire):
-        await fill(wire, 2)
+        await put_zeros(wire, 2)
         assert await fetched(wire, 2) == []
         for offset in (3, 1000, -1):
             data = only_partition(await wire.ask(fetch("t", offset), 12))
@@ -152,7 +146,7 @@ async def test_unknown_names_ids_and_partitions_are_told_apart(tmp_path: Path) -
 
 async def test_partition_max_bytes_ends_at_a_whole_batch(tmp_path: Path) -> None:
     async with on_a_node(tmp_path) as (_, wire):
-        await fill(wire, 10)
+        await put_zeros(wire, 10)
         for limit in (*range(BATCH, 10 * BATCH, BATCH // 3), 1 << 20):
             (size,) = await sizes(wire, wanting((0, 0), partition_max_bytes=limit))
             assert size % BATCH == 0
@@ -163,7 +157,7 @@ async def test_partition_max_bytes_ends_at_a_whole_batch(tmp_path: Path) -> None
 async def test_one_batch_is_returned_however_small_the_limits_are(tmp_path: Path, limits: dict[str, int]) -> None:
     async with on_a_node(tmp_path) as (_, wire):
         for partition in (0, 1):
-            await fill(wire, 3, partition=partition)
+            await put_zeros(wire, 3, partition=partition)
         assert await sizes(wire, wanting((0, 0), (1, 0), **limits)) == [BATCH, 0]
         assert await sizes(wire, wanting((2, 0), (1, 2), **limits)) == [0, BATCH], "the first partition is empty"
 
@@ -171,7 +165,7 @@ async def test_one_batch_is_returned_however_small_the_limits_are(tmp_path: Path
 async def test_max_bytes_is_shared_by_the_partitions_in_their_order(tmp_path: Path) -> None:
     async with on_a_node(tmp_path) as (_, wire):
         for partition in (0, 1, 2):
-            await fill(wire, 5, partition=partition)
+            await put_zeros(wire, 5, partition=partition)
         all_three = ((2, 0), (0, 0), (1, 0))
         assert await sizes(wire, wanting(*all_three, max_bytes=7 * BATCH)) == [5 * BATCH, 2 * BATCH, 0]
         assert await sizes(wire, wanting(*all_three, max_bytes=5 * BATCH)) == [5 * BATCH, 0, 0]
@@ -180,19 +174,19 @@ async def test_max_bytes_is_shared_by_the_partitions_in_their_order(tmp_path: Pa
 
 async def test_fetch_max_bytes_caps_the_clients_limit(tmp_path: Path) -> None:
     async with on_a_node(tmp_path, fetch_max_bytes=4096) as (_, wire):
-        await fill(wire, 10)
+        await put_zeros(wire, 10)
         assert await sizes(wire, wanting((0, 0), max_bytes=2**31 - 1)) == [(4096 // BATCH) * BATCH]
 
 
 async def test_a_batch_larger_than_every_limit_is_still_returned_whole(tmp_path: Path) -> None:
     async with on_a_node(tmp_path) as (_, wire):
-        await fill(wire, 1, size=900_000)
+        await put_zeros(wire, 1, size=900_000)
         assert await sizes(wire, wanting((0, 0), max_bytes=1000, partition_max_bytes=10)) == [BATCH + 899_000 + 2]
 
 
 async def test_read_committed_sees_the_same_while_there_are_no_transactions(tmp_path: Path) -> None:
     async with on_a_node(tmp_path) as (_, wire):
-        await fill(wire, 2)
+        await put_zeros(wire, 2)
         data = only_partition(await wire.ask(fetch("t", 0, isolation_level=READ_COMMITTED), 12))
         assert (data.last_stable_offset, data.aborted_transactions) == (2, [])
         assert len(found_in(data)) == 2
@@ -200,7 +194,7 @@ async def test_read_committed_sees_the_same_while_there_are_no_transactions(tmp_
 
 async def test_older_and_newer_leader_epochs_are_rejected(tmp_path: Path) -> None:
     async with on_a_node(tmp_path) as (node, wire):
-        await fill(wire, 1)
+        await put_zeros(wire, 1)
         await node.rollovers.begin(node.led.by_name["t"][0], "recovery")
         for epoch, error in (
             (0, ErrorCode.FENCED_LEADER_EPOCH),
@@ -215,7 +209,7 @@ async def test_older_and_newer_leader_epochs_are_rejected(tmp_path: Path) -> Non
 @pytest.mark.parametrize("version", VERSIONS)
 async def test_replica_fetches_are_rejected(tmp_path: Path, version: int) -> None:
     async with on_a_node(tmp_path) as (node, wire):
-        await fill(wire, 1)
+        await put_zeros(wire, 1)
         is_named_apart = version >= FIRST_VERSION_WITH_REPLICA_STATE
         replica = {"replica_state": ReplicaState(replica_id=5)} if is_named_apart else {"replica_id": 5}
         request = fetch("t", 0, **replica)
@@ -245,7 +239,7 @@ async def test_deleting_a_topic_gives_its_readers_a_clean_error(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with on_a_node(tmp_path) as (node, wire):
-        await fill(wire, 20, size=500_000)
+        await put_zeros(wire, 20, size=500_000)
 
         async def read(reader: Wire) -> int:
             while True:

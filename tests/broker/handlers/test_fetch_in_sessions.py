@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, produce, running_node
+from support.embedded import Wire, create_topic, running_node
+from support.producing import put
 from support.reading import found_in
 from support.waiting import until
 
@@ -79,18 +80,14 @@ async def in_a_session(folder: Path, version: int = BY_ID, **given: Any) -> Asyn
         yield node, writer, Consumer(reader, topic_id, version)
 
 
-async def put(wire: Wire, partition: int) -> None:
-    await wire.ask(produce("t", batch_of(b"x"), partition=partition), 9)
-
-
 @pytest.mark.parametrize("version", [7, BY_NAME, BY_ID, 18])
 async def test_the_first_response_is_full_and_later_ones_are_incremental(tmp_path: Path, version: int) -> None:
     async with in_a_session(tmp_path, version) as (_, writer, consumer):
-        await put(writer, 1)
+        await put(writer, b"x", partition=1)
         assert await consumer.fetch({0: 0, 1: 0, 2: 0}) == {0: (0, 0, 0), 1: (0, 1, 1), 2: (0, 0, 0)}
         assert consumer.session_id > 0
         assert await consumer.fetch({1: 1}) == {}
-        await put(writer, 2)
+        await put(writer, b"x", partition=2)
         assert await consumer.fetch() == {2: (0, 1, 1)}
         assert await consumer.fetch() == {2: (0, 1, 1)}, "until its offset is moved"
         assert await consumer.fetch({2: 1}) == {}
@@ -100,8 +97,8 @@ async def test_partitions_are_added_and_forgotten(tmp_path: Path) -> None:
     async with in_a_session(tmp_path) as (_, writer, consumer):
         assert set(await consumer.fetch({0: 0})) == {0}
         assert await consumer.fetch({1: 0}) == {1: (0, 0, 0)}
-        await put(writer, 0)
-        await put(writer, 1)
+        await put(writer, b"x", partition=0)
+        await put(writer, b"x", partition=1)
         assert await consumer.fetch(None, 0) == {1: (0, 1, 1)}
 
 
@@ -119,8 +116,8 @@ async def test_a_session_ends_when_its_last_partition_is_forgotten(tmp_path: Pat
 
 async def test_an_error_is_reported_every_time_but_a_new_log_start_only_once(tmp_path: Path) -> None:
     async with in_a_session(tmp_path) as (node, writer, consumer):
-        await put(writer, 1)
-        await put(writer, 1)
+        await put(writer, b"x", partition=1)
+        await put(writer, b"x", partition=1)
         assert (await consumer.fetch({0: 5, 1: 2}))[0][0] == ErrorCode.OFFSET_OUT_OF_RANGE
         for _ in range(2):
             assert set(await consumer.fetch()) == {0}
@@ -137,7 +134,7 @@ async def test_partitions_with_records_take_turns(tmp_path: Path) -> None:
         await consumer.fetch({0: 0, 1: 0, 2: 0})
         for partition in (0, 1, 2):
             for _ in range(3):
-                await put(writer, partition)
+                await put(writer, b"x", partition=partition)
         seen = []
         offsets = dict.fromkeys(range(3), 0)
         for _ in range(6):
@@ -154,7 +151,7 @@ async def test_a_waiting_session_is_woken_by_any_of_its_partitions(tmp_path: Pat
         request = consumer.request({}, max_wait_ms=FOREVER_MS)
         consumer.wire.send(request, consumer.version)
         await until(lambda: node.services.waiting_fetches)
-        await put(writer, 2)
+        await put(writer, b"x", partition=2)
         assert told(await consumer.wire.receive(request, consumer.version)) == {2: (0, 1, 1)}
 
 

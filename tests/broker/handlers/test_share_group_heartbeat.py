@@ -6,6 +6,7 @@ import pytest
 from support.embedded import Wire, create_topic, running_node
 from support.embedded_clusters import leading, put, roll, three_nodes
 from support.group_members import commit, join_request, loaded, make_coordinator
+from support.long_leases import LONG_LEASES
 from support.waiting import until
 
 from walrusmq.broker.groups.share.share_group import STATES_PER_REQUEST
@@ -149,7 +150,7 @@ async def test_a_cluster_with_older_nodes_stores_no_share_group(tmp_path):
 
 
 async def test_a_leader_on_another_node_keeps_its_state_when_the_coordinator_moves(tmp_path):
-    settings = {"gateway_listen": 0, "lease_ms": 60_000, "fsync": "never", "offsets_topic_num_partitions": 1}
+    settings = {"gateway_listen": 0, **LONG_LEASES, "fsync": "never", "offsets_topic_num_partitions": 1}
     async with three_nodes(tmp_path, **settings) as nodes, await Wire.through(nodes[0]) as wire:
         key = ShareKey("g", await create_topic(wire, "t"), 0)
         await make_coordinator(wire)

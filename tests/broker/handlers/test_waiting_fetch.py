@@ -9,7 +9,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.embedded import Wire, batch_of, create_topic, fetch, running_node
+from support.producing import put_zeros
 from support.reading import found_in, only_partition
 from support.waiting import until
 
@@ -31,11 +32,6 @@ async def a_node(folder: Path, **given: Any) -> AsyncIterator[tuple[Node, Wire, 
         yield node, writer, reader
 
 
-async def put(wire: Wire, *, partition: int = 0, size: int = 1000) -> None:
-    part = only_partition(await wire.ask(produce("t", batch_of(bytes(size)), partition=partition), 9))
-    assert part.error_code == 0
-
-
 def from_all(offset: int, **how: Any) -> FetchRequest:
     """All three partitions from one offset."""
     wanted = [FetchPartition(partition=index, fetch_offset=offset, partition_max_bytes=MIB) for index in range(3)]
@@ -47,7 +43,7 @@ async def test_a_fetch_returns_as_soon_as_one_of_its_partitions_has_records(tmp_
         request = from_all(0, max_wait_ms=FOREVER_MS, min_bytes=1)
         reader.send(request, 11)
         await until(lambda: node.services.waiting_fetches)
-        await put(writer, partition=2)
+        await put_zeros(writer, partition=2)
         parts = (await reader.receive(request, 11)).responses[0].partitions
         assert [(part.high_watermark, len(found_in(part))) for part in parts] == [(0, 0), (0, 0), (1, 1)]
         assert not node.services.waiting_fetches
@@ -59,16 +55,16 @@ async def test_min_bytes_counts_across_all_partitions(tmp_path: Path) -> None:
         reader.send(request, 11)
         await until(lambda: node.services.waiting_fetches)
         for partition in (0, 1):
-            await put(writer, partition=partition)
+            await put_zeros(writer, partition=partition)
         assert node.services.waiting_fetches
-        await put(writer, partition=0)
+        await put_zeros(writer, partition=0)
         parts = (await reader.receive(request, 11)).responses[0].partitions
         assert [len(found_in(part)) for part in parts] == [2, 1, 0]
 
 
 async def test_a_fetch_returns_the_available_records_after_max_wait(tmp_path: Path) -> None:
     async with a_node(tmp_path) as (_, writer, reader):
-        await put(writer)
+        await put_zeros(writer)
         began = time.monotonic()
         data = only_partition(await reader.ask(fetch("t", 0, max_wait_ms=120, min_bytes=MIB), 12))
         assert time.monotonic() - began >= 0.119
@@ -88,11 +84,11 @@ async def test_reaching_a_size_limit_satisfies_min_bytes(tmp_path: Path) -> None
 
     async with a_node(tmp_path) as (_, writer, reader):
         for _ in range(3):
-            await put(writer, size=600_000)
+            await put_zeros(writer, size=600_000)
         for more in ({"partition_max_bytes": MIB}, {"max_bytes": MIB}):
             request = fetch("t", 0, max_wait_ms=FOREVER_MS, min_bytes=MIB, **more)
             assert len(found_in(only_partition(await reader.ask(request, 12)))) == 1
-        await put(writer, partition=1, size=600_000)
+        await put_zeros(writer, partition=1, size=600_000)
         request = from_all(0, max_wait_ms=FOREVER_MS, min_bytes=2 * MIB, max_bytes=2 * MIB)
         parts = (await reader.ask(request, 11)).responses[0].partitions
         assert [len(found_in(part)) for part in parts] == [1, 1, 0]
@@ -100,9 +96,9 @@ async def test_reaching_a_size_limit_satisfies_min_bytes(tmp_path: Path) -> None
 
 async def test_a_fetch_does_not_wait_at_the_end_of_a_sealed_segment(tmp_path: Path) -> None:
     async with a_node(tmp_path) as (node, writer, reader):
-        await put(writer)
+        await put_zeros(writer)
         await node.rollovers.begin(node.led.by_name["t"][0], "manual")
-        await put(writer)
+        await put_zeros(writer)
         request = fetch("t", 0, max_wait_ms=FOREVER_MS, min_bytes=MIB)
         assert [offset for offset, _ in found_in(only_partition(await reader.ask(request, 12)))] == [0]
 
@@ -129,10 +125,10 @@ async def test_a_fetch_that_names_a_partition_twice_is_woken_once(tmp_path: Path
         request.topics += fetch("t", 0).topics
         reader.send(request, 12)
         await until(lambda: node.services.waiting_fetches)
-        await put(writer)
+        await put_zeros(writer)
         answer = await reader.receive(request, 12)
         assert sum(len(found_in(part)) for topic in answer.responses for part in topic.partitions) == 1
-        await put(writer)
+        await put_zeros(writer)
         assert not node.services.waiting_fetches
         assert found_in(only_partition(await reader.ask(fetch("t", 1), 12)))
 
@@ -143,7 +139,7 @@ async def test_one_append_wakes_all_waiting_fetches(tmp_path: Path) -> None:
         for reader in readers:
             reader.send(fetch("t", 0, max_wait_ms=FOREVER_MS), 12)
         await until(lambda: len(node.services.waiting_fetches) == 50)
-        await put(writer)
+        await put_zeros(writer)
         for reader in readers:
             assert len(found_in(only_partition(await reader.receive(fetch("t", 0), 12)))) == 1
             reader.writer.close()
@@ -158,7 +154,7 @@ async def test_the_largest_possible_max_wait_is_accepted_and_capped(
     async with a_node(tmp_path, gateway_listen=0) as (node, writer, _), await connect(node) as reader:
         reader.send(fetch("t", 0, max_wait_ms=2**31 - 1), 12)
         await until(lambda: node.services.waiting_fetches)
-        await put(writer)
+        await put_zeros(writer)
         assert found_in(only_partition(await reader.receive(fetch("t", 0), 12)))
         monkeypatch.setattr(f"walrusmq.broker.{package}.fetch.MAX_WAIT_MS", 10)
         data = only_partition(await reader.ask(fetch("t", 1, max_wait_ms=2**31 - 1), 12))

@@ -15,7 +15,8 @@ from support.counted_work import CountedFiles
 from support.crash_disk import CrashDisk
 from support.embedded import Wire, batch_of, create_topic, produce, running_node, settings
 from support.embedded_clusters import others, three_nodes
-from support.reading import only_partition, read_all
+from support.producing import put
+from support.reading import read_all
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker import node as node_module
@@ -28,10 +29,6 @@ from walrusmq.segments.log.checkpoint import MARKER_FILE
 from walrusmq.segments.sync import journal
 
 pytestmark = pytest.mark.slow
-
-
-async def put(wire: Wire, value: bytes) -> None:
-    assert only_partition(await wire.ask(produce("t", batch_of(value)), 9)).error_code == 0
 
 
 async def test_a_stop_returns_on_a_hung_disk_but_keeps_the_folder_locked(

@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from support.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.embedded_clusters import leading, put, roll, three_nodes
+from support.long_leases import LONG_LEASES
 from support.reading import only_partition, read_all
 from support.waiting import until
 
@@ -143,7 +144,7 @@ async def test_files_are_never_created_synced_or_removed_on_the_event_loop(tmp_p
 
 async def test_taking_over_a_partition_makes_no_blocking_disk_calls_on_the_event_loop(tmp_path: Path) -> None:
     files = WatchedFiles()
-    async with three_nodes(tmp_path, files=files, lease_ms=60_000) as nodes:
+    async with three_nodes(tmp_path, files=files, **LONG_LEASES) as nodes:
         async with await Wire.to(nodes[0]) as wire:
             await create_topic(wire, "t")
         files.made_on_loop.clear()

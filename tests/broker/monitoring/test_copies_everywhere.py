@@ -10,6 +10,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from support.embedded import Wire, batch_of
 from support.embedded_clusters import again, put, roll, three_nodes
 from support.live_events import get, watching
+from support.long_leases import LONG_LEASES
 from support.waiting import PATIENCE_S, until
 
 from walrusmq import Admin
@@ -57,7 +58,7 @@ async def lose_node_3(nodes):
 
 @pytest.mark.usefixtures("no_late_reports")
 async def test_a_topic_counts_once_and_each_disk_counts_its_copies(tmp_path):
-    async with three_nodes(tmp_path, lease_ms=30_000) as nodes:
+    async with three_nodes(tmp_path, **LONG_LEASES) as nodes:
         await filled(nodes)
         pages = [await scraped(node) for node in nodes]
         assert sum(page.get("topic_entries_appended_total t", 0) for page in pages) == 6

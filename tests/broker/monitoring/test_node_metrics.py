@@ -8,6 +8,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from support.embedded import Wire, batch_of, create_topic, running_node
 from support.embedded_clusters import leading, put, roll, three_nodes
 from support.live_events import get
+from support.long_leases import LONG_LEASES
 from support.waiting import until
 
 from walrusmq import Admin
@@ -25,7 +26,7 @@ async def scraped(node: Node, name: str) -> dict[str, float]:
 
 
 async def test_each_node_counts_its_share_of_a_topic_whose_segments_travel(tmp_path: Path) -> None:
-    async with three_nodes(tmp_path, lease_ms=30_000) as nodes, await Wire.to(nodes[0]) as wire:
+    async with three_nodes(tmp_path, **LONG_LEASES) as nodes, await Wire.to(nodes[0]) as wire:
         await create_topic(wire, "t", retention_ms="-1")
         await until(lambda: all("t" in node.image.topics_by_name for node in nodes))
         one = leading(nodes, "t")

@@ -12,6 +12,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from support.embedded import Wire, create_topic, running_node
 from support.embedded_clusters import leading, put, roll, three_nodes
 from support.live_events import get
+from support.long_leases import LONG_LEASES
 from support.waiting import until
 
 from walrusmq import Admin, Producer
@@ -98,7 +99,7 @@ async def test_lag_in_seconds_works_for_remote_segments_and_is_logged_once(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO", "walrusmq.groups")
-    async with three_nodes(tmp_path, lease_ms=30_000) as nodes, Admin(nodes[0].bootstrap_servers) as admin:
+    async with three_nodes(tmp_path, **LONG_LEASES) as nodes, Admin(nodes[0].bootstrap_servers) as admin:
         await admin.create_topic("orders")
         async with Producer(nodes[0].bootstrap_servers) as producer:
             for age_s in (7200, 1):

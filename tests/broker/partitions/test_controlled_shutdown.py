@@ -8,6 +8,7 @@ import pytest
 from support.embedded import Wire, create_topic
 from support.embedded_clusters import leading, roll, three_nodes
 from support.group_members import commit, committed, loaded, make_coordinator, stable_member
+from support.long_leases import LONG_LEASES
 from support.waiting import until
 
 from walrusmq.broker.metadata.image import ImageReplaced
@@ -46,7 +47,7 @@ async def test_a_coordinator_reloads_offsets_if_a_snapshot_hides_that_they_left_
 ) -> None:
     monkeypatch.setattr(rollovers, "OFFER_TIMEOUT_MS", 10_000)
 
-    async with three_nodes(tmp_path, offsets_topic_num_partitions=1, lease_ms=60_000) as nodes:
+    async with three_nodes(tmp_path, offsets_topic_num_partitions=1, **LONG_LEASES) as nodes:
         async with await Wire.to(nodes[0]) as wire:
             await make_coordinator(wire)
             await create_topic(wire, "t")

@@ -11,6 +11,7 @@ import pytest
 from support.chains import chain_of, check_chain, no_rollover, sealed_of
 from support.clocks import MovedClock
 from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
+from support.producing import put
 from support.reading import Found, found_in, only_partition, read_all
 from support.waiting import until
 
@@ -25,14 +26,6 @@ SEGMENT_ENTRIES = 100
 NEVER_MS = 1_000_000
 DAY_MS = 86_400_000
 MIB = 1 << 20
-
-
-async def put(wire: Wire, *values: bytes, acks: int = -1) -> int:
-    """Produce one batch to ``t`` and return its base offset."""
-    part = only_partition(await wire.ask(produce("t", batch_of(*values), acks=acks), 9))
-    assert part.error_code == 0, part.error_message
-    offset: int = part.base_offset
-    return offset
 
 
 async def write_much(node: Node, number: int) -> dict[int, bytes]:

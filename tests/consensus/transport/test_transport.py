@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 from typing import Any
 
 import pytest
@@ -198,7 +199,7 @@ async def test_a_stop_at_any_moment_of_a_dial_leaves_nothing_behind(turns: int) 
     member = await Node(2).start()
     member.answer = lambda request, peer: asyncio.sleep(60)
     before = Belongings.now()
-    one = await Node(1).start()
+    one = await Node(1, times=dataclasses.replace(QUICK, connect_ms=60_000, handshake_ms=60_000)).start()
     one.meet({2: member.address})
     asking = asyncio.create_task(one.transport.ask(member.address, JOIN, 60_000))
     for _ in range(turns):

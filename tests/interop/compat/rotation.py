@@ -22,6 +22,7 @@ from typing import IO
 from interop.compat.programs import CLIENTS, ENVIRONMENT, Client, NotHere, Outcome, Verdict, Workshop, from_file
 from interop.compat.scenarios import Missing, new_name, require
 from support.clusters import ClusterOfProcesses
+from support.long_leases import LONG_LEASES
 from support.patient_nodes import patient_cluster
 
 from walrusmq.cli.rollover import refused_rollovers
@@ -30,7 +31,7 @@ from walrusmq.metrics.kafka_names import GROUP_GENERATION
 
 COLUMN = "rotation"
 #: A busy machine must not look like a failure.
-SETTINGS = {"lease.ms": 60_000, "replica.lag.time.max.ms": 60_000, "fsync": "never"}
+SETTINGS = {**LONG_LEASES, "fsync": "never"}
 #: More than there are nodes, so that a client meets its first leader again, in another epoch.
 ROTATIONS = 4
 ROTATION_S = 2.0

@@ -13,6 +13,7 @@ import pytest_asyncio
 from support.embedded import Wire, batch_of, create_topic, fetch, produce
 from support.embedded_clusters import leading, put, roll, three_nodes
 from support.logins import ADA, PASSWORD, log_in
+from support.long_leases import LONG_LEASES
 from support.reading import found_in, only_partition
 from support.waiting import PATIENCE_S, until
 
@@ -33,8 +34,7 @@ pytestmark = pytest.mark.asyncio(loop_scope="module")
 
 Nodes = tuple[Node, Node, Node]
 SETTINGS: dict[str, Any] = {
-    "lease_ms": 60_000,
-    "replica_lag_time_max_ms": 60_000,
+    **LONG_LEASES,
     "fsync": "never",
     "auto_leader_rebalance_enable": "false",
 }

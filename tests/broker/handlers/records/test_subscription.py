@@ -15,6 +15,7 @@ from support import rights
 from support.crash_disk import CrashDisk
 from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.embedded_clusters import known_to_all, leading, put, three_nodes
+from support.long_leases import LONG_LEASES
 from support.reading import found_in, only_partition
 from support.seeds import seeds
 from support.transactional_log import end, write
@@ -321,7 +322,7 @@ async def test_an_idle_consumer_learns_that_its_leader_has_lost_its_lease(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with (
-        three_nodes(tmp_path, lease_ms=60_000, replica_lag_time_max_ms=60_000) as nodes,
+        three_nodes(tmp_path, **LONG_LEASES) as nodes,
         Admin("{}:{}".format(*nodes[0].listen_address)) as admin,
     ):
         await admin.create_topic("t", partitions=1, replication_factor=3)
