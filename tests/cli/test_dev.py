@@ -30,6 +30,7 @@ from support.confluent import produce
 from support.embedded import running_node
 from support.pages import snippets
 from support.samples import Sample
+from support.seeds import soak_only
 from support.waiting import PROCESS_PATIENCE_S, eventually
 
 from walrusmq.cli import dev as dev_command
@@ -119,7 +120,7 @@ def test_the_command_fails_with_the_cause_when_its_only_node_dies(tmp_path: Path
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_noticed", [True, False], ids=["while it runs", "at the next start"])
+@pytest.mark.parametrize("is_noticed", [True, False], ids=["at the next start", *soak_only("while it runs")])
 def test_a_removed_node_is_replaced_at_a_later_start(tmp_path: Path, is_noticed: bool) -> None:
     with dev(tmp_path) as (process, facts):
         words = ["node", "remove", "3", "--bootstrap", facts[0]["listen"]]

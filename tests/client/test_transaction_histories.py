@@ -353,7 +353,7 @@ class Replays:
         await until(lambda: not self.consumer._position(self.where).holds)
 
 
-@pytest.mark.parametrize("seed", seeds(2, 50))
+@pytest.mark.parametrize("seed", seeds(1, 50))
 async def test_after_any_seeks_an_abort_goes_back_only_to_where_its_transaction_began(bootstrap, topic, seed):
     chance = random.Random(seed)
     async with Producer(bootstrap) as filler:

@@ -1,12 +1,13 @@
 """The time from startup to the first response, and the memory of an idle broker.
 
-The targets assume a dedicated core, so the tests allow ``LENIENCE`` times as long. ``pytest -s`` prints the
-measurements, and ``benchmarks`` measures them properly.
+Even CPU time varies with the machine, its load and the build of Python. So the *cost* of a start is its CPU time
+divided by that of `REFERENCE`. ``pytest -s`` prints the measurements, and ``benchmarks`` measures real seconds.
 """
 
 from __future__ import annotations
 
 import os
+import subprocess
 import sys
 import time
 from pathlib import Path
@@ -19,12 +20,12 @@ from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.protocol.messages.metadata import MetadataRequest
 
-FIRST_ANSWER_S = 0.3
+REFERENCE = "import asyncio, click, construct, time; print(time.process_time())"
+MAX_COST = 5
 IDLE_MB = 60
 PARTITIONS = 1000
-FIRST_ANSWER_WITH_PARTITIONS_S = 1.5
+MAX_COST_WITH_PARTITIONS = 3 * MAX_COST
 IDLE_WITH_PARTITIONS_MB = 100
-LENIENCE = 3
 STARTS = 5
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")]
@@ -51,21 +52,23 @@ def cpu_s(pid: int) -> float:
 
 
 def measure(broker: BrokerProcess, address: str) -> tuple[float, float]:
-    """The best time to first response over several starts, and the memory use after the last."""
-    times = []
+    """The lowest cost of several starts, and the memory use after the last."""
+    times, costs = [], []
     for _ in range(STARTS):
+        reference_s = float(subprocess.check_output([sys.executable, "-c", REFERENCE]))
         times.append(first_answer_s(broker, address))
+        costs.append(times[-1] / reference_s)
         broker.wait_ready()
         memory_mb = broker.memory_mb()
         assert broker.stop() == 0
-    print(f"first answer after {min(times):.3f} s (of {STARTS}: {max(times):.3f} s at the most), {memory_mb:.1f} MB")
-    return min(times), memory_mb
+    print(f"first answer after {min(times):.3f} s (cost: {min(costs):.1f} to {max(costs):.1f}), {memory_mb:.1f} MB")
+    return min(costs), memory_mb
 
 
 def test_an_empty_broker_starts_fast_and_uses_little_memory(tmp_path: Path) -> None:
     address = free_address()
-    answer_s, memory_mb = measure(BrokerProcess(tmp_path, {"listen": address}, installed_command()), address)
-    assert answer_s <= LENIENCE * FIRST_ANSWER_S
+    cost, memory_mb = measure(BrokerProcess(tmp_path, {"listen": address}, installed_command()), address)
+    assert cost <= MAX_COST
     assert memory_mb <= IDLE_MB
 
 
@@ -76,6 +79,6 @@ def test_a_thousand_empty_partitions_cost_little(tmp_path: Path) -> None:
     for future in admin.create_topics([NewTopic("wide", PARTITIONS, 1)], request_timeout=PROCESS_PATIENCE_S).values():
         future.result(PROCESS_PATIENCE_S)
     assert broker.stop() == 0
-    answer_s, memory_mb = measure(broker, address)
-    assert answer_s <= LENIENCE * FIRST_ANSWER_WITH_PARTITIONS_S
+    cost, memory_mb = measure(broker, address)
+    assert cost <= MAX_COST_WITH_PARTITIONS
     assert memory_mb <= IDLE_WITH_PARTITIONS_MB

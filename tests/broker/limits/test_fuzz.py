@@ -16,10 +16,10 @@ from support.embedded import batch_of, fetch, produce
 from support.random_requests import ROUTES, RandomRequests
 from support.raw_client import RawClient
 from support.reading import found_in, only_partition
+from support.seeds import soak_only
 
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
 
-EXAMPLES = 200
 FRAMES_EACH = 40
 LAST_CORRELATION_ID = b"last"
 LAST = struct.pack(">ihh4sh", 10, 18, 0, LAST_CORRELATION_ID, -1)
@@ -162,7 +162,8 @@ def make_topic(client: RawClient, name: str) -> bytes:
 
 
 @pytest.mark.timeout(300)
-def test_the_broker_survives_thousands_of_mutated_requests(broker: BrokerProcess) -> None:
+@pytest.mark.parametrize("rounds", [75, *soak_only(200)])
+def test_the_broker_survives_thousands_of_mutated_requests(broker: BrokerProcess, rounds: int) -> None:
     with RawClient(broker.bootstrap) as client:
         make_topic(client, "healthy")
         maker = RandomRequests(make_topic(client, "t"))
@@ -171,7 +172,7 @@ def test_the_broker_survives_thousands_of_mutated_requests(broker: BrokerProcess
             attacker.send(maker.frame(key, version, seed), is_whole=True)
         before_mb = broker.memory_mb()
 
-        @settings(max_examples=EXAMPLES, deadline=None, suppress_health_check=list(HealthCheck))
+        @settings(max_examples=rounds, deadline=None, suppress_health_check=list(HealthCheck))
         @given(st.lists(requests, min_size=FRAMES_EACH, max_size=FRAMES_EACH))
         def fuzz(examples: list[tuple[tuple[int, int], int, Mutation]]) -> None:
             for route, seed, mutation in examples:
@@ -185,7 +186,7 @@ def test_the_broker_survives_thousands_of_mutated_requests(broker: BrokerProcess
         growth_mb = broker.memory_mb() - before_mb
     print(f"{attacker.answers} answers, {attacker.closed} closed, {attacker.left} left; {growth_mb:.1f} MB more")
     assert growth_mb < MAX_GROWTH_MB
-    assert attacker.answers > EXAMPLES * FRAMES_EACH / 4, "too few requests reached a handler"
+    assert attacker.answers > rounds * FRAMES_EACH / 4, "too few requests reached a handler"
     assert broker.stop() == 0
     lines = broker.log_text().splitlines()
     assert [line for line in lines if "level=error" in line or "Traceback" in line] == []

@@ -13,6 +13,7 @@ from support.clocks import MovedClock
 from support.embedded import Wire, batch_of, create_topic, fetch, produce, running_node
 from support.producing import put
 from support.reading import Found, found_in, only_partition, read_all
+from support.seeds import soak_only
 from support.waiting import until
 
 from walrusmq.broker.node import Node
@@ -49,7 +50,7 @@ async def write_much(node: Node, number: int) -> dict[int, bytes]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("monitor_check_ms", [1, NEVER_MS])
-@pytest.mark.parametrize("fsync", ["batch", "interval", "never"])
+@pytest.mark.parametrize("fsync", ["batch", "never", *soak_only("interval")])
 async def test_32_producers_on_tiny_segments_lose_and_duplicate_nothing(
     tmp_path: Path, fsync: str, monitor_check_ms: int
 ) -> None:

@@ -25,7 +25,7 @@ from support.clusters import ClusterOfProcesses
 from support.long_leases import LONG_LEASES
 from support.patient_nodes import patient_cluster
 
-from walrusmq.cli.rollover import refused_rollovers
+from walrusmq.cli.rollover import TIMEOUT_MS, refused_rollovers
 from walrusmq.client import Admin
 from walrusmq.metrics.kafka_names import GROUP_GENERATION
 
@@ -82,7 +82,8 @@ class Trial:
 
     async def run(self) -> None:
         """Raises Missing."""
-        async with Admin(self._nodes.bootstrap) as admin:
+        # As in `walrusmq rollover`, the client must wait longer than the time that its request gives the broker.
+        async with Admin(self._nodes.bootstrap, request_timeout_ms=2 * TIMEOUT_MS) as admin:
             await admin.create_topic(self._topic, partitions=1)
             async with self._started("produce") as producer, self._started("consume") as consumer:
                 feeding = asyncio.create_task(self._feed(producer))
