@@ -43,7 +43,7 @@ gc.set_threshold(YOUNG_OBJECTS)
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Compile the sources once. Without that, hundreds of brokers would do it where Python may not write bytecode."""
+    """Prepare signals, limits and seeds. Compile the sources once, in case child processes may not write bytecode."""
     # Children inherit ignored signals: SIGINT in a background job, and SIGHUP under nohup. A handler isn't inherited.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     if IS_POSIX and signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:
@@ -80,7 +80,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 @pytest.fixture(scope="module", autouse=True)
 def no_garbage_from_earlier_files() -> None:
-    """Collect it now, or it could close a socket while a test counts them. Scanning the survivors would stall nodes."""
+    """Collect garbage before a test counts sockets. Freeze the surviving objects, since scanning them stalls nodes."""
     gc.collect()
     gc.freeze()
 
@@ -100,14 +100,14 @@ def nothing_slow_by_chance() -> Iterator[None]:
 
 @pytest.fixture
 def unsliced(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Work isn't cut into time slices. Otherwise the machine's speed decides how much of it shares a turn."""
+    """Turn time slicing off, so that the machine's speed doesn't decide how much work one loop iteration does."""
     monkeypatch.setattr("walrusmq.runtime.time_slicer.FIRST_S", math.inf)
     monkeypatch.setattr("walrusmq.runtime.time_slicer.SLICE_S", math.inf)
 
 
 @pytest.fixture
 def no_late_reports(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The overview and the metrics wait for each node's report. They would leave out a node that answers late."""
+    """Make the overview and the metrics wait for each node's report, instead of leaving out a slow node."""
     monkeypatch.setattr("walrusmq.broker.overview.cluster_activity.TIMEOUT_MS", PATIENCE_S * 1000)
 
 

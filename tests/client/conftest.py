@@ -36,7 +36,7 @@ def kafka(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 @pytest.fixture(scope="session")
 def rotating(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """Three nodes. Each partition that is written moves on to the next one, several times a second."""
+    """Three nodes. Each partition that is written moves on to the next node, several times a second."""
     with cluster(tmp_path_factory.mktemp("rotating"), 3, settings=ROTATION) as nodes:
         yield nodes.bootstrap
 

@@ -27,7 +27,7 @@ group.initial.rebalance.delay.ms=0
 
 @contextmanager
 def running_kafka(folder: Path, more_properties: str = "") -> Iterator[str]:
-    """Yield its address. Set KAFKA_BOOTSTRAP to use a running one. Skips the test if Kafka isn't available."""
+    """Start Kafka and yield its address, or skip the test. Set KAFKA_BOOTSTRAP to use a running broker instead."""
     if not more_properties and (running := os.environ.get("KAFKA_BOOTSTRAP")):
         yield running
         return

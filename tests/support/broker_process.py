@@ -28,7 +28,7 @@ MAX_TRIED_PORTS = 100
 
 
 def _own_ports() -> Iterator[int]:
-    """This worker's share, in order. A stopped broker's port looks free, and must not go to another one."""
+    """Cycle through this pytest worker's own ports, so that a stopped broker's port doesn't go to another broker."""
     share = len(PORTS) // int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
     first = share * int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw")) % (len(PORTS) - share + 1)
     return itertools.cycle(PORTS[first + random.randrange(share // 4) : first + share])

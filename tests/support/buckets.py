@@ -39,7 +39,7 @@ class MemoryBucket:
         self.is_gone = self.is_full = self.garbles = False
         self.gate = asyncio.Event()
         self.gate.set()
-        """While it is closed, reads of segments wait."""
+        """Reads of segments wait until this event is set."""
         self.waiting: list[str] = []
 
     def segments(self) -> list[str]:
@@ -188,7 +188,7 @@ def azurite_store(folder: Path) -> Iterator[dict[str, str]]:
 
 
 def _create_container(endpoint: str, account: str, container: str) -> None:
-    """obstore can't create one. Azure's Shared Key signature covers eleven standard headers, which are empty here."""
+    """obstore can't create a container. The Shared Key signature covers eleven standard headers, all empty here."""
     headers = {"x-ms-date": formatdate(usegmt=True), "x-ms-version": "2023-11-03"}
     signed = ["PUT", *[""] * 11, *map(":".join, headers.items())]
     signed += [f"/{account}/{account}/{container}", "restype:container"]

@@ -30,7 +30,7 @@ class StoppedClock(MovedClock):
         return self.seconds
 
     def run_for(self, seconds: float, node: Any) -> None:
-        """Move the time in small steps. The node would take one large step for a pause of its process."""
+        """Move the time in small steps. The node would mistake one large step for a pause of its process."""
         for _ in range(round(seconds * 8)):
             self.seconds += 1 / 8
             node.awake.monotonic()

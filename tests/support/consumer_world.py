@@ -1,4 +1,4 @@
-"""A group's shard with a pretended shell, and consumers of both protocols that behave like real ones."""
+"""A shard of the group coordinator with simulated I/O, and realistic consumers of both group protocols."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ _FENCED = (ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode
 
 
 class World:
-    """Writes and long work wait until a test lets them go on. A reply goes to the callable that is its ``to``."""
+    """Runs the shard. Writes and long work wait until a test releases them. A reply's ``to`` is its callback."""
 
     def __init__(self, *sizes: int, limits: GroupLimits | None = None, **settings: object) -> None:
         self.applied = Applied(register())
@@ -175,7 +175,7 @@ class World:
 
 
 class Client:
-    """It has one request in flight. Partitions are pairs of a topic's id and an index."""
+    """A consumer with at most one request in flight. Partitions are pairs of a topic's id and an index."""
 
     def __init__(self, world: World, names: list[str]) -> None:
         self.world, self.names = world, names
@@ -183,7 +183,7 @@ class Client:
         self.member_id, self.epoch, self.owned = "", 0, set()
         self.awaited = None
         self.commits = {}
-        """The epoch with which it could have committed each partition. Nobody else has had the partition since."""
+        """The epoch at which this client could commit each partition that no other client has owned since."""
         self.late_commits = []
         world.clients.append(self)
 
@@ -204,7 +204,7 @@ class Client:
         send(request, answered)
 
     def _take(self, partitions: set) -> None:
-        """Only a client that the group has removed may still believe that it has one of them."""
+        """Start to own partitions. Only a client that the group has removed may also claim them."""
         taken = partitions - self.owned
         for other in self.world.clients:
             if other is not self and taken & other.owned:
@@ -248,7 +248,7 @@ class Consumer(Client):
         self._ask(lambda *both: self.world.heartbeat(*both, client), request, self._heard)
 
     def beat(self, **changes: object):
-        """One heartbeat, with nothing in its way. Returns the response."""
+        """Send one heartbeat without faults or delays, and return the response."""
         self.step(**changes)
         self.world.finish()
         return self.response
@@ -378,7 +378,7 @@ class ClassicConsumer(Client):
 
 
 def settle(world: World, rounds: int = 12, pause_ms: int = 100) -> None:
-    """Let every client do what it should, with nothing in its way."""
+    """Run all clients without faults or delays, so that the group settles."""
     for _ in range(rounds):
         for client in list(world.clients):
             if client.awaited is None:

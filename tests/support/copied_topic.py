@@ -64,7 +64,7 @@ class Nodes(dict[int, Node]):
             disk.power_on() if loses_power else disk.restart_process()
 
     def partition(self, index: int = 0) -> PartitionImage:
-        """As the most advanced node knows it."""
+        """The partition's metadata, from the node that has applied the most commands."""
         image = max((node.image for node in self.values()), key=lambda each: each.applied_index)
         return image.topics_by_name["t"].partitions[index]
 

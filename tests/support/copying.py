@@ -1,4 +1,4 @@
-"""What the tests of ``walrusmq copy`` share."""
+"""Shared code for the tests of ``walrusmq copy``."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ def delete_records(servers: str, topic: str, offset: int) -> None:
 
 @contextlib.contextmanager
 def killed_at(write: int, *, arrives: bool = True) -> Iterator[list[bytearray]]:
-    """End the command at its nth write, be it a mark or records. Yields a list that gets that batch."""
+    """End the command at its nth write of records or of progress. Yields a list that receives that batch."""
     produce, left, last = Side.produce, [write], []
 
     async def fatal(side: Side, where: TopicPartition, batch: bytearray) -> int:

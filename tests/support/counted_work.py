@@ -47,7 +47,7 @@ class CountedFiles(OsFiles):
 
 @dataclass
 class Work:
-    """What was counted."""
+    """The counts of one measurement."""
 
     calls: int = 0
     """Calls to WalrusMQ's Python functions on this thread, compiled codecs included."""

@@ -1,4 +1,4 @@
-"""What ``walrusmq doctor`` finds, for nodes in the test's own loop."""
+"""Runs the checks of ``walrusmq doctor`` against nodes in the test's own event loop."""
 
 from __future__ import annotations
 
@@ -7,5 +7,5 @@ from walrusmq.cli.doctor import Finding, Verdict, _findings
 
 
 async def doctors_problems(node: Node) -> list[Finding]:
-    """The findings that make it exit with 1."""
+    """The findings that make ``walrusmq doctor`` exit with 1."""
     return [each async for each in _findings(node.bootstrap_servers) if each.verdict is Verdict.BAD]

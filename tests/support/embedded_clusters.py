@@ -18,7 +18,7 @@ from walrusmq.broker.partitions import rollovers
 
 
 def others(node: Node) -> MultiNode:
-    """The part of a node that talks to other nodes. The node must have met one already."""
+    """The part of a node that talks to other nodes. The node must have met another node already."""
     found = node.cluster._multi_node
     assert found is not None
     return found

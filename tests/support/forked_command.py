@@ -34,7 +34,7 @@ _CONTEXT.set_forkserver_preload(
         "prometheus_client",
     ]
 )
-#: Starting a process polls all others, and only one thread may read an exit status.
+#: multiprocessing polls all its children when it starts a new child, and only one thread may read an exit status.
 _POLLING = threading.Lock()
 #: A function of a module in this folder. The new process calls it before the command.
 Prepare = Callable[[], None] | None
@@ -68,7 +68,7 @@ class ForkedCommand:
                 os.kill(self.pid, number)
 
     def kill(self) -> None:
-        self.send_signal(getattr(signal, "SIGKILL", signal.SIGTERM))  # on Windows that one kills
+        self.send_signal(getattr(signal, "SIGKILL", signal.SIGTERM))  # on Windows, SIGTERM kills
 
 
 @atexit.register

@@ -32,7 +32,7 @@ class Phase(Enum):
     SYNCING = auto()
     STABLE = auto()
     GONE = auto()
-    """It has crashed, left, or been told that it can't be a member."""
+    """The client has crashed, left, or been told that it can't be a member."""
 
 
 class GroupClient:
@@ -44,13 +44,13 @@ class GroupClient:
         self.version = version
         self.metadata = metadata
         self.poll_ms = 0
-        """How long it takes to rejoin after it learns of a rebalance."""
+        """How long the client takes to rejoin after it learns of a rebalance."""
         self.member_id = ""
         self.generation = -1
         self.phase = Phase.JOINING
         self.owned: list[int] = []
         self.identities: list[tuple[str, str | None, int]] = []
-        """The identity that it could have committed with, for each generation that it was in."""
+        """The identity that the client could have committed with, for each generation that it was in."""
         self.fenced_by_nobody = False
         self._restarts_before = 0
         self._paused_until_ms = 0
@@ -77,7 +77,7 @@ class GroupClient:
         self.phase = Phase.GONE
 
     def commit(self) -> None:
-        """Commit with the generation that it believes is current."""
+        """Commit with the generation that the client believes is current."""
         self._do(self._commit)
 
     def subscribe(self, metadata: bytes) -> None:

@@ -76,7 +76,7 @@ class FakeContext:
 
 @dataclass(slots=True)
 class FakePartition:
-    """What ListOffsets, OffsetForLeaderEpoch and DeleteRecords ask of a partition."""
+    """The part of a partition's interface that ListOffsets, OffsetForLeaderEpoch and DeleteRecords use."""
 
     log_start_offset: int = 0
     high_watermark: int = 0
@@ -138,7 +138,7 @@ class FakeNode:
         self.encoded_responses: ImageCache[EncodedResponse] = ImageCache(self.image, MAX_ENCODED_RESPONSES)
         self.led: Any = LedPartitions(self.me, self.image, self.settings, *[cast(Any, None)] * 5)
         self.refusals: list[KafkaError] = []
-        """What the next proposals raise instead of being applied."""
+        """Errors that the next proposals raise instead of being applied."""
         self.proposed: list[Any] = []
         self.hold: asyncio.Event | None = None
         """If present, proposals wait for it."""

@@ -1,4 +1,4 @@
-"""Both sides of a hello, with no network between them."""
+"""Both sides of a hello (the handshake between two nodes), with no network between them."""
 
 from __future__ import annotations
 

@@ -25,7 +25,7 @@ CHUNK_BYTES = 1 << 18
 CONNECT_TIMEOUT_S = 3
 
 default_network = f"walrusmq-{uuid.uuid4().hex}"
-"""It takes the place of Docker's default bridge."""
+"""This network replaces Docker's default bridge."""
 _targets: dict[int, tuple[str, int]] = {}
 """The container and port behind each port of this machine."""
 _listeners: list[socket.socket] = []
@@ -33,7 +33,7 @@ _listeners: list[socket.socket] = []
 
 @contextlib.contextmanager
 def isolated(engine: docker.DockerClient) -> Iterator[None]:
-    """Meanwhile, each network of this process is internal, and no container of it can be started on another."""
+    """In this context, the process creates only internal networks, and starts containers only on such networks."""
     create_network, create, start = APIClient.create_network, APIClient.create_container_from_config, APIClient.start
 
     def create_internal(api: APIClient, name: str, **options: Any) -> Any:
@@ -70,7 +70,7 @@ def isolated(engine: docker.DockerClient) -> Iterator[None]:
 
 
 def publish(api: APIClient, container: str) -> None:
-    """Check that a container has only internal networks, and relay its ports. Call it for those of Compose."""
+    """Check that a container has only internal networks, and relay its ports. Compose's containers need this call."""
     for network in api.inspect_container(container)["NetworkSettings"]["Networks"]:
         assert api.inspect_network(network)["Internal"], f"{network} has a route to the outside"
     for name, bindings in _bindings(api, container).items():

@@ -56,7 +56,7 @@ async def started(files: Files, folder: str = FOLDER, **settings: Any) -> tuple[
 
 
 async def snapshot_written(log: MetadataLog) -> None:
-    """No snapshot begins while one is being written, so a slow thread would shift all later ones."""
+    """Wait until the current snapshot is written. Otherwise a slow thread would shift all later snapshots."""
     if log._writer._saving_snapshot is not None:
         await asyncio.wait([log._writer._saving_snapshot])
 

@@ -1,4 +1,4 @@
-"""A store whose partitions are written together, so that they share the journal, and what it has acknowledged."""
+"""A store whose partitions are written together, and so share the journal. Acknowledged records are tracked."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ class Journaled:
         return found
 
     def check(self) -> None:
-        """Every partition begins with what was acknowledged."""
+        """Check that every partition begins with its acknowledged records."""
         for index, values in self.acknowledged.items():
             assert self.stored(index)[: len(values)] == values, f"partition {index} has lost records"
 

@@ -12,14 +12,14 @@ from walrusmq.testing import Broker
 
 
 def kit_process() -> psutil.Process:
-    """The child of this process, which is started if there is none."""
+    """The test kit's child process. It is started if necessary."""
     Broker().clock.now_ms()
     (child,) = (each for each in psutil.Process().children() if _is_the_kits(each))
     return child
 
 
 def keep_data_in(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let the brokers that start from now on have their temporary folders in this one."""
+    """Put the temporary data of all brokers that start from now on into the given folder."""
     monkeypatch.setattr(tempfile, "tempdir", str(folder))
 
 

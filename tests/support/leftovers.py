@@ -28,7 +28,7 @@ class Belongings:
 
 def _descriptors() -> list[str]:
     """Every open descriptor and its target, sockets included."""
-    if os.name == "nt":  # it doesn't list them, but refuses to remove a folder with an open file
+    if os.name == "nt":  # Windows doesn't list descriptors, but refuses to remove a folder with an open file
         return []
     assert DESCRIPTORS is not None
     found = []

@@ -41,7 +41,7 @@ class GroupJournal(Journal):
 
 
 class Way:
-    """The Peers of one member."""
+    """Implements `Peers` for one member: it carries that member's messages to the other members."""
 
     def __init__(self, group: LogGroup, node_id: int) -> None:
         self._group = group
@@ -61,7 +61,7 @@ class Way:
 
 
 class LogGroup:
-    """Members by id. A new one knows nobody; ``grow`` makes it a voter."""
+    """A Raft group, with its members by id. A new member knows no peers; ``grow`` makes it a voter."""
 
     def __init__(self, *, machine: Callable[[], Machine] | None = None, **settings: Any) -> None:
         """``machine`` creates the state machine at each start, instead of a journal."""
@@ -124,7 +124,7 @@ class LogGroup:
             await self.stop(node_id)
 
     async def grow(self, *node_ids: int) -> None:
-        """Start these and make them voters, one after the other."""
+        """Start the given members and make them voters, one after the other."""
         for node_id in node_ids:
             await self.start(node_id)
             leader = await self.leader()
@@ -147,7 +147,7 @@ class LogGroup:
         return [log for log in self.logs.values() if log.core.leadership is None]
 
     async def agree(self, condition: Callable[[list[bytes]], bool]) -> None:
-        """Wait until all running members have applied the same commands, and those are as expected."""
+        """Wait until all running members have applied the same commands, and the commands are as expected."""
 
         def is_same() -> bool:
             applied = [self.journals[node_id].applied for node_id in self.logs]

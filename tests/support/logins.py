@@ -48,7 +48,7 @@ async def node_with_logins(folder: Path, **given: Any) -> AsyncIterator[Node]:
 async def log_in(
     wire: Wire, mechanism: str = "PLAIN", name: str = "ada", password: str = PASSWORD, token: str | None = None
 ) -> list[Any]:
-    """The responses of a login, from the handshake's on. The last one has the outcome."""
+    """Log in, and return all responses, beginning with SaslHandshake's. The last response has the outcome."""
     responses = [await wire.ask(SaslHandshakeRequest(mechanism=mechanism), 1)]
 
     async def exchange(message: bytes) -> bytes:
@@ -87,7 +87,7 @@ class Issuer:
         }
 
     def token(self, lifetime_s: float = 600, **claims: Any) -> str:
-        """A claim that is None is left out."""
+        """Issue a token. A claim that is None is left out."""
         import jwt
 
         usual = {"sub": "ada", "aud": "shop", "iss": "tests", "exp": int(time.time() + lifetime_s)}

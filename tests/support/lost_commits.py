@@ -17,7 +17,7 @@ from walrusmq.protocol.messages.end_txn import EndTxnRequest
 
 @contextlib.contextmanager
 def commits_lost(*, are_executed: bool, when: Callable[[], bool] = lambda: True) -> Iterator[list[object]]:
-    """The connection breaks at each commit, before or after the broker has it."""
+    """Break the connection at each commit, before or after the broker receives the request."""
     send, lost = Connection.send, []
 
     def lossy(self: Connection, request: object, *args: object, **how: object) -> asyncio.Future:

@@ -10,7 +10,7 @@ from walrusmq.runtime.files import OsFiles
 class WatchedFiles(OsFiles):
     """Tracks the open descriptors and their peak count.
 
-    Threads open files for a moment whenever they get to it, so only the count of the event loop is repeatable.
+    Threads open files briefly at unpredictable times, so only the count of the event loop's files is repeatable.
     """
 
     def __init__(self) -> None:

@@ -1,4 +1,4 @@
-"""An HTTP server that gives planned answers, and notes what it was asked."""
+"""An HTTP server that stands in for a schema registry: it sends prepared responses, and records the requests."""
 
 import json
 import threading

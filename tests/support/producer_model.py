@@ -17,7 +17,7 @@ from walrusmq.segments.leader.partition import Appended, Partition
 NOT_WRITTEN = (3, 5, 6, 19, 56)
 SENDERS = 3
 PLAIN_SENDER = 0
-"""The others are idempotent."""
+"""All other producers are idempotent."""
 MAX_IN_FLIGHT = 5
 LARGE_BYTES = 600
 
@@ -46,7 +46,7 @@ class ProducerModel:
         """By partition and sender: the first unacknowledged sequence number, and the next one to send."""
 
     def send(self, appends: AppendQueue, partition: Partition) -> None:
-        """Send some producer's next batch. After an error, an idempotent one resends what isn't acknowledged."""
+        """Send some producer's next batch. After an error, an idempotent producer resends unacknowledged batches."""
         sender = self.chance.randrange(SENDERS)
         sequences = self.sequences.setdefault((partition.index, sender), [0, 0])
         if sender != PLAIN_SENDER and sequences[1] >= sequences[0] + MAX_IN_FLIGHT:

@@ -49,7 +49,7 @@ class Prometheus:
             time.sleep(0.25)
 
     def variables(self, board: Any) -> dict[str, str]:
-        """The values that a dashboard's variables have when it opens. Each must offer some."""
+        """The values that a dashboard's variables have when it opens. Each variable must have a value."""
         values = {"__rate_interval": f"{4 * SHIPPED_INTERVAL_S}s", "__range": "30m"}
         for variable in board["templating"]["list"]:
             if variable["type"] == "query":
@@ -84,7 +84,7 @@ class Prometheus:
 def running_prometheus(
     folder: Path, nodes: Sequence[str], interval_s: int = SHIPPED_INTERVAL_S
 ) -> Iterator[Prometheus]:
-    """It scrapes these HTTP addresses, and the first of them for the cluster."""
+    """Run a Prometheus that scrapes these HTTP addresses. The first address also supplies the cluster's metrics."""
     config = shutil.copytree(DEPLOY / "prometheus", folder, dirs_exist_ok=True) / "prometheus.yml"
     text = config.read_text().replace(f"{SHIPPED_INTERVAL_S}s", f"{interval_s}s")
     for targets in (nodes, nodes[:1]):

@@ -76,7 +76,7 @@ def listing(root: Path) -> dict[str, Any]:
 
 
 def breaks(released: dict[str, Any], now: dict[str, Any]) -> list[str]:
-    """The removals and incompatible changes. Additions are none."""
+    """The removals and incompatible changes. Additions don't count."""
     return [
         f"{name}: was {old}, is {now.get(name, 'gone')}"
         for name, old in released.items()

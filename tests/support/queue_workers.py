@@ -1,4 +1,4 @@
-"""Worker processes of a share group that note all they see and do, and the checker for those notes.
+"""Worker processes of a share group that log each delivery and acknowledgement, and a checker for their logs.
 
 Times are by `time.monotonic`, which all processes of a machine share.
 """
@@ -87,7 +87,7 @@ class Worker:
 
 
 def _answer_for(job: ShareRecord) -> str | None:
-    """None lets the lock expire."""
+    """How a worker acknowledges a job. None means that the worker lets the lock expire."""
     is_first = job.delivery_count == 1
     return {
         b"fine": "accept",
@@ -100,7 +100,7 @@ def _answer_for(job: ShareRecord) -> str | None:
 
 @dataclass(slots=True)
 class Delivery:
-    """A record in one worker's hands. The broker locked it between ``asked`` and ``got``."""
+    """One delivery to a worker. The broker locked the record between ``asked`` and ``got``."""
 
     worker: str
     offset: int
@@ -155,7 +155,7 @@ def _deliveries_of(path: Path, is_strict: bool) -> list[Delivery]:
 
 
 def faults_in(deliveries: Iterable[Delivery], offsets: Collection[int], dead: Collection[int]) -> list[str]:
-    """What is wrong with a history in which these offsets were sent, and these became dead letters."""
+    """The broken promises in a history, given the offsets that were sent and the offsets of the dead letters."""
     by_offset: dict[int, list[Delivery]] = defaultdict(list)
     for each in deliveries:
         by_offset[each.offset].append(each)

@@ -52,7 +52,7 @@ SMALL_SEGMENTS = {"walrus_segment_entries": "2"}
 LEFT_OUT = ("lock", "reserve")
 """A node makes these at its start. The reserve is large, and doesn't compress."""
 INTERNAL_PORTS = (18_761, 18_762, 18_763)
-"""They are below the ports of other tests, some of which listen on all addresses."""
+"""These ports are below the ports of other tests, some of which listen on all addresses."""
 SEALING = 4
 """A batch of so many records seals a small segment at once."""
 

@@ -38,7 +38,7 @@ TOPICS = {
 RECORDS = 5
 PATIENCE_S = 60
 COMMITS_FOR_A_SNAPSHOT = 280
-"""With `LONG_GROUP`, they exceed the 64 kB after which a coordinator writes a snapshot."""
+"""With `LONG_GROUP`, this many commits exceed the 64 kB after which a coordinator writes a snapshot."""
 LONG_GROUP = "g" * 240
 
 

@@ -117,7 +117,7 @@ async def _partition(wire: Wire, topic: str, index: int) -> tuple[dict[str, Any]
 
 
 async def _epoch_end(wire: Wire, topic: str, index: int, epoch: int) -> str:
-    """What a consumer is told if it last read a record of that epoch. An earlier end means a truncation to it."""
+    """The end offset of a leader epoch. A consumer that has read past this offset concludes that the log was cut."""
     partitions = [OffsetForLeaderPartition(partition=index, leader_epoch=epoch)]
     request = OffsetForLeaderEpochRequest(topics=[OffsetForLeaderTopic(topic=topic, partitions=partitions)])
     told = _checked(await wire.ask(request, 4))

@@ -1,4 +1,4 @@
-"""Clusters that store snapshots, and those that are restored from them."""
+"""Clusters that store snapshots, and clusters that are restored from the snapshots."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ QUICK: dict[str, Any] = {"remote_snapshot_interval_ms": 200, "offsets_topic_num_
 
 @asynccontextmanager
 async def old_node(folder: Path, **given: Any) -> AsyncIterator[Node]:
-    """It stores in ``bucket``. Its topic ``t`` has a and b in a stored segment, and c in the open one."""
+    """A node that uploads to ``bucket``. Topic ``t`` has a and b in an uploaded segment, and c in the open segment."""
     async with running_node(folder / "old", **{**QUICK, "remote_storage_url": url_of(folder), **given}) as node:
         async with await Wire.to(node) as wire:
             await create_topic(wire, "t", retention_ms="-1")
@@ -73,7 +73,7 @@ async def kept(node: Node) -> list[SnapshotName]:
 
 
 async def next_snapshot(node: Node) -> SnapshotName:
-    """Wait for one that has all that was done so far."""
+    """Wait for a snapshot that includes all changes so far."""
     since_ms = node.clock.now_ms()
     async with asyncio.timeout(PATIENCE_S):
         while not (names := await kept(node)) or names[-1].taken_ms <= since_ms:  # noqa: ASYNC110

@@ -44,11 +44,11 @@ def may_not(operation: str, **resource: Any) -> Acl:
 class Case:
     api: str
     fields: dict[str, Any]
-    """Those that a version lacks are left out. A struct is a dict. A topic's id is added to its name."""
+    """Fields that a version lacks are left out. A struct is a dict. A topic's id is added to its name."""
     codes: list[int] | Callable[[int], list[int]]
     """The errors in the response to a client without rights, sorted; perhaps by version."""
     needs: Sequence[Acl] = ()
-    """Enough for the request, and none of them can be left out."""
+    """The smallest set of rights that allows the request."""
     versions: range | None = None
 
 
@@ -326,7 +326,7 @@ def versions_of(case: Case) -> range:
 
 
 async def differences(cluster: Cluster, wire: Wire) -> list[str]:
-    """Where a broker doesn't do what the table says."""
+    """The cases in which a broker's responses differ from this module's table."""
     found = []
     await cluster.grant()
     for case in CASES:

@@ -1,4 +1,4 @@
-"""One order in each format, with confluent-kafka's serializers for it."""
+"""A sample record (a shop's order) in each schema format, with confluent-kafka's serializers."""
 
 import json
 
@@ -17,7 +17,7 @@ TEXTS = {
 
 
 def generated_class(text=TEXTS["PROTOBUF"], name="Order"):
-    """What protoc would generate."""
+    """The message class that protoc would generate."""
     from base64 import b64decode
 
     from google.protobuf import descriptor_pool, message_factory

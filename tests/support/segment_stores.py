@@ -38,7 +38,7 @@ class StillClock:
 
 @dataclass
 class Image:
-    """What the cluster image would know of one partition."""
+    """Stands in for one partition's metadata in the cluster image."""
 
     sealed: list[SealedSegment] = field(default_factory=list)
     open: OpenSegment = field(default_factory=lambda: OpenSegment(1, 1, 0, 0, (1,)))
@@ -127,7 +127,7 @@ async def removals_done(store: SegmentStore) -> None:
 
 
 def read_bytes(partition: Partition, offset: int, max_bytes: int = 1 << 20, *, minimum_one: bool = True) -> bytes:
-    """What a consumer gets."""
+    """The bytes that a consumer would receive."""
     region = read_records(partition, offset, max_bytes, minimum_one)
     if region is None or isinstance(region, bytes):
         return region or b""

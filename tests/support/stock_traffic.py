@@ -33,7 +33,7 @@ class Traffic:
     stops_producing: threading.Event = field(default_factory=threading.Event)
     stops_consuming: threading.Event = field(default_factory=threading.Event)
     check: Callable[[], None] = lambda: None
-    """Raises what a client has raised."""
+    """Raises the exception of a client that has failed."""
 
     def numbers(self) -> Iterator[int]:
         number = 0

@@ -1,4 +1,4 @@
-"""What the system under the tests allows."""
+"""Describes the operating system that the tests run on, so that tests can skip unsupported features."""
 
 from __future__ import annotations
 

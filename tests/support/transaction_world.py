@@ -33,7 +33,7 @@ RETRIABLE = (ConcurrentTransactions, CoordinatorNotAvailable, NotCoordinator, Ol
 
 Done = Callable[[Any], None]
 Story = Generator[Callable[[Done], None], Any, Any]
-"""A producer's life. It yields what it waits for, and gets the outcome."""
+"""A generator that plays a producer. It yields each operation that it waits for, and is sent the outcome."""
 
 
 @dataclass(eq=False)
@@ -50,7 +50,7 @@ class Attempt:
 
 @dataclass
 class Standing:
-    """What a partition knows of a producer id."""
+    """A partition's state for one producer id."""
 
     epoch: int = -1
     closed_number: int = NO_NUMBER
@@ -231,7 +231,7 @@ def _sent(story: Story, outcome: Any) -> Any:
 
 
 class Producer:
-    """One instance. After a timeout it retries on a new connection, and its abandoned request may still arrive."""
+    """A producer instance. After a timeout it retries on a new connection, and its abandoned request may still arrive."""
 
     def __init__(self, world: World, key: str, *, raises_epochs: bool) -> None:
         self._world = world
@@ -249,7 +249,7 @@ class Producer:
             self._world.attempts.append(attempt)
             is_whole = yield from self._write(attempt)
             if self._chance.random() < 0.03:
-                return  # it crashes
+                return  # the producer crashes
             attempt.asked_to_commit = is_whole and self._chance.random() < 0.6
             if (yield from self._end(is_commit=attempt.asked_to_commit)):
                 attempt.was_told_committed = attempt.asked_to_commit
@@ -263,7 +263,7 @@ class Producer:
             if not isinstance(outcome, RETRIABLE):
                 return None if isinstance(outcome, KafkaError) else outcome
             if self._chance.random() < 0.1:
-                yield lambda _: None  # it crashes
+                yield lambda _: None  # the producer crashes
             if not isinstance(outcome, ConcurrentTransactions):
                 self._connected_ms = self._world.now_ms
 
@@ -304,7 +304,7 @@ class Producer:
             append = partial(self._world.append, index, me, state.number, attempt)
             if not (yield lambda done, append=append: self._world.travel(partial(append, done))):
                 return False
-            if self._chance.random() < 0.02:  # it stalls until its transaction has timed out
+            if self._chance.random() < 0.02:  # the producer stalls until its transaction has timed out
                 yield lambda done: self._world.after(TIMEOUT_MS + 100, partial(done, True))
         return True
 

@@ -6,7 +6,7 @@ import asyncio
 import time
 from collections.abc import Callable
 
-#: Below the timeouts of 20 and 30 s in the node, so that a test can't pass by sitting one out.
+#: Below the timeouts of 20 and 30 s in the node, so that a test can't pass by waiting until such a timeout expires.
 PATIENCE_S = 15
 #: For another process, which may have to start first. Below the 45 s after which a group drops a silent member.
 PROCESS_PATIENCE_S = 2 * PATIENCE_S

@@ -65,7 +65,7 @@ def parts_of(response: Any) -> list[Any]:
 
 
 def acquired(response: Any) -> list[tuple[int, bytes | None, int]]:
-    """Offset, value and delivery count of what a fetch has acquired. An offset without a record has no value."""
+    """Offset, value and delivery count of each acquired record. An offset without a record has no value."""
     found = []
     for part in parts_of(response):
         values = {record.offset: record.value for batch in decode_batches(part.records) for record in batch.records}
@@ -95,7 +95,7 @@ class Sharer:
         partitions: Sequence[int] = (0,),
         gateway: bool = False,
     ) -> Sharer:
-        """It reads the topic ``t``."""
+        """The member reads the topic ``t``."""
         wire = await (Wire.through(node) if gateway else Wire.to(node))
         return cls(wire, node.image.topics_by_name["t"].id, member, group, partitions)
 

@@ -56,7 +56,7 @@ class Route:
                 await asyncio.sleep(0.01)
 
     async def committed(self, topic: str, index: int = 0) -> list[bytes]:
-        """What a committed reader gets, once no transaction is open."""
+        """The records that a ``read_committed`` consumer gets, once no transaction is open."""
         values: list[bytes] = []
         offset = 0
         async with asyncio.timeout(PATIENCE_S):

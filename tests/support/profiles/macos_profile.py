@@ -1,4 +1,4 @@
-"""The facts of macOS. Paths that begin with bsd/ are in the source of its kernel, XNU."""
+"""Imitates the behaviour of macOS. Paths that begin with bsd/ are in the source of its kernel, XNU."""
 
 import _thread
 import array
@@ -65,7 +65,7 @@ def ioctl(fd, request, *more):
 
 
 def fstat(fd):
-    """A pipe's size is what it holds, and 0 once its reader has left (pipe_stat in bsd/kern/sys_pipe.c)."""
+    """A pipe's size is its unread bytes, and 0 once its reader has left (pipe_stat in bsd/kern/sys_pipe.c)."""
     found = _fstat(fd)
     if not _is_write_end(fd):
         return found

@@ -34,7 +34,7 @@ def imitate(selector):
 
 
 def _hide_folders(event, arguments):
-    """They are hidden only from WalrusMQ, because the tests inspect their processes there."""
+    """Hide Linux's special folders, but only from WalrusMQ, because the tests inspect their processes there."""
     if event == "open" and str(arguments[0]).startswith(LINUX_FOLDERS):
         frame = sys._getframe(1)
         while frame.f_globals.get("__name__", "").startswith("pathlib"):

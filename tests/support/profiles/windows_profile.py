@@ -1,4 +1,4 @@
-"""The facts of Windows that Wine hides. Wine tests the rest: the C functions, signals, pipes and the console.
+"""Imitates Windows where Wine differs from it. Wine tests the rest: C functions, signals, pipes and the console.
 
 With ``SLOW_REFUSALS=always``, a socket can't ask for a quick refusal, as on a Windows that ignores that request.
 """
@@ -114,7 +114,7 @@ def bind(self, address):
 
 
 def limited_select(_, readers, writers, __, timeout_s=None):
-    """It counts sockets, whereas Linux's ``select`` limits their numbers."""
+    """Windows limits how many sockets ``select`` takes, whereas Linux limits the values of their descriptors."""
     if max(len(readers), len(writers)) > MAX_SELECTED:
         raise ValueError("too many file descriptors in select()")
     poll, readers, writers = _poll(), set(readers), set(writers)
