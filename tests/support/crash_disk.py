@@ -330,5 +330,5 @@ class CrashDisk(OsFiles):
 
 
 def _is_incidental(path: str) -> bool:
-    """The commit thread adds to this list after it has acknowledged, so it would race for a test's next fault."""
+    """Whether this is the list of expected logs. It is written after an acknowledgement, so it could steal a fault."""
     return path.endswith(EXPECTED_FILE)

@@ -54,7 +54,7 @@ class Pending:
 
 
 class GroupWorld:
-    """One group and its log, in virtual time. Members call ``join``, ``sync``, ``heartbeat``, ``leave`` and ``commit``."""
+    """A group and its log. Members call ``join``, ``sync``, ``heartbeat``, ``leave`` and ``commit``."""
 
     def __init__(self, partitions: int, limits: GroupLimits) -> None:
         self.partitions = partitions

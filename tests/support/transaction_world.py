@@ -304,7 +304,7 @@ class Producer:
             append = partial(self._world.append, index, me, state.number, attempt)
             if not (yield lambda done, append=append: self._world.travel(partial(append, done))):
                 return False
-            if self._chance.random() < 0.02:  # the producer stalls until its transaction has timed out
+            if self._chance.random() < 0.02:  # stall until the transaction has timed out
                 yield lambda done: self._world.after(TIMEOUT_MS + 100, partial(done, True))
         return True
 
