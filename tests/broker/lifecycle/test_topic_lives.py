@@ -11,6 +11,7 @@ import pytest
 from support.chains import check_chain, no_rollover
 from support.embedded import Wire, batch_of, fetch, produce, running_node
 from support.reading import only_partition, read_all
+from support.seeds import seeds
 from support.waiting import until
 
 from walrusmq.broker.node import Node
@@ -20,7 +21,7 @@ from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest, Delete
 
 pytestmark = pytest.mark.slow
 
-SEEDS = range(3)
+SEEDS = seeds(1, 10)
 LIVES = 2
 CLIENTS = 8
 STEPS = 80

@@ -96,32 +96,19 @@ def test_producing_costs_the_same_with_ten_and_with_two_thousand_partitions(tmp_
     assert_same(asyncio.run(cost(FEW_PARTITIONS)), asyncio.run(cost(MANY_PARTITIONS)))
 
 
-def test_producing_costs_the_same_after_one_and_after_five_hundred_segments(tmp_path: Path) -> None:
-    async def cost(segments: int) -> Work:
-        folder = tmp_path / f"{segments}"
-        async with counted_node(folder, walrus_segment_entries="1") as (node, files, wire):
-            await seal(node, wire, segments)
-            return await cost_of_produce(files, wire)
-
-    assert_same(asyncio.run(cost(FEW_SEGMENTS)), asyncio.run(cost(MANY_SEGMENTS)))
-
-
-async def test_reading_costs_the_same_from_the_middle_of_a_long_chain_and_from_its_end(tmp_path: Path) -> None:
-    async with counted_node(tmp_path, walrus_segment_entries="1") as (node, files, wire):
+async def test_reading_anywhere_and_producing_cost_the_same_with_one_and_five_hundred_segments(tmp_path: Path) -> None:
+    async with counted_node(tmp_path / "short", walrus_segment_entries="1") as (node, files, wire):
+        await seal(node, wire, FEW_SEGMENTS)
+        reading, producing = await cost_of_reading(files, wire, 0), await cost_of_produce(files, wire)
+    async with counted_node(tmp_path / "long", walrus_segment_entries="1") as (node, files, wire):
         await seal(node, wire, MANY_SEGMENTS)
-        last = await cost_of_reading(files, wire, 2 * MANY_SEGMENTS - 2)
-        assert_same(last, await cost_of_reading(files, wire, MANY_SEGMENTS))
-        assert_same(last, await cost_of_reading(files, wire, 0))
-
-
-def test_reading_costs_the_same_from_a_short_chain_and_from_a_long_one(tmp_path: Path) -> None:
-    async def cost(segments: int) -> Work:
-        folder = tmp_path / f"{segments}"
-        async with counted_node(folder, walrus_segment_entries="1") as (node, files, wire):
-            await seal(node, wire, segments)
-            return await cost_of_reading(files, wire, 0)
-
-    assert_same(asyncio.run(cost(FEW_SEGMENTS)), asyncio.run(cost(MANY_SEGMENTS)))
+        last, middle, first = [
+            await cost_of_reading(files, wire, at) for at in (2 * MANY_SEGMENTS - 2, MANY_SEGMENTS, 0)
+        ]
+        assert_same(last, middle)
+        assert_same(last, first)
+        assert_same(reading, first)
+        assert_same(producing, await cost_of_produce(files, wire))
 
 
 async def test_a_request_for_one_partition_makes_one_write_and_shares_its_sync(tmp_path: Path) -> None:

@@ -84,6 +84,7 @@ def producer_ids_are_never_replaced(patch: pytest.MonkeyPatch) -> None:
         producer_ids_are_never_replaced,
     ],
 )
+@pytest.mark.soak
 def test_the_schedules_find_a_planted_mistake(plant, monkeypatch: pytest.MonkeyPatch) -> None:
     def run_all() -> None:
         for number in range(MAX_SCHEDULES_TO_FIND):
