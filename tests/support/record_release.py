@@ -50,7 +50,7 @@ from walrusmq.protocol.records.compression import Codec
 SETTINGS = {"log.cleaner.backoff.ms": 20, "monitor.check.ms": 3_600_000}
 SMALL_SEGMENTS = {"walrus_segment_entries": "2"}
 LEFT_OUT = ("lock", "reserve")
-"""A node makes these at its start. The reserve is large, and doesn't compress."""
+"""A node makes these files at its start. The reserve is large, and doesn't compress."""
 INTERNAL_PORTS = (18_761, 18_762, 18_763)
 """These ports are below the ports of other tests, some of which listen on all addresses."""
 SEALING = 4

@@ -231,7 +231,7 @@ def _sent(story: Story, outcome: Any) -> Any:
 
 
 class Producer:
-    """A producer instance. After a timeout it retries on a new connection, and its abandoned request may still arrive."""
+    """A producer. After a timeout it retries on a new connection, and its abandoned request may still arrive."""
 
     def __init__(self, world: World, key: str, *, raises_epochs: bool) -> None:
         self._world = world
