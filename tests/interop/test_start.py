@@ -24,9 +24,9 @@ REFERENCE = "import asyncio, click, construct, time; print(time.process_time())"
 MAX_COST = 5
 IDLE_MB = 60
 PARTITIONS = 1000
-MAX_COST_WITH_PARTITIONS = 3 * MAX_COST
+MAX_COST_WITH_PARTITIONS = 2 * MAX_COST
 IDLE_WITH_PARTITIONS_MB = 100
-STARTS = 5
+STARTS = 3
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")]
 

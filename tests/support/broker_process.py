@@ -151,13 +151,13 @@ class BrokerProcess:
 
     def kill(self) -> None:
         """Send SIGKILL."""
-        process = self._taken()
+        process = self._pop_process()
         process.kill()
         process.wait(PROCESS_PATIENCE_S)
 
     def stop(self) -> int:
         """Send SIGTERM and return the exit status."""
-        process = self._taken()
+        process = self._pop_process()
         process.send_signal(signal.SIGTERM)
         return process.wait(PROCESS_PATIENCE_S)
 
@@ -168,9 +168,9 @@ class BrokerProcess:
 
     def wait_ended(self) -> int:
         """Wait for the process to exit and return its status."""
-        return self._taken().wait(PROCESS_PATIENCE_S)
+        return self._pop_process().wait(PROCESS_PATIENCE_S)
 
-    def _taken(self) -> subprocess.Popen[bytes] | ForkedCommand:
+    def _pop_process(self) -> subprocess.Popen[bytes] | ForkedCommand:
         assert self._process is not None, "not up"
         process, self._process = self._process, None
         return process

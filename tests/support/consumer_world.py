@@ -203,7 +203,7 @@ class Client:
 
         send(request, answered)
 
-    def _take(self, partitions: set) -> None:
+    def _acquire(self, partitions: set) -> None:
         """Start to own partitions. Only a client that the group has removed may also claim them."""
         taken = partitions - self.owned
         for other in self.world.clients:
@@ -268,7 +268,7 @@ class Consumer(Client):
             if response.assignment is not None:
                 topics = response.assignment.topic_partitions
                 self.told = {(topic.topic_id, index) for topic in topics for index in topic.partitions}
-                self._take(self.told)
+                self._acquire(self.told)
 
 
 def encoded(message) -> bytes:
@@ -353,7 +353,7 @@ class ClassicConsumer(Client):
             assignment, _ = codec(ConsumerProtocolAssignment, 1).decode(response.assignment, 2)
             told = self._by_id(assignment.assigned_partitions)
         self.next = self._give_up_and_join(told) if self.owned - told else self._heartbeat
-        self._take(told)
+        self._acquire(told)
 
     def _give_up_and_join(self, told: set):
         def step() -> None:

@@ -101,7 +101,7 @@ class GroupWorld:
             elif self.group is not None:
                 self.group.tick(self.now_ms)
                 assert self.group.next_deadline_ms is None or self.group.next_deadline_ms > self.now_ms
-            self._take()
+            self._apply_effects()
             assert self._count < end_count, "members go round in circles"
         self.now_ms = end_ms
 
@@ -122,7 +122,7 @@ class GroupWorld:
                 return
             self.group = ClassicGroup("g", self._limits, self.now_ms)
         self.group.join(request, new_id, version >= 4, "c", "/h", waiting, self.now_ms, version >= 9)
-        self._take()
+        self._apply_effects()
 
     def sync(self, request: SyncGroupRequest, answered: Answered) -> None:
         """Handle a SyncGroup as the broker's handler does."""
@@ -131,7 +131,7 @@ class GroupWorld:
             self._answer(waiting, SyncGroupResponse(error_code=UnknownMemberId.code))
             return
         self.group.sync(request, waiting, self.now_ms)
-        self._take()
+        self._apply_effects()
 
     def heartbeat(self, member_id: str, instance_id: str | None, generation: int) -> int:
         """Handle a Heartbeat and return the error code."""
@@ -148,7 +148,7 @@ class GroupWorld:
         (code,) = self.group.leave([(member_id, instance_id)], self.now_ms)
         if not code:
             self._roster.discard(member_id or self._instances.pop(instance_id or "", ""))
-        self._take()
+        self._apply_effects()
         return code
 
     def commit(self, member_id: str, instance_id: str | None, generation: int) -> int:
@@ -189,7 +189,7 @@ class GroupWorld:
             ask(self.group)
         except KafkaError as error:
             code = int(error.code)
-        self._take()
+        self._apply_effects()
         return code
 
     def restart(self, stores_that_last: int) -> None:
@@ -215,7 +215,7 @@ class GroupWorld:
             self._instances = {m.group_instance_id: m.member_id for m in self._stored.members if m.group_instance_id}
             self._fenced -= self._roster
         assert self._generation >= max(self.stable_generations, default=0), "a stable generation is forgotten"
-        self._take()
+        self._apply_effects()
 
     def _wait(self, request: JoinGroupRequest | SyncGroupRequest, answered: Answered) -> Waiting:
         waiting = Waiting(request, answered)
@@ -228,7 +228,7 @@ class GroupWorld:
         self._waiting.discard(waiting)
         waiting.answered(response)
 
-    def _take(self) -> None:
+    def _apply_effects(self) -> None:
         group = self.group
         if group is None:
             return

@@ -43,7 +43,7 @@ class Worker:
         self._notes = os.open(notes, os.O_WRONLY | os.O_CREAT | os.O_APPEND)
         self._chance = random.Random(seed)
 
-    def _note(self, what: str, job: ShareRecord, **facts: object) -> None:
+    def _log_event(self, what: str, job: ShareRecord, **facts: object) -> None:
         note = {"what": what, "offset": job.offset, "at": monotonic(), **facts}
         os.write(self._notes, json.dumps(note).encode() + b"\n")
 
@@ -64,7 +64,7 @@ class Worker:
 
     async def _work(self, consumer: ShareConsumer, jobs: list[ShareRecord], asked: float) -> None:
         for job in jobs:
-            self._note("got", job, asked=asked, count=job.delivery_count)
+            self._log_event("got", job, asked=asked, count=job.delivery_count)
         await asyncio.sleep(self._chance.uniform(0, 0.2))
         if self._chance.random() < 0.2:
             await self._answer(consumer, dict.fromkeys(jobs, "renew"))
@@ -73,7 +73,7 @@ class Worker:
 
     async def _answer(self, consumer: ShareConsumer, answers: dict[ShareRecord, Any]) -> None:
         for job, answer in answers.items():
-            self._note("sent", job, answer=answer)
+            self._log_event("sent", job, answer=answer)
             getattr(consumer, answer)(job)
         errors = {}
         try:
@@ -83,7 +83,7 @@ class Worker:
         for job in answers:
             error = errors.get(job.offset)
             is_not_held = isinstance(error, BrokerError) and error.code is ErrorCode.INVALID_RECORD_STATE
-            self._note("heard", job, outcome=CONFIRMED if error is None else NOT_HELD if is_not_held else UNKNOWN)
+            self._log_event("heard", job, outcome=CONFIRMED if error is None else NOT_HELD if is_not_held else UNKNOWN)
 
 
 def _answer_for(job: ShareRecord) -> str | None:

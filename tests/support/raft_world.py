@@ -142,7 +142,7 @@ class World:
         machine.state = _restored(disk.snapshot)
         machine.queue = PersistQueue()
         machine.core = RaftNode(machine.config, disk.hard_state, disk.snapshot, log, self.now_s, machine.patience)
-        self._look_at(node_id)
+        self._observe(node_id)
 
     def crash(self, node_id: int) -> None:
         self.machines[node_id].core = None
@@ -166,7 +166,7 @@ class World:
         core = self.core(node_id)
         self.now_s = max(self.now_s, core._timer.due_s)
         core.tick(self.now_s)
-        self._look_at(node_id)
+        self._observe(node_id)
 
     def wait(self, milliseconds: int) -> None:
         until_s = self.now_s + milliseconds / 1000
@@ -175,7 +175,7 @@ class World:
             for node_id, machine in self.machines.items():
                 if machine.core is not None:
                     machine.core.tick(self.now_s)
-                    self._look_at(node_id)
+                    self._observe(node_id)
             self.settle()
 
     def settle(self) -> None:
@@ -192,7 +192,7 @@ class World:
         core = self.machines[message.to].core if message.to in self.machines else None
         if core is not None:
             core.step(message, self.now_s)
-            self._look_at(message.to)
+            self._observe(message.to)
 
     def release(self, *, is_backwards: bool) -> None:
         """Deliver the held messages, in order or in reverse."""
@@ -231,7 +231,7 @@ class World:
             machine.disk.append(gathered.entries)
         for mark in gathered.marks:
             core.persisted(mark, self.now_s)
-            self._look_at(node_id)
+            self._observe(node_id)
         for message in gathered.messages:
             self._send(message)
 
@@ -258,7 +258,7 @@ class World:
             self.acknowledged.append(entry.payload.decode())
             self.events.append(f"{node_id} applies {told_entry(entry)}")
 
-    def _look_at(self, node_id: int) -> None:
+    def _observe(self, node_id: int) -> None:
         """Report changes in a node's state."""
         machine, core = self.machines[node_id], self.core(node_id)
         role, term, leader = core.role, core.term, core.leader

@@ -277,7 +277,7 @@ class Producer:
         self._world.ask(self._key, request, first)
         self._world.after(REQUEST_TIMEOUT_MS, partial(first, NotCoordinator("timed out")))
 
-    def _take(self, state: Transaction) -> None:
+    def _adopt_epoch(self, state: Transaction) -> None:
         self._me = state.identity
         assert self._me.epoch <= MAX_EPOCH, "no epoch is left to fence the producer"
         assert self._world.holders.setdefault(self._me, self) is self, "two producers have the same epoch"
@@ -289,7 +289,7 @@ class Producer:
             repeats_after_abort=True,
         )
         if state is not None:
-            self._take(state)
+            self._adopt_epoch(state)
         return state is not None
 
     def _write(self, attempt: Attempt) -> Story:
@@ -319,5 +319,5 @@ class Producer:
                 lambda present, now_ms: rules.ended(present, me, now_ms, is_commit=is_commit), may_be_late=True
             )
         if state is not None:
-            self._take(state)
+            self._adopt_epoch(state)
         return state is not None

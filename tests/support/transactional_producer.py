@@ -46,7 +46,7 @@ class TransactionalProducer:
 
     async def init(self, timeout_ms: int = 60_000, version: int = 5, **identity: int) -> int:
         request = InitProducerIdRequest(transactional_id=self.name, transaction_timeout_ms=timeout_ms, **identity)
-        return self._take(await self.wire.ask(request, version))
+        return self._adopt_epoch(await self.wire.ask(request, version))
 
     async def add(self, topic: str, *indexes: int, version: int = 3) -> list[int]:
         request = AddPartitionsToTxnRequest(
@@ -91,10 +91,10 @@ class TransactionalProducer:
         return EndTxnRequest(transactional_id=self.name, committed=is_commit, **self.identity)
 
     async def commit(self) -> int:
-        return self._take(await self.wire.ask(self.end_request(is_commit=True), 3 if self.protocol == 1 else 5))
+        return self._adopt_epoch(await self.wire.ask(self.end_request(is_commit=True), 3 if self.protocol == 1 else 5))
 
     async def abort(self) -> int:
-        return self._take(await self.wire.ask(self.end_request(is_commit=False), 3 if self.protocol == 1 else 5))
+        return self._adopt_epoch(await self.wire.ask(self.end_request(is_commit=False), 3 if self.protocol == 1 else 5))
 
     async def described(self) -> TransactionState:
         (state,) = (
@@ -102,7 +102,7 @@ class TransactionalProducer:
         ).transaction_states
         return state
 
-    def _take(self, response: Any) -> int:
+    def _adopt_epoch(self, response: Any) -> int:
         if not response.error_code and response.producer_id >= 0:
             self.producer_id, self.epoch = response.producer_id, response.producer_epoch
         return response.error_code

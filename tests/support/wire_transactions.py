@@ -103,7 +103,7 @@ class WireProducer:
         finding = FindCoordinatorRequest(key=self.transactional_id, key_type=1)
         await self.route.ask(lambda: min(node.node_id for node in self.route.nodes), finding, 3, _code)
         request = InitProducerIdRequest(transactional_id=self.transactional_id, transaction_timeout_ms=600_000)
-        self._take_epoch(await self.route.ask(self.coordinator, request, 4, _code))
+        self._adopt_epoch(await self.route.ask(self.coordinator, request, 4, _code))
         return self
 
     async def add(self, topic: str, index: int = 0) -> None:
@@ -144,9 +144,9 @@ class WireProducer:
         response = await self.route.ask(self.coordinator, self.ending(commits=commits), 5 if self.adds else 3, _code)
         assert not response.error_code
         if self.adds:
-            self._take_epoch(response)
+            self._adopt_epoch(response)
 
-    def _take_epoch(self, response: Any) -> None:
+    def _adopt_epoch(self, response: Any) -> None:
         assert not response.error_code
         self.id, self.epoch, self._sequences = response.producer_id, response.producer_epoch, {}
 

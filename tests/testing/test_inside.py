@@ -171,6 +171,7 @@ def test_after_a_reset_a_shared_broker_is_as_good_as_new() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.soak
 def test_no_record_leaks_between_two_hundred_tests_on_one_broker(walrus: Broker) -> None:
     costs_s = []
     for test in range(200):

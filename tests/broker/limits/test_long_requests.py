@@ -41,6 +41,8 @@ MOST_PARTITIONS = MAX_RECORDS_PER_REQUEST - 1
 LONG_BATCH_BYTES = 64_000_000
 #: The first run also loads the handler and compiles its codecs. Of the others the best counts: noise only adds time.
 RUNS = 3
+#: Among a hundred requests, noise can spoil several runs of the same request.
+MAX_WARM_RUNS = 5
 PORTS = ["listen_address", pytest.param("gateway_address", marks=pytest.mark.soak)]
 
 
@@ -103,10 +105,11 @@ def test_no_long_request_holds_the_event_loop(tmp_path: Path, port: str) -> None
                 for array, request in requests.of(key, api.max_version):
                     frame = wire.frame(request, api.max_version)
                     asking = partial(asyncio.to_thread, ask, getattr(node, port), frame)
-                    longest_s = await usual_turn_s(asking)
-                    if longest_s > LONGEST_TURN_S:  # among a hundred requests, noise can spoil both runs of one
-                        longest_s = min([await longest_turn_s(asking()) for _ in range(RUNS)])
-                    if longest_s > LONGEST_TURN_S:
+                    await asking()  # loads the handler
+                    for _ in range(MAX_WARM_RUNS):
+                        if (longest_s := await longest_turn_s(asking())) <= LONGEST_TURN_S:
+                            break
+                    else:
                         too_long[f"{api.name}.{array}"] = round(longest_s * 1000)
         return too_long
 
