@@ -67,7 +67,7 @@ class Checks:
 
     def __init__(self, disks: dict[int, Disk], statistics: Statistics) -> None:
         self.committed: dict[int, Committed] = {}
-        """By index; without gaps."""
+        """The committed entries by index, without gaps."""
         self.acknowledged: dict[str, int] = {}
         """The index of each acknowledged command."""
         self.latest_leader: RaftMember | None = None

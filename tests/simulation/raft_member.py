@@ -250,7 +250,7 @@ class RaftMember:
         return core.role is Role.LEADER and len(core.configuration.members) == 1 and is_settled
 
     def _drop_proposals(self, is_dropped: Callable[[int], bool]) -> None:
-        """These get no answer: their outcome is unknown."""
+        """The affected proposals get no answer, because their outcome is unknown."""
         for index in [index for index in self._proposals if is_dropped(index)]:
             del self._proposals[index]
 

@@ -19,7 +19,7 @@ BATCH_SEEDS = 25
 HASH_SEED = {"PYTHONHASHSEED": "0"}
 """Whole nodes keep sets of names and ids, whose order depends on this variable."""
 MAX_CPU_S = 100.0
-"""The limit for a seed, or for each minute of a long one. Most take two seconds."""
+"""The limit for a seed, or for each minute of a long one. Most seeds take a few seconds."""
 
 
 class Spinning(SystemExit):

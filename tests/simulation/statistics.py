@@ -37,7 +37,7 @@ class Statistics:
     """Rollovers after which another node leads."""
     records_read: int = 0
     records_accepted: int = 0
-    """By a share group."""
+    """The records that a share group's workers have accepted."""
     transactions: int = 0
     faults: Counter[str] = field(default_factory=Counter)
     """How often each kind of fault has been injected."""

@@ -31,7 +31,7 @@ MIN_NODES = 3
 
 
 class Operator:
-    """Each job is tried until it is done."""
+    """Runs administrative jobs in the background, and retries them through the faults."""
 
     def __init__(self, world: BrokerWorld) -> None:
         self._world = world

@@ -23,8 +23,8 @@ if TYPE_CHECKING:
 
 INTACT = "no consumer gets a damaged byte"
 
-SHARE = 0.25
-"""Of the seeds with copies, so many have bit rot."""
+FRACTION = 0.25
+"""The fraction of the seeds with replication that have bit rot."""
 SECTOR_BYTES = 64
 """Sectors are scaled down like the logs."""
 OFFSET, LENGTH, EPOCH = range(8), range(8, 12), range(12, 16)
@@ -42,18 +42,18 @@ class BitRot:
 
     def begin(self) -> dict[Callable[[Machine, int], object], int]:
         """Return the faults for this seed, if it has any. They replace all others that lose a disk."""
-        if self._world.plan.copies == 1 or self._chance.random() >= SHARE:
+        if self._world.plan.copies == 1 or self._chance.random() >= FRACTION:
             return {}
         self.choose(self._chance.choice(self._world.in_service))
         return {self.rot_bits: 12, self.rot_bits_before_a_start: 4, self.rot_bits_before_a_failover: 6}
 
     def choose(self, victim: Machine) -> None:
-        """This machine has the bad disk. Its damage shows at once, as if there were no page cache."""
+        """Give this machine the bad disk. Reads see its damage at once, as if there were no page cache."""
         verification.FRESH_S = 0.0
         self._victim = victim
 
     def rot_bits(self, *_: object) -> None:
-        """Consumers, compaction, uploads, transfers and the scrubber read the logs all the time."""
+        """Damage about half of the victim's logs, which consumers, compaction, uploads and repairs keep reading."""
         for topic, index, partition in self._world.checks.image.partitions():
             for segment in (*partition.sealed, partition.open):
                 path = log_path(topic, index, segment)
@@ -66,12 +66,12 @@ class BitRot:
         self.rot_bits()
 
     def rot_bits_before_a_failover(self, machine: Machine, duration_us: int) -> None:
-        """The victim may have to fill up other copies, and to load a coordinator's state."""
+        """Also kill a node, so that the victim may have to copy its damaged logs or load a coordinator from them."""
         self.rot_bits()
         self._world.faults.kill(machine, duration_us)
 
     def _has_proof(self, path: str) -> bool:
-        """A compacted log that came from the object store has no list of its gaps, as docs/limits.md says."""
+        """Whether a wrong offset is detectable. It isn't in a compacted log from the object store (docs/limits.md)."""
         is_compacted = "-" in path.rpartition("/")[2]
         return not is_compacted or self._world.plan.local_retention_bytes is None
 
@@ -104,7 +104,7 @@ class BitRot:
             content[position : position + len(data)] = data[: max(0, len(content) - position)]
 
     def check_fetched(self, where: Where, data: bytes) -> None:
-        """Check all but the records' offsets, which `Checks.read` does."""
+        """Check the checksums, lengths and epochs of fetched batches. `Checks.read` checks their offsets."""
         if self._victim is None:
             return
         checks = self._world.checks

@@ -31,7 +31,7 @@ THINK_S = 0.15
 
 
 class Careless(Client):
-    """Believes its last metadata until its timer fires. Any error or lost connection fails the run."""
+    """A client that refreshes its metadata only on a timer. Any error or lost connection fails the run."""
 
     def __init__(self, world: BrokerWorld, name: str, where: Where) -> None:
         super().__init__(world, f"{name} {where[0]}/{where[1]}")
@@ -71,7 +71,7 @@ class Careless(Client):
 
 
 class CarelessProducer(Careless):
-    """With acks=0, only its records to one node are in order: it can't wait for those that it has sent to the last."""
+    """With acks=0, order is only checked for each leader: the producer can't wait for its writes to the old leader."""
 
     def __init__(self, world: BrokerWorld, where: Where, acks: int) -> None:
         super().__init__(world, f"acks={acks}", where)
@@ -106,7 +106,7 @@ class CarelessProducer(Careless):
 
 
 class CarelessConsumer(Careless):
-    """Waits for records in a session, and names the leader epoch of its metadata."""
+    """Fetches in a fetch session, and sends the leader epoch from its possibly stale metadata."""
 
     position = _session_id = _session_epoch = 0
 

@@ -1,4 +1,7 @@
-"""The promises about records and copies. They are judged by what clients get, what disks hold, and the image.
+"""Checks the guarantees about records and copies against clients' responses, the disks, and the cluster's metadata.
+
+A record is *promised* once it was acknowledged, read or sealed. It is *forfeit* once so many disks have lost it that
+the guarantees no longer cover it. A *holder* is a node that the metadata (the *image*) lists for a sealed segment.
 
 Nothing here looks inside a node's parts, so those can be rebuilt without touching the checks.
 """
@@ -69,9 +72,9 @@ class Checks:
         self.found: Violation | None = None
         self.records = Records(world.plan.min_insync)
         self.image = ClusterImage()
-        """That of the node which has applied the most commands."""
+        """The image of the node that has applied the most commands."""
         self.damaged: dict[int, set[str]] = {}
-        """The logs that a fault has destroyed, by machine. It may still be named as their holder."""
+        """The logs that a fault has destroyed, by machine. The image may still list its node as their holder."""
         self.losers: set[Machine] = set()
         """The machines that may have lost something that they had acknowledged."""
         self._world = world
@@ -104,7 +107,7 @@ class Checks:
         return self.image.topics_by_name[where[0]].partitions[where[1]]
 
     def bookmark(self) -> Callable[[Machine], None]:
-        """Returns a function that takes all later promises back. It gets the machine that still believes in them."""
+        """Return a function that rewinds the checks to now. Its argument is the machine that keeps the later state."""
         count, image = len(self.records.all), ClusterImage.restore(self.image.snapshot())
         past = self._index, image, dict(self._chains), dict(self._contents), dict(self._leaders)
 
@@ -177,7 +180,7 @@ class Checks:
         return position
 
     def _is_replaced(self, record: Sent) -> bool:
-        """Whether compaction may have removed it: it may be aborted, or another record with its key may be later."""
+        """Whether compaction may have removed the record, as aborted or as superseded by another with its key."""
         if record.where[0] != COMPACTED:
             return False
         if record.transaction is not None and (not record.transaction.is_committed or self.has_lost_data):
@@ -190,17 +193,17 @@ class Checks:
 
     @property
     def has_lost_data(self) -> bool:
-        """Whether a marker or a coordinator's record may be lost. Those aren't tracked one by one."""
+        """Whether a marker or a coordinator's record may be lost. Only clients' records are tracked singly."""
         return len(self.losers) >= self._world.plan.min_insync
 
     def watermark(self, where: Where, node_id: int, end: int, known: Known, *, checks_lease: bool) -> None:
-        """A node has named the partition's end. A deposed leader may answer a fetch with an old one."""
+        """Check the high watermark that a node has reported. A deposed leader may report a stale one in a fetch."""
         if self.check_reaches(where, node_id, end, known, checks_lease=checks_lease):
             promised = self._promised(where)
             promised.end = promised.end if promised.is_shaky else max(promised.end, end)
 
     def check_reaches(self, where: Where, node_id: int, end: int, known: Known, *, checks_lease: bool) -> bool:
-        """A node says that the partition ends here at the latest. Returns whether it is surely the leader."""
+        """Check a node's claim that the partition ends at or before ``end``. Returns whether the node surely leads."""
         if known.forfeits != self.records.forfeits:
             return False
         leads = known.leadership == self._leadership(where) and known.leadership[0] == node_id
@@ -210,13 +213,13 @@ class Checks:
         return leads
 
     def committed_offset(self, node_id: int, found: int, acknowledged: list[Sent]) -> None:
-        """A coordinator has named a group's offset. Each commit's offset is its number."""
+        """Check the offset that a coordinator has returned. Each commit uses its own record number as the offset."""
         last = next((each for each in reversed(acknowledged) if not each.is_forfeit), None)
         if last and found < last.number and not self._world.faults.may_be_misjudged(self._machines[node_id]):
             self.fail(COMMITS, f"node {node_id} names offset {found}, after {last.number} was committed")
 
     def check_end(self, ends: dict[Where, int]) -> None:
-        """All partitions have been read to these ends."""
+        """After the final read, check that all promised records lie before ``ends``, in their producers' order."""
         for where, promised in self.records.promised.items():
             last: dict[str, Sent] = {}
             for offset, record in sorted(promised.by_offset.items()):
@@ -252,7 +255,7 @@ class Checks:
         return bool(opened) and opened.id == int(named[3]) and machine.node_id not in opened.members
 
     def _appended(self, machine: Machine, record: Sent, named: re.Match[str], epoch: int) -> None:
-        """A record reaches its first disk."""
+        """Check that the first node to write a record is the live leader of the open segment."""
         topic, index, segment_id = self.image.topics[bytes.fromhex(named[1])], int(named[2]), int(named[3])
         node_id, opened = machine.node.node_id, topic.partitions[index].open
         what = f"appends {record} to {topic.name}/{index}:{segment_id} in epoch {epoch}"
@@ -284,7 +287,7 @@ class Checks:
             self.records.lose(machine, [each for each in self.records.all if machine.number in each.at_risk])
 
     def lost_power(self, machine: Machine) -> None:
-        """That counts as a loss only if unsynced records are acknowledged."""
+        """Account for a power cut. It excuses lost records only if the fsync policy acknowledges before the sync."""
         for _, file in machine.disk.files(TOPICS):
             for record in self.records.found_in(file.stable):
                 record.synced.add(machine.number)
@@ -305,12 +308,12 @@ class Checks:
         self.records.lose(machine, self.records.all if is_wiped else list(self.records.found_in(contents)))
 
     def removed(self, machine: Machine, path: str) -> None:
-        """A node has removed, renamed or cut something."""
+        """After a node has removed, renamed or truncated a file or folder, check that it still has its segments."""
         if path.startswith(TOPICS) and (path.endswith(".log") or "." not in path):
             self.check_holder(machine, path)
 
     def check_holder(self, machine: Machine, below: str = "") -> None:
-        """The machine has each segment for which the image names its node."""
+        """Check that the machine has each segment that it is a holder of, if the log's path starts with ``below``."""
         for topic, index, partition in self.image.partitions():
             for segment in partition.sealed:
                 if machine.node_id in segment.holders and (path := log_path(topic, index, segment)).startswith(below):
@@ -383,7 +386,7 @@ class Checks:
             self.fail(KEEPS_OFFSET, f"{where} is sealed at {new.first_offset}, but {end} records were promised")
 
     def _may_have_lost_markers(self, segment: OpenSegment) -> bool:
-        """Whether more of its members have lost data than the promise allows. Markers aren't tracked one by one."""
+        """Whether so many of the segment's replicas have lost data that a transaction marker may be gone."""
         losers = [node_id for node_id in segment.members if self._machines[node_id] in self.losers]
         return self._world.plan.has_transactions and len(losers) >= self._world.plan.min_insync
 

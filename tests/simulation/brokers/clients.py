@@ -1,4 +1,4 @@
-"""Producers, consumers and a group that commits offsets. They tell the checks all that they are told."""
+"""Producers, consumers and a group that commits offsets. They pass every response on to the checks."""
 
 from __future__ import annotations
 
@@ -204,18 +204,22 @@ class Consumer(Client):
         start = self.position
         data = self._unless_rotten(bytes(part.records or b""))
         self.position = self.checks.read(self.where, start, data)
-        self.took(part, data)
+        self.check_batches(part, data)
         self.world.statistics.records_read += sum(len(each.records) for each in batch.decode_batches(data))
         self.note(f"reads {start} to {self.position} of {part.high_watermark} from node {node_id}")
         if self.position == start:
             await asyncio.sleep(RETRY_S)
         return None
 
-    def took(self, part: Any, data: bytes) -> None:
-        """A subclass may check more."""
+    def check_batches(self, part: Any, data: bytes) -> None:
+        """Called with each fetched partition and its batches, so that a subclass can add checks."""
 
     def _unless_rotten(self, data: bytes) -> bytes:
-        """A node trusts what it has just written, except with `bit_rot`. Consumers notice damage by the checksum."""
+        """Drop a damaged response, as a consumer that verifies checksums would.
+
+        A node doesn't verify bytes that it has just written, so it may serve damage there. Seeds with `bit_rot` turn
+        that shortcut off, and fail on any damage.
+        """
         self.world.bit_rot.check_fetched(self.where, data)
         return b"" if self.world.faults.is_rotten(data) else data
 

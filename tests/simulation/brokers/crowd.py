@@ -28,7 +28,7 @@ CROWD = "crowd"
 SYNCS_FOR_EACH = 12
 """The syncs that one partition may cost a disk, from a node's failure to the next record."""
 SLACK_US = 8 * US_PER_S
-"""For a lease, an election, and the client's pauses."""
+"""Extra time for a lease to expire, for an election, and for the client's pauses."""
 PAUSE_S = 0.5
 
 

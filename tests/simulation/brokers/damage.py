@@ -1,7 +1,7 @@
-"""Disks that lie: any file may be damaged, shortened, removed or put back to an older state, at any moment.
+"""Faults that change synced data: any file may be damaged, shortened, removed or put back to an older state.
 
-With copies, one machine of a seed has such a disk, so fewer than ``min.insync.replicas`` disks lose a record. With one
-copy, records do get lost. Then only losses that leave a proof are injected, and no offset may be given out again.
+With replication, only one machine (the *victim*) is damaged, so every record must survive. With one copy, records do
+get lost. Then only losses that the node can detect are injected, and it must not give any offset out again.
 """
 
 from __future__ import annotations
@@ -27,8 +27,8 @@ if TYPE_CHECKING:
     from simulation.brokers.world import BrokerWorld
 
 ROT = b"<rot>"
-OUTAGE_SHARE = 0.7
-"""Of the seeds with damage and copies, so many begin with an outage."""
+OUTAGE_FRACTION = 0.7
+"""The fraction of the seeds with damage and replication that begin with an outage of all nodes."""
 IDENTITY = f"{DATA}/node.json"
 FRAME = re.compile(rb"WQj1.{16}", re.DOTALL)
 """How each frame of the journal begins."""
@@ -43,7 +43,7 @@ class Damage:
         self._victim: Machine | None = None
         self._harmed: set[tuple[int, str]] = set()
         self._past: list[dict[str, bytes]] = []
-        """What the victim's files have held."""
+        """Earlier contents of the victim's files, by path, oldest first."""
 
     def begin(self) -> dict[Callable[[Machine, int], object], int]:
         """Begin the damage, and return its faults for this seed. They replace all others that lose a disk."""
@@ -52,12 +52,12 @@ class Damage:
         self._victim = self._chance.choice(self._world.in_service)
         self._victim.disk.written_back.add(f"{DATA}/{MARK_FILE}")
         self._remember()
-        if self._chance.random() < OUTAGE_SHARE:
+        if self._chance.random() < OUTAGE_FRACTION:
             self._begin_with_an_outage()
         return {self.damage_files: 6, self.damage_in_a_crash: 5, self.damage_in_an_outage: 10}
 
     def _begin_with_an_outage(self) -> None:
-        """In the turmoil, the victim has mostly reported a loss already, and then nobody relies on it."""
+        """Damage the victim while the cluster still trusts it. Later it has usually reported a loss already."""
         world = self._world
         world.run_for(US_PER_S)
         self.damage_in_an_outage(self._victim, US_PER_S // 2)
@@ -87,7 +87,7 @@ class Damage:
     # With copies
 
     def damage_files(self, *_: object) -> None:
-        """Whether or not its node runs."""
+        """Damage one or more of the victim's files, whether or not its node is running."""
         for _ in range(self._chance.choice([1, 1, 3])):
             self._harm_something(self._victim)
 
@@ -97,7 +97,7 @@ class Damage:
         self.damage_files()
 
     def damage_in_an_outage(self, _: Machine, duration_us: int) -> None:
-        """The victim has less to scan than the others, so it is the first to answer."""
+        """Crash all nodes, and damage the victim. The other disks usually read slowly, so the victim is back first."""
         world, chance = self._world, self._chance
         end = chance.choice([world.faults.kill, world.faults.kill, world.faults.cut_power])
         are_slow = chance.random() < 0.8
@@ -113,7 +113,7 @@ class Damage:
 
     @staticmethod
     def _is_about_logs(path: str) -> bool:
-        """If all of these go back together, nothing is left that shows it."""
+        """Whether the file is a log or describes logs. A node can't detect a rollback of all such files together."""
         return bool(re.match(rf"{TOPICS}/(\w+-\d+/|journal)|{DATA}/{EXPECTED_FILE}", path))
 
     def _harm_something(self, machine: Machine) -> None:
@@ -147,7 +147,7 @@ class Damage:
     def remove(self, machine: Machine, path: str) -> None:
         self.record_harm(machine, path, "lost")
         machine.disk.wipe(path)
-        if path in (TOPICS, METADATA):  # only a start makes these again
+        if path in (TOPICS, METADATA):  # a node only creates these folders when it starts
             self._later(partial(self._world.faults.kill, machine, 0))
 
     def _later(self, action: Callable[[], None]) -> None:
@@ -176,7 +176,7 @@ class Damage:
         _overwrite(machine, path, content)
 
     def _place(self, path: str, content: bytearray) -> int:
-        """In a log, a batch's length or its records. `bit_rot` damages the other bytes."""
+        """Choose the position to damage. In a log, it is a batch's length or content: `bit_rot` covers the rest."""
         if starts := _batch_starts(path, content):
             return min(self._chance.choice(starts) + self._chance.choice([7, 30, 63]), len(content) - len(ROT))
         return self._chance.randint(0, max(0, len(content.rstrip(b"\0")) - len(ROT)))
@@ -184,7 +184,7 @@ class Damage:
     def put_back(
         self, machine: Machine, path: str, past: dict[str, bytes], only: Callable[[str], bool] = lambda _: True
     ) -> None:
-        """Give a file, or all files in a folder, their older content. Those that are newer go."""
+        """Give a file, or all files in a folder, their older content. Remove the files that were created since."""
         present = [each for each, _ in machine.disk.files(path)] or [path]
         for each in sorted({*present, *(each for each in past if each.startswith(f"{path}/"))}):
             content, parent = machine.disk.content(each), machine.disk.find(each.rpartition("/")[0])
@@ -195,7 +195,7 @@ class Damage:
     # With one copy
 
     def lose_with_proof(self, machine: Machine, duration_us: int) -> bool:
-        """After a power loss, the journal or an open log is damaged or gone. So are the records that only they had."""
+        """Cut the power, and then damage or remove the journal or an open log, in a way that the node can detect."""
         world, checks = self._world, self._world.checks
         if self._chance.random() < 0.7:
             machine = world.machine_of(checks.partition(world.partitions[0]).open.leader)

@@ -1,4 +1,4 @@
-"""A machine's disk, in memory. Data is kept or lost by the sector, and each change of a folder as a whole."""
+"""A machine's disk, in memory. A power cut keeps or loses each unsynced sector, and each change of a folder."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ class File(Inode):
 
 
 class Folder:
-    """Its entries as programs see them, and as they are on the medium."""
+    """A folder. Programs see `entries`, and `stable` has the entries that would survive a power cut."""
 
     def __init__(self, number: int) -> None:
         self.number = number
@@ -50,7 +50,7 @@ class Folder:
 
 
 Change = list[tuple[Folder, str, File | Folder | None]]
-"""What one call has done to folders."""
+"""The folder entries that one call has set or removed. A power cut keeps all of them or none."""
 
 
 def _error(number: int, path: str = "") -> OSError:
@@ -58,7 +58,7 @@ def _error(number: int, path: str = "") -> OSError:
 
 
 class Disk:
-    """What outlives a process, and the faults that are on."""
+    """A machine's files, which outlive its processes, and the disk faults that are active."""
 
     def __init__(self, chance: Random) -> None:
         self.chance = chance
@@ -68,14 +68,14 @@ class Disk:
         self.unsynced: list[Change] = []
         self.is_full = False
         self.capacity_bytes: int | None = None
-        """While it is set, files take whole blocks of it, and give them back when they shrink or are removed."""
+        """The size of the disk, or None for no limit. Each file occupies a whole number of blocks."""
         self.reads_slowly_until_us = 0
         self.written_back: set[str] = set()
-        """Files that are never synced, and that the kernel is taken to have written before any power loss."""
+        """Files that are never synced, but that the simulated kernel always writes back before a power loss."""
         self.stalled_until_us = 0
         self.syncs = SyncQueue()
         self.fails_sync: Callable[[str], bool] | None = None
-        """Asked with the path at each sync of a file, until it says yes."""
+        """Called with the path at each sync of a file. The first sync for which it returns True fails."""
 
     def find(self, path: str) -> File | Folder | None:
         found: File | Folder | None = self.root
@@ -263,7 +263,7 @@ class DiskFiles:
             file.sync(file.cached)
         elif len(file.stable) <= len(content) or not file.cached.startswith(file.stable):
             file.sync(content)
-            file.touch(len(content), len(file.cached))  # also what was written back meanwhile, which this has dropped
+            file.touch(len(content), len(file.cached))  # bytes appended during the sync stay unsynced
         self._world.checks.synced(self._machine, file.path, file.stable)
         self._change()
 

@@ -1,4 +1,4 @@
-"""The faults of the turmoil. Each ends by itself, and disks are lost only as far as the copies allow."""
+"""The random faults of a seed. Each ends by itself, and no more disks are lost than replication can tolerate."""
 
 from __future__ import annotations
 
@@ -24,11 +24,14 @@ DURATIONS_MS = (5, 5, 100, 100, 400, 1_000, 2_500, 4_500)
 APPEND, COMMAND = "append", "command"
 MAX_DELIVERED = 8
 USUAL_DELAY_S = 0.01
-"""That of the object store."""
+"""The latency of a healthy object store."""
 
 
 class Faults:
-    """A scenario calls the faults itself. Otherwise `begin` draws them."""
+    """Each fault is a method that takes a machine and a duration, and returns False if it can't strike now.
+
+    A scenario calls these methods directly. In a random seed, `begin` schedules them.
+    """
 
     def __init__(self, world: BrokerWorld) -> None:
         self._world = world
@@ -62,7 +65,7 @@ class Faults:
         return ROT in data or self._world.damage.is_garbled(data)
 
     def begin(self) -> None:
-        """Inject faults until the world is calm. Each run has only some of the kinds, so that those meet more often."""
+        """Inject faults until the world is calm. A run uses only some kinds, so that these coincide more often."""
         weights = {
             self.kill: 4, self.stop: 2, self.cut_power: 3, self.cut_all_power: 1, self.die_at_work: 4, self.freeze: 3,
             self.isolate: 2, self.cut_link: 3, self.slow_link: 1, self.reset: 2, self.reject: 2, self.stall_disk: 2,
@@ -97,7 +100,7 @@ class Faults:
         self._plan_next()
 
     def happens(self, moment: str, machine: Machine) -> None:
-        """A machine appends a record, or is the first to apply a command."""
+        """Trigger a fault that waits for this moment: an append, or the first application of a metadata command."""
         if moment in self._armed:
             self._armed.remove(moment)
             aim = machine if self._chance.random() < 0.5 else None
@@ -140,7 +143,7 @@ class Faults:
             self.cut_power(machine, self._chance.randint(0, duration_us))
 
     def die_at_work(self, machine: Machine, duration_us: int) -> None:
-        """Between two calls to the disk. That may be during the next start."""
+        """Kill the node or cut the power between two disk operations, possibly while the node starts."""
         fault = self._chance.choice([self.kill, self.cut_power, self.cut_power, self.cut_all_power])
         if self._chance.random() < 0.3:
             machine.kill()
@@ -183,7 +186,7 @@ class Faults:
         self._apply("cut", self._network.cut, [(source.host, target.host) for source, target in ways], duration_us)
 
     def isolate(self, machine: Machine, duration_us: int) -> None:
-        """From the other nodes. Clients still reach it."""
+        """Cut the machine off from the other nodes. Clients still reach it."""
         others = [each for each in self._world.machines if each is not machine]
         self.cut([way for other in others for way in ((machine, other), (other, machine))], duration_us)
 

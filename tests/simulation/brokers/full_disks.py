@@ -19,16 +19,16 @@ if TYPE_CHECKING:
 
 FREED = "with no byte free, nodes start, elect a controller and remove a deleted topic"
 
-SHARE = 0.12
-"""So many of the seeds begin with full disks."""
+FRACTION = 0.12
+"""The fraction of the seeds that begin with full disks."""
 BALLAST = "ballast"
 NEIGHBOUR_US = 10 * US_PER_MS
 """How often another program takes whatever space has become free."""
 
 
 def fill_in_some_seeds(world: BrokerWorld) -> bool:
-    """Returns whether this is such a seed. Its cluster is then still recovering."""
-    if is_chosen := world.random("has full disks").random() < SHARE:
+    """Fill all disks if the seed says so, and return whether it did. The cluster may then still be recovering."""
+    if is_chosen := world.random("has full disks").random() < FRACTION:
         fill_all_disks(world)
     return is_chosen
 

@@ -28,7 +28,7 @@ RESTART_US = 500 * US_PER_MS
 
 
 class Machine:
-    """It is also its node's `Clock`."""
+    """A simulated host, which outlives the restarts of its node. It also serves as the node's `Clock`."""
 
     def __init__(self, world: BrokerWorld, number: int, name: str = "") -> None:
         self.world = world
@@ -49,7 +49,7 @@ class Machine:
         self.node_id = -1
         """The id that its node last had."""
         self.deaf_until_us = 0
-        """Until then it gets no messages of the metadata log, so its image falls behind."""
+        """Until this time the node receives no Raft messages, so its metadata falls behind."""
         self.is_leaving = False
         """Whether the operator has asked for its removal."""
         self.is_retired = False
@@ -149,7 +149,7 @@ class Machine:
             each.process_ended(has_power=self.has_power)
 
     def lose_power(self) -> None:
-        """Fall silent, and lose a part of what wasn't synced."""
+        """Stop without closing any connection, and lose a random part of the unsynced writes."""
         if self.has_power:
             self.has_power = False
             self.note("loses power")
@@ -158,7 +158,7 @@ class Machine:
             self.world.checks.lost_power(self)
 
     def doom(self, calls: int, fault: Callable[[], None]) -> None:
-        """Inject a fault in the middle of the node's work, after so many more calls that change the disk."""
+        """Inject ``fault`` in the middle of the node's work, once it has made ``calls`` more changes to the disk."""
         self._doom = calls, fault
 
     def count_down(self) -> None:

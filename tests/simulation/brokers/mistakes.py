@@ -60,7 +60,7 @@ def _edited(name: str, edits: list[Edit]) -> Iterator[None]:
 
 @contextmanager
 def planted(edits: tuple[Edit, ...]) -> Iterator[None]:
-    """The broker's code has these edits meanwhile."""
+    """Apply these edits to the broker's functions for the duration of the block."""
     with ExitStack() as stack:
         for name in {edit.function for edit in edits}:
             stack.enter_context(_edited(name, [edit for edit in edits if edit.function == name]))

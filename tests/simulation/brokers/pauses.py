@@ -1,4 +1,4 @@
-"""All machines pause together, as when a laptop sleeps. Nothing has failed, so nobody may be given up afterwards."""
+"""All machines pause together, as when a laptop sleeps. Nothing has failed, so no node may be declared dead."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ if TYPE_CHECKING:
 
 NO_SILENCE = "after all nodes have paused together, none is given up"
 
-SHARE = 0.15
-"""So many of the seeds begin with pauses."""
+FRACTION = 0.15
+"""The fraction of the seeds that begin with pauses."""
 PAUSES_MS = (1_500, 5_000, 5_000, 20_000)
 MAX_STAGGER_US = 30_000
 """The machines stop and go on within this time of each other."""
@@ -23,12 +23,12 @@ VERDICTS = (RolloverReason.LEADER_LOST, RolloverReason.REPLICA_LOST)
 
 
 def pause_in_some_seeds(world: BrokerWorld) -> None:
-    if world.random("has pauses").random() < SHARE:
+    if world.random("has pauses").random() < FRACTION:
         pause_together(world, 2)
 
 
 def pause_together(world: BrokerWorld, count: int) -> None:
-    """The cluster must be whole, so that nothing else can explain a verdict."""
+    """Pause all machines ``count`` times. The cluster must be healthy, so that only a pause can explain a failover."""
     chance, image, verdicts = world.random("pauses"), world.machines[0].node.image, []
 
     def collect(index: int, command: Any, result: Any) -> None:

@@ -1,4 +1,4 @@
-"""What a seed decides before the run: the cluster, its topics, and how rough the times are."""
+"""The parameters that a seed determines before the run: the cluster, its topics, and the frequency of faults."""
 
 from __future__ import annotations
 
@@ -14,23 +14,23 @@ TOPICS = {
     EXPIRING: (1, {"retention.ms": "4000"}),
 }
 """The number of partitions and the configs, by name."""
-ONE_DISK_SHARE = 0.25
-"""Of the seeds with damage, so many have their only copies on one busy disk, so that they share its journal."""
-CROWDED_SHARE = 0.02
-"""A crowded seed costs as much as ten others."""
-HEALTHY_SHARE = 0.1
+ONE_DISK_FRACTION = 0.25
+"""The fraction of the seeds with damage in which all partitions have one copy on one node, and share its journal."""
+CROWDED_FRACTION = 0.02
+"""The fraction of the seeds that have hundreds of partitions (see `crowd`). Each costs as much as ten other seeds."""
+HEALTHY_FRACTION = 0.1
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """The defaults suit a scenario."""
+    """The parameters of one run. Scenarios start from these defaults, and random seeds use `draw_plan`."""
 
     nodes: int = 3
     copies: int = 3
     fsync: str = "batch"
     topics: tuple[str, ...] = (ROTATING,)
     assigned: tuple[int, ...] = ()
-    """The nodes of each topic's only partition, if they aren't the cluster's choice."""
+    """If given, each topic has one partition, on these nodes. Otherwise the cluster places the partitions."""
     segment_entries: int = 1_000
     lease_ms: int = 3_000
     rejoin_ms: int = 1_000
@@ -45,7 +45,7 @@ class Plan:
     """The mean time between two faults."""
     turmoil_us: int = 0
     patience_us: int = 40 * US_PER_S
-    """The limit for each step of the calm."""
+    """How long the world waits for a condition, such as a finished repair, before the run fails."""
     has_transactions: bool = False
     local_retention_bytes: int | None = None
     """None without an object store."""
@@ -56,9 +56,9 @@ class Plan:
     """The size at which the journal is flushed."""
     checkpoint_bytes: int = 600
     has_damage: bool = False
-    """Whether a disk lies (see `damage`)."""
+    """Whether synced files get damaged or lost (see `damage`)."""
     crowd: int = 0
-    """The partitions of a crowded seed, which has a turmoil of its own (see `crowd`)."""
+    """The number of partitions in a crowded seed (see `crowd`), or 0 in any other seed."""
     is_healthy: bool = False
     """Whether nothing fails, and some clients are `careless`."""
     has_registry: bool = field(default=False, repr=False)
@@ -73,7 +73,7 @@ class Plan:
 
 
 def draw_plan(chance: Random) -> Plan:
-    if chance.random() < CROWDED_SHARE:
+    if chance.random() < CROWDED_FRACTION:
         return draw_crowded_plan(chance)
     plan = Plan(
         sync_us=chance.choice([0, 0, 1_000, 5_000]),
@@ -93,10 +93,10 @@ def draw_plan(chance: Random) -> Plan:
         turmoil_us=chance.randint(3, 7) * US_PER_S,
         has_transactions=chance.random() < 0.5,
         local_retention_bytes=chance.choice([None, None, None, None, 0, 1_000]),
-        is_healthy=chance.random() < HEALTHY_SHARE,
+        is_healthy=chance.random() < HEALTHY_FRACTION,
         has_damage=chance.random() < 0.5,
     )
-    if plan.has_damage and chance.random() < ONE_DISK_SHARE:
+    if plan.has_damage and chance.random() < ONE_DISK_FRACTION:
         return replace(
             plan, nodes=3, copies=1, fsync="batch", assigned=(2,), has_transactions=False, journal_bytes=1 << 16,
             think_s=0.15, sync_us=5_000, segment_entries=1_000, turmoil_us=3 * US_PER_S,

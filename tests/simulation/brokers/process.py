@@ -14,15 +14,15 @@ if TYPE_CHECKING:
     from simulation.brokers.machine import Machine
 
 TURN_US = 20
-"""What a turn of the loop takes, so that time passes for code that polls."""
+"""The virtual duration of one iteration (turn) of the event loop, so that time passes for code that polls."""
 
 
 class Killed(BaseException):
-    """Unwinds the code of a process that has died in the middle of a call. Nothing that it does has any effect."""
+    """Unwinds the code of a process that has died in the middle of a call. That code has no further effect."""
 
 
 class Running:
-    """Whose code runs now. The replacements for the system's functions act on this process."""
+    """Holds the process whose code is running. The replacements for the system's functions act on this process."""
 
     process: Process
 
@@ -57,14 +57,14 @@ class _Task(asyncio.Task[Any]):
 
 
 class Process(asyncio.AbstractEventLoop):
-    """As in asyncio, a turn runs what was scheduled before it, then what has arrived, and then the timers."""
+    """As in asyncio, each turn runs the callbacks scheduled earlier, then socket events, and then due timers."""
 
     def __init__(self, machine: Machine) -> None:
         self.machine = machine
         self.world = machine.world
         self.is_dead = False
         self.tasks: list[_Task] = []
-        """All tasks there have been. Kept, because a dead process's coroutines would otherwise be finalised."""
+        """Every task that was ever created. These references keep a dead process's coroutines from being finalised."""
         self.sockets: dict[int, Any] = {}
         self.threads: list[Any] = []
         self._events = machine.world.events
@@ -94,7 +94,7 @@ class Process(asyncio.AbstractEventLoop):
         run()
 
     def arrive(self, callback: Callable[..., Any], *arguments: Any) -> None:
-        """Call back for something that a socket has reported."""
+        """Schedule the callback for a socket event."""
         self._arrived.append(_Call(callback, arguments, None))
         if not self._has_turn:
             self._wake()
@@ -181,8 +181,8 @@ class Process(asyncio.AbstractEventLoop):
             self.world.checks.unexpected(self.machine, context["message"], context.get("exception"))
 
     def report_lost_errors(self) -> None:
-        """Report the failed tasks that nobody has asked about, as asyncio does when it drops them."""
-        # `gather` asks only when the last of its tasks has ended
+        """Report each task whose exception was never retrieved, as asyncio does when it collects the task."""
+        # `gather` retrieves the exceptions only when the last of its tasks has ended
         gathered = {child for task in self.tasks for child in getattr(task._fut_waiter, "_children", ())}
         for task in self.tasks:
             if task.done() and task._log_traceback and task not in gathered:
@@ -203,7 +203,7 @@ class Process(asyncio.AbstractEventLoop):
         return sock.backlog.popleft(), None
 
     async def sock_recv(self, sock: Any, nbytes: int) -> bytes:
-        while (data := sock.take_received()) is None:  # noqa: ASYNC110
+        while (data := sock.pop_received()) is None:  # noqa: ASYNC110
             await asyncio.sleep(0.01)
         return data
 

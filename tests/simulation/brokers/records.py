@@ -14,7 +14,7 @@ Where = tuple[str, int]
 """A topic's name and a partition."""
 
 MARK = re.compile(rb"<record (\d+)>")
-"""Each value begins with one, so a record can be found in any file, whatever its format."""
+"""Each record's value begins with such a mark, so a record can be found in any file, whatever its format."""
 
 
 @dataclass(eq=False, slots=True)
@@ -42,21 +42,21 @@ class Sent:
     key: bytes | None = None
     transaction: Transaction | None = None
     offset: int | None = None
-    """Set once it is promised: acknowledged, shown to a consumer, or sealed."""
+    """Set once the record is promised: acknowledged, shown to a consumer, or sealed."""
     refusal: int = 0
-    """The error that said that it wasn't written."""
+    """The error code with which a node declared the record not written, or 0."""
     written: set[int] = field(default_factory=set)
     synced: set[int] = field(default_factory=set)
-    """The machines that have ever written it, and synced it."""
+    """The machines that have ever synced the record. Likewise, `written` has those that have ever written it."""
     at_risk: set[int] = field(default_factory=set)
-    """The machines on which it isn't synced now."""
+    """The machines whose present copy of the record isn't synced."""
     lost: set[int] = field(default_factory=set)
     spare: set[int] = field(default_factory=set)
-    """The machines that have pulled it for a seal that isn't recorded yet. No failover knows of their copies."""
+    """The machines that have copied the record for a seal that isn't committed yet. A failover ignores these copies."""
     is_forfeit: bool = False
-    """Whether so many disks have lost it that nothing is promised about it."""
+    """Whether so many disks have lost the record that the guarantees no longer cover it."""
     keeps_offset_spent: bool = False
-    """Whether its loss has left a proof, so that its offset must not be given out again even so."""
+    """Whether the node can detect the record's loss. If so, it must not reuse the offset, even of a forfeit record."""
 
     @property
     def mark(self) -> str:

@@ -20,7 +20,7 @@ PORT = 8081
 TOPIC = "_schemas"
 CLIENTS = 3
 SUBJECTS = ("a-value", "b-value")
-DELETED_SHARE = 0.3
+DELETED_FRACTION = 0.3
 OK, SERVER_ERROR = 200, 500
 
 
@@ -84,16 +84,16 @@ async def _exchange(host: str, request: bytes, timeout_s: float) -> tuple[int, A
 
 
 class Registry:
-    """Every schema is a new one, and is compatible with all others. It does nothing unless it is started."""
+    """The registry's workload, which `start` begins. Each schema is unique, and compatible with all others."""
 
     def __init__(self, world: BrokerWorld) -> None:
         self._world = world
         self._numbers = count()
         self._texts: dict[int, str] = {}
-        """By id, also those that were deleted."""
+        """The text of each schema by its id, including deleted schemas."""
         self._versions: dict[Acknowledged, int] = {}
         self.kept: list[Acknowledged] = []
-        """Those that nobody deletes."""
+        """The registered schemas that no client deletes."""
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
@@ -103,7 +103,7 @@ class Registry:
         return RegistryClient(self._world, f"registry client {name}")
 
     def check_end(self) -> None:
-        """In the calm, every node knows every schema, and gives a new id."""
+        """After the faults, check that every node knows every schema, and can register a new one."""
         world = self._world
         world.run_until(lambda: sum(not each.done() for each in self._tasks), ANSWERS)
         last = {each: world.spawn(self._check_all(self.client(each.host), each.host)) for each in world.in_service}
@@ -111,7 +111,7 @@ class Registry:
 
     async def _run(self, client: RegistryClient) -> None:
         while not self._world.is_calm:
-            if client.chance.random() < DELETED_SHARE:
+            if client.chance.random() < DELETED_FRACTION:
                 await self.register_and_delete(client)
             else:
                 await self.register(client)
@@ -123,7 +123,7 @@ class Registry:
         self.kept.append(await self._register(client, client.chance.choice(SUBJECTS), host))
 
     async def register_and_delete(self, client: RegistryClient) -> None:
-        """Compaction then forgets the highest id."""
+        """Register a schema and delete it permanently, so that compaction removes the record with the highest id."""
         subject = f"brief-{next(self._numbers)}"
         await self._register(client, subject)
         await client.request("DELETE", f"/subjects/{subject}")

@@ -21,19 +21,22 @@ if TYPE_CHECKING:
 NOTICED = "a node that a rolled-back disk has outvoted keeps its records, says so, and rejoins"
 COPIES_RETURN = "all segments get their copies"
 
-SHARE = 0.2
-"""Of the seeds with three nodes that sync three copies and have no object store, so many begin with a rollback."""
+FRACTION = 0.2
+"""The fraction that begins with a rollback, of the seeds with three nodes, three synced copies and no object store."""
 
 
 def roll_back_in_some_seeds(world: BrokerWorld) -> None:
     plan = world.plan
     is_fit = (plan.nodes, plan.copies, plan.fsync, plan.local_retention_bytes) == (3, 3, "batch", None)
-    if is_fit and world.random("has a rollback").random() < SHARE:
+    if is_fit and world.random("has a rollback").random() < FRACTION:
         roll_back_a_disk(world, elections=world.random("elections").choice([0, 1, 1, 3]))
 
 
 def roll_back_a_disk(world: BrokerWorld, elections: int) -> None:
-    """No client may be running. After one of the forgotten ``elections``, both sides usually have the same term."""
+    """Roll a disk back, and check how the intact node reacts. No client may be running.
+
+    The disk forgets this many ``elections``. With exactly one, both histories usually reach the same Raft term.
+    """
     chance, checks = world.random("rollback"), world.checks
     _write(world, "first")
     world.run_for(US_PER_S // 2)
@@ -93,7 +96,7 @@ def _write(world: BrokerWorld, name: str) -> list[Sent]:
 
 
 def _check_kept(world: BrokerWorld, intact: Machine, forgotten: list[Sent]) -> None:
-    """A record is set aside, unless the cluster has found it again on the intact node."""
+    """Check that the intact node still has each forgotten record, in a log or set aside, and says how to export it."""
     kept = {each for _, file in intact.disk.files(TOPICS) for each in world.checks.records.found_in(file.stable)}
     if missing := [record for record in forgotten if record not in kept]:
         raise Violation(NOTICED, f"{intact} no longer has {missing}")

@@ -72,7 +72,7 @@ class Scene(BrokerWorld):
         self.wait(100)
 
     def keep_writing(self, producer: TransactionalProducer) -> None:
-        """Run it until the calm."""
+        """Keep the producer running until the script has ended."""
         self._writers.append(producer)
         self.spawn(producer.run())
 

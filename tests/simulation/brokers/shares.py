@@ -26,8 +26,8 @@ if TYPE_CHECKING:
 ACCEPTED_ONCE = "an accepted record is never delivered again"
 NONE_SKIPPED = "a share group gets every record"
 
-SHARE = 0.3
-"""So many of the seeds have a share group. Its partition doesn't rotate."""
+FRACTION = 0.3
+"""The fraction of the seeds that have a share group. The leader of the group's partition doesn't rotate."""
 GROUP = "queue"
 WHERE = (ROTATING, 0)
 ACCEPT, RELEASE = 1, 2
@@ -41,7 +41,7 @@ CONFIGS = {
 
 
 class Queue:
-    """What the workers were given, and what they were told about their answers."""
+    """Tracks which records the workers have accepted, and which acceptances the broker has confirmed."""
 
     def __init__(self, world: BrokerWorld) -> None:
         self._world = world
@@ -53,12 +53,12 @@ class Queue:
 
     def start(self) -> None:
         """Start the workers, in some seeds."""
-        self.is_used = self._world.random("share group").random() < SHARE
+        self.is_used = self._world.random("share group").random() < FRACTION
         for name in "ab" if self.is_used else "":
             self._world.spawn(Worker(self._world, f"worker {name}", self).run())
 
     def delivered(self, record: Sent, node_id: int, asked_us: int) -> None:
-        """A leader that a firewall has made look crashed may deliver with an old state, until its lease ends."""
+        """Check that the record wasn't accepted before. A deposed leader behind a firewall is excused for a lease."""
         world, accepted_us = self._world, self.accepted_us.get(record)
         if accepted_us is None or accepted_us >= asked_us or world.checks.has_lost_data:
             return
@@ -66,7 +66,7 @@ class Queue:
             world.checks.fail(ACCEPTED_ONCE, f"node {node_id} delivers {record}, accepted at {accepted_us} µs")
 
     def backlog(self) -> list[Sent]:
-        """The promised records that no worker has tried to accept. Lost offsets may come again, and be skipped."""
+        """The promised records that no worker has tried to accept. Empty after data loss, which may reuse offsets."""
         checks = self._world.checks
         if not self.is_used or checks.has_lost_data or WHERE not in checks.records.promised:
             return []
@@ -102,7 +102,7 @@ class Worker(Client):
             await asyncio.sleep(RETRY_S)
 
     async def _join(self) -> None:
-        """The session lasts longer than most runs, so it sends no more heartbeats. Raises Unanswered."""
+        """Join the group with a single heartbeat, since the session outlasts most runs. Raises Unanswered."""
         found = await self.ask_any(FindCoordinatorRequest(key=GROUP, key_type=0), 3)
         joining = ShareGroupHeartbeatRequest(group_id=GROUP, member_id=self.name, subscribed_topic_names=[WHERE[0]])
         if found.error_code or (await self.ask(found.host, joining, 1)).error_code:

@@ -1,4 +1,4 @@
-"""Disks that fall sick and stay so. The cluster must go on while they do, and not only in the calm."""
+"""Disks that keep hanging or returning errors (*sick* disks). The cluster must make progress before they recover."""
 
 from __future__ import annotations
 
@@ -24,13 +24,13 @@ GOES_ON = "while a minority of disks is sick, every partition is written and rea
 NO_STALE_ANSWERS = "a node that can't store the metadata log answers no client"
 STAYS = "while the syncs of a majority hang, no session ends"
 
-SHARE = 0.4
-"""Of the seeds with several copies, so many begin with a sickness that lasts."""
+FRACTION = 0.4
+"""The fraction of the seeds with replication that begin with a disk that stays sick."""
 DISK_TIMEOUT_MS = 1_500
 
 
 class SickDisks:
-    """A lasting sickness begins while the cluster is whole, so that nothing else can excuse a standstill."""
+    """Makes disks sick. Progress is checked before any other fault begins, so only the disks can explain a stall."""
 
     def __init__(self, world: BrokerWorld) -> None:
         self._world = world
@@ -62,7 +62,7 @@ class SickDisks:
     def last(self) -> None:
         """In some seeds, check progress under a sickness. It is cured in the turmoil that follows."""
         world, chance = self._world, self._chance
-        if world.plan.copies == 1 or chance.random() >= SHARE:
+        if world.plan.copies == 1 or chance.random() >= FRACTION:
             return
         world.run_for(chance.randint(0, 1_500) * US_PER_MS)
         story = chance.choices([self._minority_is_sick, self._sector_is_bad, self.majority_hangs], [8, 2, 1])[0]
@@ -101,7 +101,7 @@ class SickDisks:
             self.check_progress()
 
     def majority_hangs(self) -> None:
-        """As on shared storage. Sessions that ended would only add a failover to the wait."""
+        """Hang the syncs of most nodes, as shared storage can. No session may end, since a failover wouldn't help."""
         world = self._world
         before = {node.id: node.incarnation for node in world.checks.image.live_nodes}
         controller = world.machines[0].node.proposer.controller_id
@@ -119,7 +119,7 @@ class SickDisks:
             raise Violation(STAYS, f"the live nodes and their incarnations were {before}, and are {after}")
 
     def check_progress(self) -> None:
-        """New clients write and read each partition, a group's commit succeeds, and a queue is worked off."""
+        """Check that each partition can be written and read, that a group commits, and that a share group advances."""
         world = self._world
         work = {f"using {where}": self._write_and_read(where) for where in world.partitions}
         work["committing"] = self._commit()

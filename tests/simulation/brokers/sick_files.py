@@ -21,7 +21,7 @@ READS = frozenset({"pread"})
 CALLS = WRITES | READS | {"open", "size", "size_of", "modified_ms", "listdir", "exists", "free_bytes", "total_bytes"}
 HANGS = 0
 STEP_US = 50_000
-"""How often a call that hangs looks whether the disk is cured."""
+"""How often a hanging call checks whether the disk is cured."""
 
 
 @dataclass(slots=True)
@@ -35,16 +35,16 @@ class Sickness:
     paths: str = ""
     """A pattern that is searched for in the path."""
     ends_with_write: bool = False
-    """A disk replaces a bad sector when that is written, or its file is removed."""
+    """Whether writing or removing the file ends the fault, as when a disk remaps a bad sector."""
     struck: set[str] = field(default_factory=set, repr=False)
-    """The paths for which it has had an effect."""
+    """The paths on which a call has hung or failed so far."""
 
     def __str__(self) -> str:
         return f"{self.name} ({self.paths or 'everywhere'})"
 
 
 class SickFiles:
-    """The `Files` of one process, as its machine's ``sickness`` lets them work.
+    """Wraps the `Files` of one process, and makes calls hang or fail according to the machine's ``sickness``.
 
     A call that hangs on the event loop freezes the process from the end of that turn on.
     """

@@ -1,7 +1,7 @@
-"""Clusters that share one bucket, and the people around them: they clone disks, harm objects, and restore.
+"""Clusters that share one bucket, whose operators clone disks, damage objects, and restore from the bucket.
 
-A *line* is one cluster's life. It owes its clients each record that it has acknowledged or inherited, until a fault
-destroys the last intact copy. The seed draws a plot, a few deeds that follow each other while the store stumbles.
+Each clone or restore begins a new cluster. A cluster must serve each record that it has acknowledged or inherited,
+unless a fault destroys the last intact copy. The seed draws a *plot*: a short sequence of such actions and faults.
 """
 
 from __future__ import annotations
@@ -39,45 +39,45 @@ from walrusmq.protocol.records.batch import Record, decode_batches, encode_batch
 from walrusmq.segments.segment import SealedSegment
 
 KEPT = "no record is lost while an intact copy exists"
-OWN = "a cluster serves no record of another line"
+OWN = "a cluster serves no record of another cluster"
 HEALED = "once the faults end, every segment has an intact object and its copies"
 
 URL = "file:///simulated"
 MARK = re.compile(rb"<record \d+>")
-MAX_LINES = 3
+MAX_CLUSTERS = 3
 UNREAD_US = US_PER_S
-"""An object is only harmed this long after its last read. Nothing helps between a check and the removal of a file."""
+"""An object isn't damaged for this long after a read: a node that has just verified it may remove its own copy."""
 QUICKER = (
     (assembly, "CHECK_S", 0.5),
     (snapshots, "EARLY_MS", 300),
     (repairs, "DELAYS_PER_SCRUB", 1),
     (repairs, "LASTING_S", 0.5),
 )
-"""In proportion to the settings: a clone is noticed long before anything is swept."""
+"""Timers that are shortened in proportion to the settings, so a clone is still noticed before objects are deleted."""
 
 
 class Plot(NamedTuple):
-    """What a seed decides first."""
+    """The actions of one run, as names of `StoreWorld`'s methods, and the first cluster's size and settings."""
 
-    deeds: tuple[str, ...]
+    actions: tuple[str, ...]
     nodes: int = 1
     local_retention_bytes: int | None = 0
     file_delete_delay_ms: int = 0
 
 
 @dataclass(eq=False)
-class Line:
-    """A cluster."""
+class Cluster:
+    """One of the clusters that share the bucket."""
 
     machines: list[Machine]
     topic: str = ""
     owed: set[bytes] = field(default_factory=set)
     """The records of its topic that it must serve."""
     known: set[bytes] = field(default_factory=set)
-    """Those that it may serve."""
+    """All records that were sent to this cluster, or that it may have inherited."""
     given: dict[str, object] = field(default_factory=dict)
     instead: dict[str, object] = field(default_factory=dict)
-    """The settings that replace those, if its start is refused."""
+    """The settings that replace `given` if the node refuses to restore with them."""
 
     @property
     def image(self) -> ClusterImage:
@@ -105,7 +105,7 @@ class _Bucket(MemoryBucket):
 
 
 class _Checks(Checks):
-    """Those of a single cluster don't apply. Tracebacks still fail a seed."""
+    """Turns off the checks that assume a single cluster. Tracebacks still fail a seed."""
 
     def _pass(self, *_: object, **__: object) -> None:
         pass
@@ -115,16 +115,16 @@ class _Checks(Checks):
     def start_failed(self, machine: Machine, error: Exception) -> None:
         machine.note(f"can't start: {error}")
         if "can't restore" in str(error) and "the answer was lost" not in str(error):
-            line = self._world.line_of[machine]
-            line.given = line.instead
+            cluster = self._world.cluster_of[machine]
+            cluster.given = cluster.instead
 
 
 class _User(Client):
-    """A client of one line."""
+    """A client of one cluster."""
 
-    def __init__(self, world: StoreWorld, line: Line) -> None:
+    def __init__(self, world: StoreWorld, cluster: Cluster) -> None:
         super().__init__(world, f"user {next(world.numbers)}")
-        self._line = line
+        self._line = cluster
 
     async def ask_any(self, request: Any, version: int, timeout_s: float = 2.0) -> Any:
         while True:
@@ -145,12 +145,12 @@ class _User(Client):
             await self.back_off()
 
     async def replace_topic(self) -> None:
-        line = self._line
-        if line.topic:
-            await self.ask_any(DeleteTopicsRequest(topic_names=[line.topic], timeout_ms=2_000), 4)
-        line.topic, line.owed = f"topic-{next(self.world.numbers)}", set()
+        cluster = self._line
+        if cluster.topic:
+            await self.ask_any(DeleteTopicsRequest(topic_names=[cluster.topic], timeout_ms=2_000), 4)
+        cluster.topic, cluster.owed = f"topic-{next(self.world.numbers)}", set()
         configs = [CreatableTopicConfig(name="walrus.segment.entries", value="2")]
-        topic = CreatableTopic(name=line.topic, num_partitions=1, replication_factor=-1, configs=configs)
+        topic = CreatableTopic(name=cluster.topic, num_partitions=1, replication_factor=-1, configs=configs)
         while (await self.ask_any(CreateTopicsRequest(topics=[topic]), 7)).topics[0].error_code not in (
             ErrorCode.NONE,
             ErrorCode.TOPIC_ALREADY_EXISTS,
@@ -191,13 +191,13 @@ class StoreWorld(BrokerWorld):
     option = " --store"
 
     def __init__(self, seed: int, *, plot: Plot | None = None, minutes: int | None = None, **more: Any) -> None:
-        """Each of ``minutes`` adds thirty deeds."""
+        """Each of ``minutes`` adds thirty actions."""
         super().__init__(seed, plan=Plan(), **more)
         self._chance = chance = self.random("plot")
         nodes = chance.choice([1, 1, 1, 3])
-        deeds = [*DEEDS, *(("outage",) * 3 if nodes > 1 else ("clone",) * 2)]
+        actions = [*ACTIONS, *(("outage",) * 3 if nodes > 1 else ("clone",) * 2)]
         self.plot = plot or Plot(
-            tuple(chance.choices(deeds, k=chance.randint(3, 6) + 30 * (minutes or 0))),
+            tuple(chance.choices(actions, k=chance.randint(3, 6) + 30 * (minutes or 0))),
             nodes,
             chance.choice([None, 0, 0, 300]),
             chance.choice([0, 3_000]),
@@ -206,12 +206,12 @@ class StoreWorld(BrokerWorld):
         self.bucket.delay_s = 0.005
         self.checks = _Checks(self)
         self.numbers = count()
-        self.lines: list[Line] = []
-        self.line_of: dict[Machine, Line] = {}
+        self.clusters: list[Cluster] = []
+        self.cluster_of: dict[Machine, Cluster] = {}
         self._harmed: set[str] = set()
 
     def settings(self, machine: Machine) -> dict[str, object]:
-        line = self.line_of[machine]
+        cluster = self.cluster_of[machine]
         given: dict[str, object] = {
             "cluster.secret": "the same on all nodes",
             "lease.ms": 1_500,
@@ -228,9 +228,9 @@ class StoreWorld(BrokerWorld):
         }
         if self.plot.local_retention_bytes is not None:
             given["log.local.retention.bytes"] = self.plot.local_retention_bytes
-        if others := [f"{each.host}:{INTERNAL_PORT}" for each in line.machines if each is not machine]:
+        if others := [f"{each.host}:{INTERNAL_PORT}" for each in cluster.machines if each is not machine]:
             given["join"] = ",".join(others)
-        return given | line.given
+        return given | cluster.given
 
     def run(self) -> Statistics:
         with ExitStack() as stack:
@@ -240,32 +240,32 @@ class StoreWorld(BrokerWorld):
 
     def _found_cluster(self) -> None:
         self.trace.note("world", str(self.plot))
-        self.lines.append(line := Line([]))
+        self.clusters.append(cluster := Cluster([]))
         for _ in range(self.plot.nodes):
-            self._add_machine(line).start()
+            self._add_machine(cluster).start()
             self.run_until(self._not_serving, STARTS, 10_000)
         voters = self.plot.nodes
-        self.run_until(lambda: len(line.machines[0].node.log.core.configuration.voters) < voters, STARTS)
-        self.new_topic(line)
+        self.run_until(lambda: len(cluster.machines[0].node.log.core.configuration.voters) < voters, STARTS)
+        self.new_topic(cluster)
 
-    def _add_machine(self, line: Line) -> Machine:
-        line.machines.append(machine := self.add_machine())
-        self.line_of[machine] = line
+    def _add_machine(self, cluster: Cluster) -> Machine:
+        cluster.machines.append(machine := self.add_machine())
+        self.cluster_of[machine] = cluster
         return machine
 
     def turmoil(self) -> None:
-        for deed in self.plot.deeds:
-            line = self._chance.choice(self.lines)
-            self.trace.note("world", f"{deed}: {line.machines}")
-            self.statistics.faults[deed.replace("_", " ")] += 1
-            getattr(self, deed)(line)
+        for action in self.plot.actions:
+            cluster = self._chance.choice(self.clusters)
+            self.trace.note("world", f"{action}: {cluster.machines}")
+            self.statistics.faults[action.replace("_", " ")] += 1
+            getattr(self, action)(cluster)
             self._pause(self._chance.choice([0.0, 0.3, 2.0]))
 
     def _calm(self) -> None:
         self.trace.note("world", "calm from here on")
-        self._pause(8)  # until the sweepers have had their say
-        for line in self.lines:
-            self._check_records(line)
+        self._pause(8)  # long enough for the nodes to delete the objects that they consider unused
+        for cluster in self.clusters:
+            self._check_records(cluster)
         self.run_until(lambda: next(self._unhealed(), None), HEALED, US_PER_S // 2)
         for machine in self.in_service:
             machine.process.report_lost_errors()
@@ -278,176 +278,178 @@ class StoreWorld(BrokerWorld):
         task = self.spawn(work)
         self.run_until(lambda: not task.done() and f"{work.__qualname__} doesn't end", check, 50_000)
 
-    def _check_records(self, line: Line) -> None:
+    def _check_records(self, cluster: Cluster) -> None:
         found: set[bytes] = set()
-        self._do(_User(self, line).read(found), KEPT)
+        self._do(_User(self, cluster).read(found), KEPT)
         self.statistics.records_read += len(found)
-        if lost := line.owed - found:
-            raise Violation(KEPT, f"{line.machines} has lost {sorted(lost)}")
-        if strange := found - line.known:
-            raise Violation(OWN, f"{line.machines} serves {sorted(strange)}")
+        if lost := cluster.owed - found:
+            raise Violation(KEPT, f"{cluster.machines} has lost {sorted(lost)}")
+        if strange := found - cluster.known:
+            raise Violation(OWN, f"{cluster.machines} serves {sorted(strange)}")
 
     def _is_intact(self, key: str) -> bool:
         return key in self.bucket.objects and key not in self._harmed
 
     def _unhealed(self) -> Iterator[str]:
-        for line in self.lines:
-            copies = len(line.machines) if self.plot.local_retention_bytes is None and not line.given else 0
-            for each in line.segments():
-                is_stored = self._is_intact(each.stored_key) and each.stored_key.startswith(line.image.store.folder)
+        for cluster in self.clusters:
+            copies = len(cluster.machines) if self.plot.local_retention_bytes is None and not cluster.given else 0
+            for each in cluster.segments():
+                is_stored = self._is_intact(each.stored_key) and each.stored_key.startswith(cluster.image.store.folder)
                 if not is_stored or len(each.holders) < copies:
-                    yield f"{line.machines} has {each}"
+                    yield f"{cluster.machines} has {each}"
 
-    def _snapshots(self, line: Line) -> list[str]:
-        return sorted(key for key in self.bucket.objects if key.startswith(f"{line.image.store.folder}/snapshots/"))
+    def _snapshots(self, cluster: Cluster) -> list[str]:
+        return sorted(key for key in self.bucket.objects if key.startswith(f"{cluster.image.store.folder}/snapshots/"))
 
     def _await_snapshots(self) -> None:
-        """Until each line has a snapshot of all that it knows now."""
-        wanted = {line: line.image.applied_index for line in self.lines}
+        """Run until each cluster has uploaded a snapshot of its current metadata."""
+        wanted = {cluster: cluster.image.applied_index for cluster in self.clusters}
 
-        def lacking() -> list[Line]:
-            newest = {line: [int(each.rpartition("/")[2][:12]) for each in self._snapshots(line)] for line in wanted}
-            return [line.machines for line in wanted if max(newest[line], default=0) < wanted[line]]
+        def lacking() -> list[Cluster]:
+            newest = {
+                cluster: [int(each.rpartition("/")[2][:12]) for each in self._snapshots(cluster)] for cluster in wanted
+            }
+            return [cluster.machines for cluster in wanted if max(newest[cluster], default=0) < wanted[cluster]]
 
         self.run_until(lacking, HEALED)
 
-    # The deeds
+    # The actions
 
-    def write(self, line: Line) -> None:
-        self._do(_User(self, line).write(self._chance.randint(2, 6)))
+    def write(self, cluster: Cluster) -> None:
+        self._do(_User(self, cluster).write(self._chance.randint(2, 6)))
 
-    def new_topic(self, line: Line) -> None:
-        """The old one is deleted, and so its objects are swept, unless another line needs them."""
-        self._do(_User(self, line).replace_topic())
-        self.write(line)
+    def new_topic(self, cluster: Cluster) -> None:
+        """Replace the topic. The old topic's objects are then deleted, unless another cluster needs them."""
+        self._do(_User(self, cluster).replace_topic())
+        self.write(cluster)
         self._await_snapshots()
 
-    def stumble(self, line: Line) -> None:
+    def stumble(self, cluster: Cluster) -> None:
         """The store is slow, and loses answers."""
         bucket = self.bucket
         bucket.delay_s, bucket.lost_share = self._chance.choice([0.005, 0.1]), 0.3
-        self.write(line)
+        self.write(cluster)
         self._pause(1.5)
         bucket.delay_s, bucket.lost_share = 0.005, 0.0
 
-    def outage(self, line: Line) -> None:
+    def outage(self, cluster: Cluster) -> None:
         """A node is down for longer than repairs wait. Meanwhile, an object may be harmed."""
-        machine, down_us = self._chance.choice(line.machines), 4 * US_PER_S
+        machine, down_us = self._chance.choice(cluster.machines), 4 * US_PER_S
         if self._chance.random() < 0.5:
             machine.stop(down_us)
         else:
             machine.kill()
             self.events.after(down_us, machine.start)
         self._pause(3)
-        if len(line.machines) > 1 and self._chance.random() < 0.5:
-            self.damage_object(line)
+        if len(cluster.machines) > 1 and self._chance.random() < 0.5:
+            self.damage_object(cluster)
         self._pause(1)
         self.run_until(self._not_serving, STARTS)
 
-    def _victim(self, line: Line) -> str | None:
-        self.write(line)
+    def _victim(self, cluster: Cluster) -> str | None:
+        self.write(cluster)
         self._pause(1.7)
         used_us, until_us = self.bucket.used_us, self.events.now_us - UNREAD_US
-        keys = [each.stored_key for each in line.segments() if self._is_intact(each.stored_key)]
+        keys = [each.stored_key for each in cluster.segments() if self._is_intact(each.stored_key)]
         keys = [key for key in keys if used_us.get(key, 0) <= until_us]
         return self._chance.choice([*keys[-3:], keys[-1]]) if keys else None
 
     def _harm(self, key: str, marks: set[bytes], content: bytes | None) -> None:
-        """A line that may rely on the object no longer owes the records that only the object had."""
+        """A cluster that may rely on the object no longer owes the records that only the object had."""
         self.trace.note("store", f"{key} loses {sorted(marks)}")
         self._harmed.add(key)
-        for line in self.lines:
-            if key.startswith(line.image.store.folder) or key in (each.stored_key for each in line.segments()):
-                line.owed -= marks - line.on_disks()
+        for cluster in self.clusters:
+            if key.startswith(cluster.image.store.folder) or key in (each.stored_key for each in cluster.segments()):
+                cluster.owed -= marks - cluster.on_disks()
         if content is None:
             del self.bucket.objects[key]
         else:
             self.bucket.objects[key] = content
 
-    def damage_object(self, line: Line) -> None:
-        """One record goes bad. The others must survive that."""
-        if (key := self._victim(line)) is not None:
+    def damage_object(self, cluster: Cluster) -> None:
+        """Damage one record in an object. The object's other records must survive."""
+        if (key := self._victim(cluster)) is not None:
             content = self.bucket.objects[key]
             mark = self._chance.choice(MARK.findall(content))
             self._harm(key, {mark}, content.replace(mark, b"?" * len(mark)))
 
-    def lose_object(self, line: Line) -> None:
-        """Later, someone gives it up with an empty object."""
-        if (key := self._victim(line)) is not None:
+    def lose_object(self, cluster: Cluster) -> None:
+        """Delete an object. Later, the operator accepts the loss by putting an empty object in its place."""
+        if (key := self._victim(cluster)) is not None:
             self._harm(key, set(MARK.findall(self.bucket.objects[key])), None)
             self.events.after(2 * US_PER_S, lambda: self.bucket.objects.setdefault(key, b""))
 
-    def lose_small_objects(self, _: Line) -> None:
-        """A rule expires the owner, the markers and the turns."""
+    def lose_small_objects(self, _: Cluster) -> None:
+        """Delete all objects but segments and snapshots, as a lifecycle rule might. This removes ownership markers."""
         for key in [key for key in self.bucket.objects if not re.search("/(segments|snapshots)/", key)]:
-            segments = [each for line in self.lines for each in line.segments() if not each.holders]
+            segments = [each for cluster in self.clusters for each in cluster.segments() if not each.holders]
             if all(self._is_intact(each.stored_key) for each in segments):
                 del self.bucket.objects[key]
         self._await_snapshots()
 
-    def lose_bucket(self, _: Line) -> None:
-        """Only while the nodes have everything."""
+    def lose_bucket(self, _: Cluster) -> None:
+        """Empty the bucket, provided that every segment also has a copy on a node."""
         if self.plot.local_retention_bytes is None and all(
-            each.holders for one in self.lines for each in one.segments()
+            each.holders for one in self.clusters for each in one.segments()
         ):
             self.bucket.objects.clear()
             self._await_snapshots()
 
-    def clone(self, line: Line) -> None:
+    def clone(self, cluster: Cluster) -> None:
         """A snapshot of a running node's volume is started, at once or after the original has gone on."""
-        if len(line.machines) > 1 or len(self.lines) == MAX_LINES:
+        if len(cluster.machines) > 1 or len(self.clusters) == MAX_CLUSTERS:
             return
-        clone = Line([], line.topic, set(line.owed), set(line.known), line.given)
-        disk, original = self._add_machine(clone).disk, line.machines[0].disk
+        clone = Cluster([], cluster.topic, set(cluster.owed), set(cluster.known), cluster.given)
+        disk, original = self._add_machine(clone).disk, cluster.machines[0].disk
         disk.root, disk.unsynced = copy.deepcopy((original.root, original.unsynced))
         disk.lose_power()
         if self._chance.random() < 0.5:
-            self.write(line)
+            self.write(cluster)
             self._pause(self._chance.choice([0.0, 0.7]))
         clone.machines[0].start()
         self.run_until(self._not_serving, STARTS)
-        self.lines.append(clone)
-        for each in (line, clone):
+        self.clusters.append(clone)
+        for each in (cluster, clone):
             self.write(each)
         self._pause(2)
         self._await_snapshots()
 
-    def practise(self, line: Line) -> None:
-        """A restore, while the old cluster goes on."""
-        if len(self.lines) < MAX_LINES:
-            self._restore(line, is_lost=False)
+    def practise(self, cluster: Cluster) -> None:
+        """Restore into a new cluster while the original keeps running."""
+        if len(self.clusters) < MAX_CLUSTERS:
+            self._restore(cluster, is_lost=False)
 
-    def restore(self, line: Line) -> None:
+    def restore(self, cluster: Cluster) -> None:
         """All disks are lost, soon after the last uploads."""
-        self.write(line)
+        self.write(cluster)
         self._pause(self._chance.choice([0.1, 0.7]))
-        self._restore(line, is_lost=True)
+        self._restore(cluster, is_lost=True)
 
-    def _restore(self, line: Line, *, is_lost: bool) -> None:
-        """It is tried with the bare URL, and if that is refused, with the line's newest snapshot."""
-        keys = [each.stored_key for each in line.segments() if self._is_intact(each.stored_key)]
+    def _restore(self, cluster: Cluster, *, is_lost: bool) -> None:
+        """Restore from the bucket's URL. If the node refuses that, name the cluster's newest snapshot."""
+        keys = [each.stored_key for each in cluster.segments() if self._is_intact(each.stored_key)]
         stored = {mark for key in keys for mark in MARK.findall(self.bucket.objects[key])}
-        new = Line([], line.topic, line.owed & stored, set(line.known))
-        # in a folder that was shared, only a snapshot tells whose an object is. And a practice names its snapshot
+        new = Cluster([], cluster.topic, cluster.owed & stored, set(cluster.known))
+        # in a folder that was shared, only a snapshot tells which cluster owns an object. A trial restore names one too
         if self.statistics.faults["clone"] or not is_lost:
             self._await_snapshots()
         folders = ",".join(sorted({key.partition("/")[0] for key in self.bucket.objects if "/" in key}))
-        new.instead = {"restore": f"{URL}/{self._snapshots(line)[-1]}", "restore.ignore": folders}
+        new.instead = {"restore": f"{URL}/{self._snapshots(cluster)[-1]}", "restore.ignore": folders}
         new.given = {"restore": URL} if is_lost else new.instead
         if is_lost:
-            self.lines.remove(line)
-            for machine in line.machines:
+            self.clusters.remove(cluster)
+            for machine in cluster.machines:
                 machine.is_retired = True
                 machine.kill("is lost with its disk")
         self._add_machine(new).start()
         self.run_until(self._not_serving, STARTS)
-        self.lines.append(new)
+        self.clusters.append(new)
         self.write(new)
         self._await_snapshots()
         self._await_snapshots()  # the second ones are later than the restore
 
 
-DEEDS = (
+ACTIONS = (
     "write", "new_topic", "stumble", "outage", "damage_object", "damage_object", "lose_object", "lose_small_objects",
     "lose_bucket", "practise", "restore", "restore",
 )  # fmt: skip

@@ -1,7 +1,7 @@
-"""Replaces the operating system under the broker's modules: time, chance, threads, sockets and descriptors.
+"""Replaces the operating system under the broker's modules: time, randomness, threads, sockets and descriptors.
 
-Modules are searched for the things to replace, so the broker can change without this file. The change is permanent,
-so simulations have a process of their own.
+The globals of every module are searched for the objects to replace, so a new module needs no entry here. The
+replacement can't be undone, so simulations run in a separate process.
 """
 
 from __future__ import annotations
@@ -135,7 +135,7 @@ def _modules() -> list[ModuleType]:
 
 @cache
 def replace_system() -> None:
-    """Put the simulation under the broker, in this process."""
+    """Make the broker's modules use the simulated system for the rest of this process's life."""
     modules, replacements = _modules(), {id(real): simulated for real, simulated in _replacements()}
     for module in modules:
         for name, value in list(vars(module).items()):
@@ -150,14 +150,14 @@ def replace_system() -> None:
 
 
 def _economise() -> None:
-    """Slow down the timers that only poll, and shrink what only takes room."""
+    """Make a seed cheaper: lengthen the intervals of polling timers, and shrink buffers and reserved space."""
 
     heartbeats.HEARTBEAT_S = 0.3
     RaftConfig.__init__.__kwdefaults__["heartbeat_s"] = 0.2
     metadata_log.EXPIRY_EVERY_S = joins.VOTER_CHECK_S = 0.25
     scrubber.PAUSE_BYTES = 6 << 20
     loop_lag.TICK_SECONDS = 60.0
-    overdue.OVERDUE_MS, overdue.CHECK_S = 1_000, 1.0  # so that live transactions are asked about too
+    overdue.OVERDUE_MS, overdue.CHECK_S = 1_000, 1.0  # so that leaders also check healthy transactions
     reserve.RESERVE_BYTES, reserve.CATCH_UP_BYTES = 8 * reserve.BLOCK_BYTES, 0
     journal_files.GROWTH_BYTES, commit.FLUSH_S = 1024, 2.0
     index_files.SMALL_REST_BYTES = 900
@@ -166,7 +166,7 @@ def _economise() -> None:
 
 
 def _open_to_faults() -> None:
-    """Let single messages of the metadata log be lost or late. A cut link would stop all others too."""
+    """Add hooks that drop Raft messages and delay proposals. Cutting a link would stop replication as well."""
     received, propose = metadata_log.MetadataLog.received, Proposer.propose_batched
 
     def receive_unless_deaf(log: metadata_log.MetadataLog, message: Any) -> None:

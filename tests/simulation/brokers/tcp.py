@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 Address = tuple[str, int]
 Way = tuple[str, str]
-"""From one host to another."""
+"""One direction of a link: the source host and the target host."""
 
 RETRANSMIT_US = 200_000
 FIRST_PORT = 30_000
@@ -44,9 +44,9 @@ class Network:
     def __init__(self, world: BrokerWorld) -> None:
         self.world = world
         self.cut: list[Way] = []
-        """Packets are dropped. TCP sends them again, so they arrive after the link is back."""
+        """The directions in which packets are dropped. TCP retransmits them, so they arrive once the link is back."""
         self.rejected: list[Way] = []
-        """A firewall refuses connections that are made this way."""
+        """The directions in which a firewall refuses new connections."""
         self.slow: list[Way] = []
         self.retransmit_us = RETRANSMIT_US
         self.listening: dict[Address, Socket] = {}
@@ -60,7 +60,7 @@ class Network:
         return 50 + int(chance * 400) if chance < 0.99 else int((1 - chance) * 3_000_000)
 
     def reset(self, way: Way) -> None:
-        """Reset the connections that were made this way, at both ends."""
+        """Reset both ends of each connection that was opened in this direction."""
         for end in list(self.world.machine_at(way[0]).process.sockets.values()):
             if isinstance(end, Connection) and end.has_dialed and end.way == way:
                 for each in (end, end.peer):
@@ -132,7 +132,7 @@ class Socket:
             self._network.listening[self._address] = self
 
     def dup(self) -> nullcontext[Socket]:
-        """For a ``with`` block, whose end leaves the original open."""
+        """Imitate a duplicate for use in a ``with`` block: leaving the block doesn't close this socket."""
         return nullcontext(self)
 
     def watch(self, reader: Callable[[], None] | None) -> None:
@@ -218,7 +218,7 @@ class Connection(asyncio.Transport):
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def take_received(self) -> bytes | None:
+    def pop_received(self) -> bytes | None:
         """Read without a protocol. None if nothing has arrived yet."""
         data, self._received = bytes(self._received), bytearray()
         return data if data or self._ending else None

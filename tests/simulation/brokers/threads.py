@@ -135,7 +135,7 @@ class Executor:
         return future
 
     def map(self, work: Callable[[Any], Any], things: Iterable[Any]) -> list[Any]:
-        """On an event loop, calls take no time, so it does the work itself."""
+        """Apply ``work`` to all things. An event loop can't block in virtual time, so there the work runs inline."""
         if not on_thread():
             return [work(each) for each in things]
         futures, ended = [self.submit(work, each) for each in things], Queue()

@@ -47,7 +47,7 @@ class Refused(Exception):
 
 
 def decide(world: BrokerWorld, transaction: Transaction, is_committed: bool, evidence: str) -> None:
-    """Something has shown how a transaction ended. All such evidence must agree."""
+    """Record evidence of how a transaction ended, and check that it agrees with all earlier evidence."""
     if world.checks.has_lost_data:
         return
     if is_committed and not transaction.may_commit:
@@ -60,7 +60,7 @@ def decide(world: BrokerWorld, transaction: Transaction, is_committed: bool, evi
 
 @dataclass(frozen=True, slots=True)
 class Versions:
-    """They select the protocol."""
+    """The request versions that select the old transaction protocol or that of KIP-890."""
 
     produce: int
     end_txn: int
@@ -109,7 +109,7 @@ class TransactionalProducer(Client):
     async def _transact(self) -> bool:
         if self._id < 0:
             request = InitProducerIdRequest(transactional_id=self.name, transaction_timeout_ms=TIMEOUT_MS)
-            self._take_epoch(await self._ask(TRANSACTION, request, 4, lambda response: response.error_code))
+            self._adopt_epoch(await self._ask(TRANSACTION, request, 4, lambda response: response.error_code))
         await self._read_offset()
         self._transactions.append(transaction := Transaction(self.name, len(self._transactions)))
         places = self.chance.sample(self.world.partitions, self.chance.randint(1, len(self.world.partitions)))
@@ -139,10 +139,10 @@ class TransactionalProducer(Client):
         decide(self.world, transaction, transaction.may_commit, "EndTxn has succeeded")
         self.world.statistics.transactions += 1
         if self._versions is SECOND_PROTOCOL:
-            self._take_epoch(ended)
+            self._adopt_epoch(ended)
         return transaction.may_commit
 
-    def _take_epoch(self, response: Any) -> None:
+    def _adopt_epoch(self, response: Any) -> None:
         self._id, self._epoch, self._sequences = response.producer_id, response.producer_epoch, {}
         self.note(f"is producer {self._id} in epoch {self._epoch}")
 
@@ -223,7 +223,7 @@ class TransactionalProducer(Client):
         self._with_offset.clear()
 
     async def _ask(self, kind: int, request: Any, version: int, code_of: Any) -> Any:
-        """Ask a coordinator until it agrees. Raises Refused."""
+        """Send a request to its coordinator, and retry until it succeeds. Raises Refused."""
         while True:
             if kind not in self._coordinators:
                 found = await self.ask_any(FindCoordinatorRequest(key=self.name, key_type=kind), 3, 2)
@@ -265,7 +265,7 @@ class CommittedReader(Consumer):
         while self.position < end:
             await self.fetch(100)
 
-    def took(self, part: Any, data: bytes) -> None:
+    def check_batches(self, part: Any, data: bytes) -> None:
         coming = sorted((each.first_offset, each.producer_id) for each in part.aborted_transactions or ())
         aborting: set[int] = set()
         for each in batch.decode_batches(data):

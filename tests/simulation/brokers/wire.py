@@ -101,7 +101,7 @@ class Client:
                 await asyncio.sleep(RETRY_S / 3)
 
     async def leader(self, where: Where) -> tuple[int, str]:
-        """The id and host of the node that this client takes for the leader of its partition."""
+        """The id and host of the node that leads the partition, according to this client's cached metadata."""
         request = MetadataRequest(topics=[MetadataRequestTopic(name=where[0])], allow_auto_topic_creation=False)
         while self._leader is None:
             response = await self.ask_any(request, 9)

@@ -1,6 +1,7 @@
 """Whole nodes in one thread, with clients and faults, all drawn from one seed.
 
-During the turmoil only safety is checked. In the calm, every partition must take records again and get all its copies.
+A run has two phases. In the *turmoil*, faults are injected, and only safety is checked. In the *calm*, the faults have
+ended, and every partition must accept records again and regain all its copies.
 """
 
 from __future__ import annotations
@@ -91,7 +92,7 @@ class BrokerWorld:
         """``plan`` and ``minutes`` of turmoil override the seed's values. ``show`` gets the trace line by line."""
         self.seed = seed
         self.has_windows_rules = plan is None and seed % 4 == 3
-        """Whether the disks refuse what Windows refuses. Scenarios have a plan, so planted mistakes are unaffected."""
+        """Whether the disks enforce Windows' rules, such as that an open file can't be replaced. Off in scenarios."""
         self.plan = plan or draw_plan(self.random("plan"))
         if minutes is not None:
             self.plan = replace(self.plan, turmoil_us=minutes * 60 * US_PER_S)
@@ -201,7 +202,7 @@ class BrokerWorld:
         logger = logging.getLogger("walrusmq")
         logger.handlers, logger.propagate = [_Log()], False
         logger.setLevel(logging.INFO)
-        gc.disable()  # it would finalise the coroutines of dead processes at moments that no seed decides
+        gc.disable()  # a collection would finalise the coroutines of dead processes at unrepeatable moments
         try:
             self.trace.note("world", str(self.plan))
             self._found_cluster()
@@ -223,7 +224,7 @@ class BrokerWorld:
             raise checks.found
 
     def run_until(self, lacking: Callable[[], object], check: str, step_us: int = STEP_US) -> None:
-        """Run until ``lacking`` names nothing any more."""
+        """Run until ``lacking`` returns a false value. If that takes too long, ``check`` fails with the last value."""
         until_us = self.events.now_us + self.plan.patience_us
         while what := lacking():
             if self.events.now_us > until_us:
@@ -256,7 +257,7 @@ class BrokerWorld:
             self.spawn(writer.run())
 
     def turmoil(self) -> None:
-        """A scenario replaces this."""
+        """Run the clients while random faults strike. `Scene` overrides this method to run a script."""
         if self.plan.is_healthy:
             healthy_turmoil(self)
             return
@@ -311,7 +312,7 @@ class BrokerWorld:
         return [job.get_coro().__qualname__ for job in self.operator.jobs if not job.done()]
 
     def lacking(self) -> str | None:
-        """What keeps the cluster from being whole: a node that is missing, or a segment without all its copies."""
+        """Describe a missing node or a segment that lacks a copy. Returns None if the cluster has fully recovered."""
         image, machines = self.checks.image, {machine.node_id: machine for machine in self.in_service}
         if self._not_serving() or {node.id for node in image.live_nodes} != machines.keys():
             return f"nodes {list(machines)} should be live"
@@ -324,7 +325,7 @@ class BrokerWorld:
                 path = log_path(topic, index, segment)
                 holders = [each for each in segment.holders if self.checks.has_copy(machines[each], path, segment)]
                 if self.plan.copies == 1 and any(self.damage.has_harmed(each, path) for each in machines.values()):
-                    continue  # it was lost while its seal was on the way
+                    continue  # the only copy was lost before the seal was committed
                 needed = 0 if segment.stored_key and not topic.name.startswith("__") else self.plan.copies
                 if segment.size_bytes and self.plan.local_retention_bytes is not None and not segment.stored_key:
                     return f"{topic.name}/{index} {segment} isn't stored"
@@ -333,7 +334,7 @@ class BrokerWorld:
         return None
 
     def _leftovers(self) -> list[str]:
-        """The logs that the image doesn't name on their nodes. A copy for a proposal may stay while that may come."""
+        """The logs that nodes keep without being their holders, except copies that a pending proposal still needs."""
         image, found = self.checks.image, []
         for machine in self.in_service:
             transfers = machine.node.partitions.sealed.transfers

@@ -17,7 +17,7 @@ from walrusmq.broker.metadata.commands import RolloverSegment
 
 @scenario()
 def a_witness_lags_behind_the_fence(scene: Scene) -> None:
-    """A wiped member asks it for its end. The last record reaches it afterwards, from the deposed leader."""
+    """A wiped member asks the witness where its log ends. Afterwards, the deposed leader's last record arrives."""
     wiped, witness = scene.closers()
     scene.cut(scene.leader, witness)
     scene.produce()
@@ -33,7 +33,7 @@ def a_witness_lags_behind_the_fence(scene: Scene) -> None:
 
 @scenario()
 def the_followers_restart_before_the_seal_arrives(scene: Scene) -> None:
-    """And the deposed leader sends them another record."""
+    """After their restart, the deposed leader sends the followers another record."""
     scene.hold_proposals()
     scene.depose_leader()
     scene.until(lambda: scene.held(RolloverSegment))
@@ -48,7 +48,10 @@ def the_followers_restart_before_the_seal_arrives(scene: Scene) -> None:
 
 @scenario()
 def two_closers_choose_different_ends(scene: Scene) -> None:
-    """A short copy is filled after its seal was proposed. Then the deposed leader's record reaches it, and the seal."""
+    """One closer proposes a seal without the last record, and the other closer then copies that record to it.
+
+    The same record also arrives from the deposed leader. Finally, the seal without the record is committed.
+    """
     first, second = scene.closers()
     scene.cut(scene.leader, first)
     scene.cut(second, first)
@@ -95,7 +98,7 @@ def the_leader_reboots_before_it_is_missed(scene: Scene) -> None:
 
 @scenario()
 def only_a_follower_that_was_lost_is_up(scene: Scene) -> None:
-    """It has run all the time, so it is a witness. But it lacks the last record."""
+    """The leader loses its link to a follower. That follower never restarts, so it is a witness, but lacks a record."""
     scene.produce()
     scene.hold_proposals()
     scene.network.rejected.append((scene.leader.host, scene.followers[0].host))
@@ -156,7 +159,7 @@ def the_last_copy_moves_between_two_answers(scene: Scene) -> None:
 
 @scenario()
 def a_member_comes_back_with_an_older_log(scene: Scene) -> None:
-    """It notices nothing, and is the only member that is up."""
+    """The member can't detect that its files were rolled back, and no other member is up."""
     scene.produce()
     older = {path: bytes(file.cached) for path, file in scene.leader.disk.files(TOPICS)}
     scene.produce()
@@ -170,7 +173,7 @@ def a_member_comes_back_with_an_older_log(scene: Scene) -> None:
 
 @scenario()
 def a_node_restarts_with_its_copy_for_a_seal_that_is_late(scene: Scene) -> None:
-    """It is no member of the segment, and has nothing that the cluster doesn't know."""
+    """The node isn't a member, and has only copied the log for the seal. So it must not set that log aside."""
     scene.produce()
     scene.hold_proposals()
     for follower in scene.followers:

@@ -18,7 +18,7 @@ def all_machines_pause_together(scene: Scene) -> None:
 
 @scenario(nodes=3, assigned=(), patience_us=40 * US_PER_S)
 def nodes_of_an_idle_cluster_freeze(scene: Scene) -> None:
-    """Each is declared dead as soon as in a busy cluster, and the others keep their leases."""
+    """A frozen node is declared dead as quickly as in a busy cluster, and the other nodes keep their leases."""
     chance = scene.random("idle freezes")
     for hits_controller in (False, True):
         scene.until(lambda: any(_rests(machine) for machine in scene.machines))
@@ -39,6 +39,6 @@ def nodes_of_an_idle_cluster_freeze(scene: Scene) -> None:
 
 
 def _rests(machine: Machine) -> bool:
-    """Whether it is the controller, and its last heartbeat has announced a long pause."""
+    """Whether the machine runs the controller, and its last heartbeat has announced a long pause."""
     leadership = machine.node.log.core.leadership
     return leadership is not None and leadership.is_idle

@@ -57,7 +57,7 @@ def the_journal_rots_in_a_power_loss(scene: Scene) -> None:
 
 @scenario(**SINGLE, segment_entries=2, has_transactions=True)
 def nodes_die_as_a_commit_begins(scene: Scene) -> None:
-    """First the partition's leader, then the coordinator. Each stays away until the transaction is overdue."""
+    """Kill the partition's leader, then the coordinator. Each stays away until the transaction is overdue."""
     producer = TransactionalProducer(scene, "producer", FIRST_PROTOCOL)
     scene.keep_writing(producer)
     scene.spawn(CommittedReader(scene, "reader", scene.where).run())
