@@ -86,6 +86,7 @@ class Checks:
         """The machines that have lost files since their node last registered."""
         self._unsyncable: set[tuple[int, str]] = set()
         """The files whose sync has failed, with their machine's number."""
+        self._before_damage: dict[tuple[int, str], list[Sent]] = {}
         self._leaders: dict[tuple[Where, int], int] = {}
         self._machines: dict[int, Machine] = {}
         """By node id."""
@@ -275,6 +276,13 @@ class Checks:
             for record in self.records.found_in(data):
                 record.synced.add(machine.number)
                 record.at_risk.discard(machine.number)
+            for record in self._before_damage.pop((machine.number, path), ()):
+                record.synced.add(machine.number)
+
+    def will_be_damaged(self, machine: Machine, path: str) -> None:
+        """Let the file's next sync count for the records that it has now, even if the damage erases their marks."""
+        records = self.records.found_in(machine.disk.content(path) or b"")
+        self._before_damage.setdefault((machine.number, path), []).extend(records)
 
     def sync_failed(self, machine: Machine, path: str) -> None:
         machine.note(f"fails to sync {path}")

@@ -139,6 +139,7 @@ class Damage:
         self._harmed.add((machine.number, path))
         checks = self._world.checks
         checks.losers.add(machine)
+        checks.will_be_damaged(machine, path)
         if path.startswith(TOPICS) and self._victim is not None:
             checks.records.lose(machine, checks.records.all)
         if path == IDENTITY:  # the node says that it must be restored
