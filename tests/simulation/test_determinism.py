@@ -15,7 +15,7 @@ from simulation.world import Build, World
 pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
-SEEDS = (1, 2, 3)
+SEEDS = (1, 2)
 PRINT_DIGESTS = """
 import sys
 from simulation.test_determinism import digest

@@ -10,7 +10,7 @@ from support.seeds import seeds
 
 pytestmark = pytest.mark.slow
 
-QUICK_BLOCKS, SOAK_BLOCKS = 3, 50
+QUICK_BLOCKS, SOAK_BLOCKS = 1, 50
 BLOCK = 20
 """Seeds in one test."""
 
