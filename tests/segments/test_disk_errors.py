@@ -31,6 +31,7 @@ from walrusmq.segments.leader.partition_reads import read_records
 from walrusmq.segments.leader.sealing import seal
 from walrusmq.segments.log import index_files
 from walrusmq.segments.log_config import Durability, LogConfig
+from walrusmq.segments.sync.sync_rounds import LogSync
 
 NEVER = LogConfig(durability=Durability.NEVER)
 
@@ -352,4 +353,32 @@ async def test_a_sync_that_fails_after_the_seal_does_not_move_the_sealed_end(tmp
     image.roll(sealed)
     partition.open_next(image.open, sealed)
     assert append(partition, "b").base_offset == 1
+    await store.stop()
+
+
+async def test_with_fsync_interval_no_batch_overtakes_one_whose_producer_was_told_of_a_failed_sync(tmp_path) -> None:
+    disk, image = CrashDisk(tmp_path), Image()
+    store = a_store(tmp_path, disk)
+    partition = a_partition(store, image, LogConfig(durability=Durability.INTERVAL))
+    append(partition, "lost", producer=Producer(7, 0, 0))
+    disk.fail("fdatasync")
+    answers = []
+    partition.when_durable(1, answers.append)
+    await until(lambda: answers)
+    assert isinstance(answers[0], NotEnoughReplicasAfterAppend)
+    await roll(partition, image)
+    with pytest.raises(NotEnoughReplicasAfterAppend, match="an earlier batch was refused"):
+        append(partition, "next", producer=Producer(7, 0, 1))
+    await store.stop()
+
+
+async def test_a_late_sync_of_the_previous_segment_does_not_count_for_the_open_one(tmp_path: Path) -> None:
+    store, image = a_store(tmp_path), Image()
+    partition = a_partition(store, image)
+    await append_durably(partition, "a")
+    late = LogSync(partition.log, None, partition._synced, needs_file=False)
+    await roll(partition, image)
+    for late.error in None, OSError(errno.EIO, "the old log failed"):
+        late.done(late)
+        assert (partition.is_open, partition.log.synced_position) == (True, 0)
     await store.stop()

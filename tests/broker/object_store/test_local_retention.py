@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import errno
 from dataclasses import replace
 
 import pytest
 from support.buckets import MemoryBucket
+from support.crash_disk import CrashDisk
 from support.embedded import running_node
+from support.sealed_copies import create, holders, sealed, write_segment
 from support.segment_stores import Image, a_partition, a_store, append, roll
-from support.tiered import in_memory
+from support.tiered import configure, in_memory, stored
+from support.waiting import until
 
+from walrusmq.broker.repair.transfers import SegmentName, find_sealed
 from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.segments.log.partition_folder import PRODUCERS
 from walrusmq.segments.log_config import Compaction, Durability, LogConfig
 
 STORED = LogConfig(durability=Durability.NEVER, is_stored=True)
@@ -58,3 +64,58 @@ async def test_a_compacted_segment_stays_on_its_leader_and_on_the_others_until_t
     assert staying(1, 2) == ()
     partition.config = replace(partition.config, compaction=Compaction())
     assert (staying(2, 1), staying(2, 3)) == ((1,), (2, 3))
+
+
+@pytest.fixture
+def disk(tmp_path):
+    return CrashDisk(tmp_path)
+
+
+@pytest.fixture
+async def node(tmp_path, disk, monkeypatch):
+    """A node with one stored segment that is past local retention. Only the test asks to drop its copy."""
+    async with running_node(tmp_path, files=disk, **in_memory(MemoryBucket())) as node:
+        monkeypatch.setattr(node.object_store._retention._drops, "add", lambda due: None)
+        await create([node])
+        await write_segment([node])
+        await stored([node])
+        await configure(node, local_retention_bytes="0")
+        await until(lambda: node.led.get("t", 0).config.has_local_retention)
+        yield node
+
+
+def name_of(node, segment_id=1):
+    return SegmentName(node.image.topics_by_name["t"].id, 0, segment_id)
+
+
+async def test_a_queued_drop_is_skipped_if_its_segment_is_gone_or_has_another_object(node):
+    drop, key = node.object_store._retention._drop, sealed(node)[0].stored_key
+    await drop((name_of(node, 99), key))
+    await drop((name_of(node), f"{key}-earlier"))
+    assert holders(node) == [{1}]
+    await drop((name_of(node), key))
+    assert holders(node) == [set()]
+
+
+async def test_a_copy_stays_while_it_is_needed_to_rebuild_the_producer_state(node, disk):
+    drop, due = node.object_store._retention._drop, (name_of(node), sealed(node)[0].stored_key)
+    node.led.get("t", 0).log.unwritten_producers = []
+    disk.fail("open", errno.ENOSPC, path=PRODUCERS, times=1000)
+    await drop(due)
+    assert holders(node) == [{1}]
+    disk.heal()
+    await drop(due)
+    assert holders(node) == [set()]
+
+
+async def test_a_file_is_the_last_copy_only_if_its_stored_segment_has_no_holder_and_no_intact_object(node):
+    current, missing = find_sealed(node.image, name_of(node)), f"{sealed(node)[0].stored_key}-missing"
+
+    async def is_last(**changes):
+        changed = replace(current, segment=replace(current.segment, **changes))
+        return await node.partitions.sealed.inventory._is_last_copy(changed)
+
+    assert not await is_last(holders=())
+    assert not await is_last(holders=(), stored_key="")
+    assert not await is_last(stored_key=missing)
+    assert await is_last(holders=(), stored_key=missing)

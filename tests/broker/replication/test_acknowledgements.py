@@ -93,3 +93,12 @@ async def test_only_a_replicated_partition_may_be_deposed_and_only_without_a_lea
     assert (replicated.may_be_deposed, alone.may_be_deposed) == (False, False)
     leader.store.resources.lease.valid_until_s = 0
     assert (replicated.may_be_deposed, alone.may_be_deposed) == (True, False)
+
+
+async def test_a_wait_for_the_leaders_own_sync_ends_with_that_sync_and_needs_no_follower(leader):
+    partition, synced = leader.open(is_synced=True), []
+    leader.append()
+    partition.when_synced(1, synced.append)
+    assert not synced
+    await until(lambda: synced)
+    assert (synced, leader.answers) == ([None], [])

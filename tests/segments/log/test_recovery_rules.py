@@ -39,6 +39,10 @@ class Crashed:
         self.folder = PartitionFolder(resources.files, str(parent), "t", bytes(16), 0)
         Path(self.folder.path).mkdir()
 
+    def add_companions(self, segment_id):
+        Path(self.folder.path, TOPIC_NAME_FILE).touch()
+        Path(self.folder.file(segment_id, PRODUCERS)).touch()
+
     def recovery(self, content, *, segment_id=1, members=(1,), **known):
         if content is not None:
             Path(self.folder.file(segment_id, LOG)).write_bytes(content)
@@ -68,8 +72,7 @@ async def test_a_companion_file_proves_a_missing_log_except_the_first_after_a_po
 ):
     recovery = crashed.recovery(None, segment_id=segment_id, has_lost_power=has_lost_power)
     assert recovery.check_size() is Verdict.WHOLE
-    Path(crashed.folder.path, TOPIC_NAME_FILE).touch()
-    Path(crashed.folder.file(segment_id, PRODUCERS)).touch()
+    crashed.add_companions(segment_id)
     assert recovery.check_size() is verdict
 
 
