@@ -16,12 +16,16 @@ FIRST_VERSION_WITH_FENCED = 2
 
 @handles(AddOffsetsToTxnRequest, needs=(on_transactional_id(WRITE), on_group(READ)))
 async def add_offsets_to_txn(request: AddOffsetsToTxnRequest, context: Context) -> AddOffsetsToTxnResponse:
-    """Create the offsets topic if needed: producers send this before they look for the group's coordinator."""
+    """Add the group's partition, and create the offsets topic if needed.
+
+    Unlike Kafka, answer COORDINATOR_NOT_AVAILABLE while the group has no coordinator. The producer's next request
+    would be FindCoordinator, and librdkafka hangs if that is refused three times. It retries this request properly.
+    """
     key, producer = request.transactional_id, Identity(request.producer_id, request.producer_epoch)
     try:
         coordinator = await coordinator_for(key, context)
         offsets_log = context.node.groups().shards.log
-        await offsets_log.make()
+        await offsets_log.leader_for(request.group_id)
         await coordinator.add(
             key, producer, {OFFSETS_TOPIC: [offsets_log.index_of(request.group_id)]}, client_of(context)
         )

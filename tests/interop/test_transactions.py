@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from contextlib import closing
+from threading import Thread
 
 import aiokafka
 import confluent_kafka
@@ -16,10 +17,13 @@ from support.topics import make_topic
 from support.transactional_producer import TransactionalProducer
 from support.waiting import PROCESS_PATIENCE_S, eventually
 
+from walrusmq.broker.metadata.image import ClusterImage
+from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.protocol.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
 from walrusmq.protocol.messages.describe_transactions import DescribeTransactionsRequest
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.protocol.records.header import TRANSACTIONAL
+from walrusmq.testing.local_broker import LocalBroker
 
 #: Each transaction has this many records, and a segment has 100.
 RECORDS = 60
@@ -189,3 +193,29 @@ def test_after_a_kill_an_open_transaction_commits_and_an_abandoned_one_times_out
     patient.commit_transaction(PROCESS_PATIENCE_S)
     eventually(lambda: "after its timeout" in broker.log_text())
     assert read_committed(broker, topic, b"after") == [LAST, b"after"]
+
+
+@pytest.mark.slow
+def test_librdkafka_sends_its_offsets_once_the_group_has_a_coordinator_again(monkeypatch) -> None:
+    """If FindCoordinator is refused three times in a row, librdkafka never returns from the call."""
+    has_leader, refusals, results = ClusterImage.has_leader, iter(range(4)), []
+
+    def leaderless_at_first(image, partition):
+        offsets = image.topics_by_name.get(OFFSETS_TOPIC)
+        is_refused = offsets is not None and partition is offsets.partitions[0] and next(refusals, None) is not None
+        return has_leader(image, partition) and not is_refused
+
+    with LocalBroker(offsets_topic_num_partitions=1) as broker:
+        given = {"bootstrap.servers": broker.bootstrap_servers, "transactional.id": "t", "log_level": 0}
+        producer = confluent_kafka.Producer(given)
+        producer.init_transactions(PROCESS_PATIENCE_S)
+        producer.begin_transaction()
+        producer.produce("t", b"value")
+        assert producer.flush(PROCESS_PATIENCE_S) == 0
+        with closing(confluent_kafka.Consumer({"group.id": "g", "log_level": 0})) as consumer:
+            arguments = [confluent_kafka.TopicPartition("t", 0, 1)], consumer.consumer_group_metadata()
+        monkeypatch.setattr(ClusterImage, "has_leader", leaderless_at_first)
+        Thread(target=lambda: results.append(producer.send_offsets_to_transaction(*arguments)), daemon=True).start()
+        eventually(lambda: results)
+        assert next(refusals, None) is None
+        producer.commit_transaction(PROCESS_PATIENCE_S)
