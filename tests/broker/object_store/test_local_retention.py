@@ -16,6 +16,7 @@ from support.waiting import until
 
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed
 from walrusmq.runtime.time_slicer import run_to_end
+from walrusmq.segments.leader.chain_changes import switch_holders
 from walrusmq.segments.log.partition_folder import PRODUCERS
 from walrusmq.segments.log_config import Compaction, Durability, LogConfig
 
@@ -37,7 +38,7 @@ async def partition(tmp_path):
         append(made, "value", timestamps=[timestamp])
         await roll(made, image)
     for segment in image.sealed[:-1]:
-        made.moved(replace(segment, stored_key="key"))
+        switch_holders(made, replace(segment, stored_key="key"))
     yield made
     await store.stop()
 

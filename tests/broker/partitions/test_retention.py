@@ -3,6 +3,7 @@
 import asyncio
 import os
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -204,3 +205,17 @@ async def test_retention_seals_an_open_segment_only_past_its_limit(tmp_path, mon
         age(log_of(node, 1), days=2)
         await node.partitions.retention.apply()
         assert reasons == ({"age"} if is_sealed else set())
+
+
+@pytest.mark.parametrize("is_stored", [False, True])
+async def test_local_retention_seals_an_open_segment_only_in_a_stored_topic(tmp_path, monkeypatch, is_stored):
+    async with running_node(tmp_path) as node:
+        reasons = set()
+        monkeypatch.setattr(node.partitions.retention._rollovers, "begin", lambda _, reason: reasons.add(reason))
+        await create(node, retention_ms="-1")
+        await put(node)
+        age(log_of(node, 1), days=2)
+        partition = node.led.get("t", 0)
+        partition.config = replace(partition.config, is_stored=is_stored, local_retention_ms=DAY_MS)
+        await node.partitions.retention.apply()
+        assert reasons == ({"age"} if is_stored else set())

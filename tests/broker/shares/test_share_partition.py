@@ -10,6 +10,7 @@ from support.seeds import seeds
 
 from walrusmq.broker.shares.share_partition import (
     MAX_BATCH_REACH,
+    MAX_WINDOW,
     Counts,
     Rules,
     SharePartition,
@@ -312,3 +313,22 @@ def test_the_counts_add_up_what_happened_to_each_record() -> None:
     assert (counts.delivered, counts.expired, counts.exhausted) == (20, 10, 10)
     assert counts.verdicts == {Verdict.ACCEPT: 8, Verdict.RELEASE: 2}
     assert state.given_up == [(15, 19), (25, 29)]
+
+
+def test_a_batch_that_begins_at_the_end_of_the_window_waits() -> None:
+    state = fresh()
+    state.acquire("a", RULES.window, None, 0)
+    assert state.acquire("b", RULES.window + 10, None, 0) == []
+
+
+def test_finished_records_do_not_count_against_the_reach_of_a_large_batch() -> None:
+    state = fresh()
+    state.acquire("a", 51, None, 0)
+    state.acknowledge("a", [(1, 51, Verdict.ACCEPT)], 0)
+    assert state.acquire("a", 1_000_000, None, 0) == [(51, MAX_BATCH_REACH + 49, 1)]
+
+
+def test_one_request_may_acknowledge_each_record_of_the_largest_window_differently() -> None:
+    kinds = [1, 2] * (MAX_WINDOW // 2)
+    batch = AcknowledgementBatch(first_offset=0, last_offset=MAX_WINDOW - 1, acknowledge_types=kinds)
+    assert len(acknowledgements_of([batch], has_renewals=False)) == MAX_WINDOW

@@ -133,3 +133,12 @@ def test_a_rewind_drops_the_transactions_that_begin_at_the_cut_and_keeps_earlier
     transactions.rewind(1002)
     assert (transactions.still_open(), transactions.abort_count) == ((), 0)
     assert [transactions.first_unstable(each) for each in (1001, 1002, 1003)] == [1000, 1002, 1003]
+
+
+def test_a_lost_marker_does_not_hold_readers_back_once_the_transaction_has_ended_again() -> None:
+    transactions = Transactions(10)
+    transactions.write(1, 0, 10)
+    transactions.end(marker(1, is_commit=True), 15, 11)
+    transactions.rewind(11)
+    transactions.end(marker(1, is_commit=True), 11, 11)
+    assert [transactions.first_unstable(each) for each in (11, 12)] == [10, 12]

@@ -260,3 +260,14 @@ def test_a_tombstone_keeps_its_horizon_when_its_batch_loses_other_records() -> N
 def test_the_first_batch_behind_the_noted_ones_is_left_as_it_is() -> None:
     batches = batches_of([[(b"a", b"1")], [(b"b", None)]])
     assert compact(batches, noted(batches[:1])) == batches
+
+
+def test_the_record_at_offset_0_stays_if_its_key_does_not_come_again() -> None:
+    batches = batches_of([[(b"a", b"1")], [(b"b", b"2")]])
+    assert compact(batches, noted(batches[1:])) == batches
+
+
+def test_a_last_batch_without_keys_is_emptied_once_and_then_counts_as_unchanged() -> None:
+    once = compact(batches_of([[(b"a", b"1")], [(None, b"2")]]))
+    assert [parse_header(each).record_count for each in once] == [1, 0]
+    assert compact(once) == once
