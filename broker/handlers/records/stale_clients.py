@@ -105,7 +105,7 @@ def is_fetch_redirected(context: Context, leader_epoch: int) -> bool:
     """Whether to redirect this consumer to the new leader, instead of forwarding its fetch.
 
     Redirect librdkafka once it sends a leader epoch, because forwarding could make it read records twice (see
-    `epoch_to_end`). Skip releases 2.1 to 2.8, which pause at each new leader.
+    `epoch_to_end`). Skip releases 2.1 to 2.9, which pause at each new leader.
     """
     connection = context.connection
     if connection.is_librdkafka:
