@@ -32,7 +32,7 @@ NO_SPACE = (errno.ENOSPC, errno.EDQUOT)
 
 
 class Reserve:
-    """A file in the metadata folder that only takes up space. It is never read or synced.
+    """A file in the metadata folder that only takes up space. It is never read.
 
     Calls block on the disk, and raise nothing. Any thread may make them: a race at worst leaves less space reserved.
     """
@@ -50,15 +50,25 @@ class Reserve:
         self.fill()
 
     def fill(self) -> None:
-        """Grow to full size, or as far as the disk allows."""
+        """Grow to full size, or as far as the disk allows.
+
+        The growth is synced. Otherwise a power loss would free the space, and another program could take it.
+        """
         wanted_bytes = self._size_bytes
         try:
-            if (self._files.size_of(self._path) or 0) >= wanted_bytes:
+            found_bytes = self._files.size_of(self._path)
+            if (found_bytes or 0) >= wanted_bytes:
                 return
             with self._opened() as (fd, size):
-                for position in range(size, wanted_bytes, RESERVE_BYTES):
-                    # a file system that compresses would store zeros in no space at all
-                    write_exactly(self._files, fd, os.urandom(min(wanted_bytes - position, RESERVE_BYTES)), position)
+                try:
+                    for at in range(size, wanted_bytes, RESERVE_BYTES):
+                        # a file system that compresses would store zeros in no space at all
+                        write_exactly(self._files, fd, os.urandom(min(wanted_bytes - at, RESERVE_BYTES)), at)
+                finally:
+                    if self._files.size(fd) > size:
+                        self._files.fdatasync(fd)
+                    if found_bytes is None:
+                        self._files.sync_folder(os.path.dirname(self._path))
         except OSError as error:
             logger.debug("%s can't be filled yet: %s", self._path, error)
 

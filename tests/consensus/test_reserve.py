@@ -86,3 +86,17 @@ def test_the_nodes_own_snapshot_waits_for_space_and_leaves_the_reserve_alone() -
     with pytest.raises(OSError, match="space"):
         storage.snapshots.save(Snapshot(1, 1, b"state"))
     assert disk.size_of(f"{FOLDER}/reserve") == RESERVE_BYTES
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_the_reserve_survives_a_power_loss(seed: int) -> None:
+    disk = LossyDisk(seed)
+    storage = GroupStorage(FOLDER, disk)
+    storage.open()
+    append(storage)
+    disk.crash()
+    disk.free_space = 0
+    storage = GroupStorage(FOLDER, disk)
+    storage.open()
+    append(storage, BLOCKS)
+    assert storage.log.last_index == 2
