@@ -251,3 +251,4 @@ def _copy(files: Files, source: int, ranges: Sequence[ByteRange], path: str) -> 
         files.fdatasync(fd)
     finally:
         files.close(fd)
+    files.sync_folder(path.rpartition("/")[0])  # the copy's name must be durable before the original loses the bytes

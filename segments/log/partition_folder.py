@@ -168,7 +168,6 @@ class PartitionFolder:
             files.sync_folder(folder)
         for segment_id, generation in logs:
             self._set_aside(segment_id, generation, target.file(segment_id, LOG, generation))
-        files.sync_folder(target.path)
 
     def _set_aside(self, segment_id: int, generation: int, kept_path: str = "") -> tuple[str, str]:
         path = self.file(segment_id, LOG, generation)
@@ -177,6 +176,7 @@ class PartitionFolder:
         for suffix in (*INDEXES, GAPS):
             self.remove_file(segment_id, suffix, generation)
         self._files.replace(path, kept_path)
+        self._files.sync_folder(kept_path.rpartition("/")[0])
         self._files.sync_folder(self.path)
         return path, kept_path
 

@@ -29,8 +29,10 @@ def set_aside(files: Files, topics_folder: str, name: str) -> str:
 
 def path_aside(files: Files, topics_folder: str, name: str) -> str:
     """An unused path at which to set `name` aside. Raises OSError."""
-    files.mkdir(f"{topics_folder}/{SET_ASIDE}")
-    requested = f"{topics_folder}/{SET_ASIDE}/{name.replace('/', '.')}"
+    if not files.exists(folder := f"{topics_folder}/{SET_ASIDE}"):
+        files.mkdir(folder)
+        files.sync_folder(topics_folder)  # otherwise a power loss could take the folder with all that is moved into it
+    requested = f"{folder}/{name.replace('/', '.')}"
     if not files.exists(requested):
         return requested
     return next(path for number in count(2) if not files.exists(path := f"{requested}.{number}"))

@@ -1,0 +1,32 @@
+"""Bytes that were set aside survive a power loss, since the log no longer has them."""
+
+from __future__ import annotations
+
+import pytest
+from support.crash_disk import CrashDisk
+from support.journaled import WorstLuck
+
+from walrusmq.runtime.whole_files import write_exactly
+from walrusmq.segments.log.damage import ByteRange, copy_out, remove_ranges
+from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
+from walrusmq.segments.log.set_aside import SET_ASIDE
+
+
+@pytest.mark.parametrize("copy", [copy_out, remove_ranges, None])
+def test_a_file_that_was_set_aside_survives_a_power_loss(tmp_path, copy):
+    disk = CrashDisk(tmp_path)
+    disk.chance = WorstLuck()
+    folder = PartitionFolder(disk, str(tmp_path), "t", bytes(16), 0)
+    disk.mkdir(folder.path)
+    fd = disk.open(path := folder.file(1, LOG), create=True)
+    write_exactly(disk, fd, b"records", 0)
+    disk.fdatasync(fd)
+    disk.close(fd)
+    folder.sync()
+    if copy is None:
+        folder.set_aside_damaged(1, 0)
+    else:
+        copy(disk, path, [ByteRange(0, 7)], folder.path_aside(path))
+    disk.power_off()
+    disk.power_on()
+    assert [each.read_bytes() for each in tmp_path.glob(f"{SET_ASIDE}/*")] == [b"records"]
