@@ -208,10 +208,17 @@ class Checks:
         if known.forfeits != self.records.forfeits:
             return False
         leads = known.leadership == self._leadership(where) and known.leadership[0] == node_id
+        leads = leads and not self._has_older_epoch(node_id, where)
         is_bound = leads or (checks_lease and not self._world.faults.may_be_misjudged(self._machines[node_id]))
         if end < known.end and is_bound:
             self.fail(WATERMARK, f"node {node_id} says that {where} ends at {end}, after {known.end}")
         return leads
+
+    def _has_older_epoch(self, node_id: int, where: Where) -> bool:
+        """Whether the node's image lags. If leadership has left it and returned, it still acts as a deposed leader."""
+        node = self._machines[node_id].node
+        topic = node and node.image.topics_by_name.get(where[0])
+        return bool(topic) and topic.partitions[where[1]].open.leader_epoch < self.partition(where).open.leader_epoch
 
     def committed_offset(self, node_id: int, found: int, acknowledged: list[Sent]) -> None:
         """Check the offset that a coordinator has returned. Each commit uses its own record number as the offset."""
