@@ -105,7 +105,7 @@ def write_until_calm(writers: Sequence[Writer]) -> None:
         time.sleep(turn_s)
 
 
-def taken_over_s(nodes: Sequence[LocalNode], partitions: Sequence[int]) -> float:
+def time_to_new_leaders_s(nodes: Sequence[LocalNode], partitions: Sequence[int]) -> float:
     """Offer a record of each partition to these nodes until one takes it, and return how long all that took."""
     began_s = time.monotonic()
     with contextlib.ExitStack() as stack:
@@ -144,7 +144,9 @@ def pauses_s(nodes: Sequence[LocalNode], victim: int, fault: signal.Signals, tot
     else:
         led.close()
         with nodes[victim - 1].failing(fault), ThreadPoolExecutor(1) as thread:
-            taking_over = thread.submit(taken_over_s, [*nodes[: victim - 1], *nodes[victim:]], list(led.last_sent_s))
+            taking_over = thread.submit(
+                time_to_new_leaders_s, [*nodes[: victim - 1], *nodes[victim:]], list(led.last_sent_s)
+            )
             while not taking_over.done():
                 write_until_calm([followed])
             led.pause_s = taking_over.result()

@@ -75,6 +75,8 @@ from walrusmq.segments.restarts.folder_use import TOPICS_FOLDER, Restored, recor
 from walrusmq.segments.store import SegmentStore
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from walrusmq.broker.gateway.listener import Gateway
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.object_store.assembly import ObjectStore
@@ -107,6 +109,7 @@ class Node:
         clock: The source of wall-clock and monotonic time. The default is the system's clock.
         new_route: Builds the route (codecs and handler) of one version of an API. Tests use it to inject faults.
         bucket: An object store to use instead of connecting to ``remote.storage.url``, which must still be set.
+        clients_now_ms: A second clock against which record timestamps are accepted, for tests that freeze time.
     """
 
     def __init__(
@@ -117,6 +120,7 @@ class Node:
         clock: Clock | None = None,
         new_route: NewRoute = Route,
         bucket: Bucket | None = None,
+        clients_now_ms: Callable[[], int] | None = None,
     ) -> None:
         #: A copy, because run-time changes modify it.
         self.settings = copy.copy(settings)
@@ -146,7 +150,14 @@ class Node:
         self._folder = DataFolder(settings.data_dir, self._urgent_files)
         self._outvoted = OutvotedMarker(str(self._folder.path), self._urgent_files)
         self.disk = DiskHealth(
-            self.files, str(self._folder.path), (TOPICS_FOLDER, "metadata"), lambda: settings.disk_timeout_ms / 1000
+            self.files,
+            str(self._folder.path),
+            (TOPICS_FOLDER, "metadata"),
+            lambda: settings.disk_timeout_ms / 1000,
+            on_fault=lambda: self.cluster.report_disk_fault(),
+            on_recovery=lambda: self.store.resources.refused_writes.clear(),
+            on_unreadable=lambda path, reason: self.partitions.repair_unreadable(path, reason),
+            is_log_failing=lambda: self.proposer.has_log and self.log.is_disk_failing,
         )
         self.store = SegmentStore(
             str(self._folder.path),
@@ -156,12 +167,12 @@ class Node:
             fsync_interval_ms=settings.fsync_interval_ms,
             producer_id_expiration_ms=settings.producer_id_expiration_ms,
             slicer=self.slicer,
+            clients_now_ms=clients_now_ms,
             callbacks=PartitionServices.store_callbacks(
                 lambda: self.partitions, tickets=lambda: self.services.transaction_peers().tickets
             ),
         )
         self.store.appends.limit_memory(buffered_bytes(settings))
-        self.disk.on_recovery = self.store.resources.refused_writes.clear
         self.metrics = new_metrics()
         self._parts = parts = NodeParts(
             self.me, settings, self.clock, self.slicer, self.lifecycle, self.metrics, self.image, self.proposer,
@@ -170,7 +181,7 @@ class Node:
         self._run = NodeRun(self.store)
         callbacks = ClusterCallbacks(
             lambda: self.partitions.holdings(), lambda until_s: self.partitions.leases.lasts_until(until_s),
-            self._withdraw, self._expelled, self._turn_clients_away,
+            self._withdraw, self._expelled, self._turn_clients_away, lambda: self.partitions.stream_handler(),
         )  # fmt: skip
         self.cluster: Cluster = Cluster(parts, self._run, callbacks)
         self.partitions = partitions = PartitionServices(
@@ -570,7 +581,7 @@ class Node:
         assert self.internal_address is not None, "the internal listener starts first"
         me = QuorumMember(self.me.node_id, *self.internal_address, is_voter=True)
         founders = Configuration() if self.me.has_joined else Configuration((me,))
-        self.log = self.proposer.log = MetadataLog(
+        self.log = MetadataLog(
             os.path.join(self._folder.path, "metadata"),
             self.disk.files,
             apply=self.image.begin_entry,
@@ -590,8 +601,8 @@ class Node:
             is_copy=restored.metadata,
             is_member_away=self.cluster.is_member_away,
         )
+        self.proposer.attach_log(self.log)
         self._opened.push_async_callback(self._stop_log)
-        self.disk.is_log_failing = lambda: self.log.is_disk_failing
         await self.log.start()
         if self.log.is_new:
             self._run.record_empty_metadata()

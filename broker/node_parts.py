@@ -48,3 +48,5 @@ class ClusterCallbacks(NamedTuple):
     """Called after ``withdraw``, when Raft no longer needs the node's vote. The node can then exit."""
     turn_clients_away: Callable[[bool], None]
     """Called with True when the node must refuse clients for a while, as with a failing disk, and then with False."""
+    stream_handler: Callable[[], Callable[[Any, Any, Callable[[Any], None]], None]]
+    """Returns the `StreamHandler` for replicated batches. Called at the first batch, as replication loads lazily."""

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from contextlib import AsyncExitStack
 
-    from walrusmq.broker.cluster.peer_handlers import PeerHandler
+    from walrusmq.broker.cluster.peer_handlers import PeerHandler, StreamHandler
     from walrusmq.broker.metadata.image import PartitionImage
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.repair.assembly import RepairServices
@@ -75,6 +75,7 @@ class PartitionServices:
         self.cleaner = Cleaner(settings, clock, image, lambda: self.sealed.changes, store, self.led, metrics)
         self._scrubber = Scrubber(parts, store, lambda: self.sealed.transfers)
         self._replication: ReplicationServices | None = None
+        self._read_errors: ReadErrors | None = None
         self._follows_image = False
         self.lacks_store: list[str] = []
         """A warning for operators, if segments are in an object store that this node isn't configured for."""
@@ -102,13 +103,17 @@ class PartitionServices:
         )
 
     def use_object_store(self, reader: RemoteReader, logs: StoredLogs) -> None:
-        """Connect the object store: ``reader`` serves consumers, and repair copies segments through ``logs``."""
-        self._remote_reads.stored, self.sealed.transfers.stored = reader, logs
+        """Connect the object store: ``reader`` serves consumers, and repair copies segments through ``logs``.
+
+        The constructor can't take them, because the object store is itself built from these services.
+        """
+        self._remote_reads.use_object_store(reader)
+        self.sealed.transfers.use_object_store(logs)
 
     def start_store(self, restored: Restored, opened: AsyncExitStack) -> None:
         """Start the store, before the metadata log is open."""
         self.led.defer_opening()
-        self._store.node_id = self._parts.me.node_id
+        self._store.set_node_id(self._parts.me.node_id)
         self._store.start(is_restored=any(restored))
         for stop in (self._store.stop, self._remote_reads.stop, self.hand_overs.finish):
             opened.push_async_callback(stop)
@@ -136,11 +141,20 @@ class PartitionServices:
         """
         self._parts.image.subscribe(self.led.follow)
         self._parts.image.subscribe(self.leases.follow)
-        self._parts.disk.on_unreadable = ReadErrors(self._parts, self._store).found
+        self._read_errors = ReadErrors(self._parts, self._store)
         self._follows_image = True
         image = self._parts.image
         if self._replication is not None or len(image.nodes) > 1 or image.removed_nodes:
             self._replication_parts().start()
+
+    def repair_unreadable(self, path: str, reason: str) -> None:
+        """Start the repair of a file that can't be read. Does nothing during startup, before `follow_image`."""
+        if self._read_errors is not None:
+            self._read_errors.found(path, reason)
+
+    def stream_handler(self) -> StreamHandler:
+        """Return the handler of the batches that leaders replicate to this node."""
+        return self._replication_parts().streamed
 
     def _replicate(self, partition: Partition) -> None:
         self._replication_parts().stream.replicate(partition)

@@ -82,13 +82,14 @@ class StoreResources:
         slow_writes: SlowWriting,
         remote_reader: Callable[[], RemoteReader] | None,
         mender: Callable[[], ReportDamage | None],
+        clients_now_ms: Callable[[], int] | None,
     ) -> None:
         self.files = files
         self.clock = clock
-        self.clients_now_ms: Callable[[], int] | None = None
+        self.clients_now_ms = clients_now_ms
         """A second clock against which record timestamps are accepted.
 
-        The test kit sets it, because tests may freeze their clients' time.
+        The test kit passes it, because tests may freeze their clients' time.
         """
         self.lease = Lease(clock.monotonic)
         """The right to append to any partition."""

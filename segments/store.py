@@ -76,6 +76,7 @@ class SegmentStore:
     - `fsync_interval_ms` is the time between syncs for topics with ``fsync=interval``.
     - `producer_id_expiration_ms` is how long an idle producer is remembered.
     - `slicer` limits how long queued work may hold the event loop.
+    - `clients_now_ms` is described at `StoreResources.clients_now_ms`.
     - `callbacks` connects the store to the rest of the node.
     """
 
@@ -89,6 +90,7 @@ class SegmentStore:
         fsync_interval_ms: int = 1000,
         producer_id_expiration_ms: int = DEFAULT_EXPIRATION_MS,
         slicer: TimeSlicer | None = None,
+        clients_now_ms: Callable[[], int] | None = None,
         callbacks: NodeCallbacks = WITHOUT_NODE,
     ) -> None:
         self.folder = folder
@@ -99,6 +101,7 @@ class SegmentStore:
         self.resources = resources = StoreResources(
             files, clock, max_open_files, fsync_interval_ms, slicer, counters=self.counters,
             slow_writes=self.slow_writes, remote_reader=callbacks.remote_reader, mender=callbacks.mender,
+            clients_now_ms=clients_now_ms,
         )  # fmt: skip
         self.background = resources.background
         self.appends = AppendQueue(
@@ -132,6 +135,10 @@ class SegmentStore:
         self._was_set_aside: set[str] = set()
         self._clean_points: Points = {}
         self._removes_until_s = float("inf")
+
+    def set_node_id(self, node_id: int) -> None:
+        """Tell the store its node's id. A new node learns the id only when it joins, after the store is built."""
+        self.node_id = node_id
 
     def start(self, *, is_restored: bool = False) -> None:
         """Replay the journal, consume the clean marker, and list the partitions' folders.

@@ -69,8 +69,8 @@ class SchemaRegistry:
             port = RegistryPort(self._parts, self._services, self._registry(), address)
             self._opened.push_async_callback(port.stop)
             await port.start()
-            self.port, self._services.ask_registry = port, self._registry().read
-            self._services.registry_url = port.url
+            self.port = port
+            self._services.attach_registry(port.url, self._registry().read)
         return self.port
 
     def _registry(self) -> Registry:

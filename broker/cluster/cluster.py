@@ -9,6 +9,7 @@ import asyncio
 import logging
 import socket
 from collections.abc import Callable, Mapping
+from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.cluster.errors import NoClusterYet
@@ -49,9 +50,6 @@ class Cluster:
     take a third of its startup time.
     """
 
-    streamed: StreamHandler
-    """Handles the batches that leaders replicate to this node. Replication sets it when it is loaded."""
-
     def __init__(self, parts: NodeParts, run: NodeRun, callbacks: ClusterCallbacks) -> None:
         self.internal_address: HostPort | None = None
         """The address for other nodes."""
@@ -66,6 +64,11 @@ class Cluster:
         self._multi_node: MultiNode | None = None
         self._loading: asyncio.Task[MultiNode] | None = None
         self._has_log = False
+
+    @cached_property
+    def streamed(self) -> StreamHandler:
+        """The handler of the batches that leaders replicate to this node."""
+        return self._callbacks.stream_handler()
 
     def register_handlers(self, load: Callable[[], Mapping[type, PeerHandler]]) -> None:
         """Register handlers for peer requests. ``load`` returns them when the first peer appears."""
@@ -162,6 +165,11 @@ class Cluster:
         reports the loss.
         """
         await self.registration.report_loss()
+
+    def report_disk_fault(self) -> None:
+        """Cut an idle node's pause between heartbeats short, so that the controller soon learns of the sick disk."""
+        if self._multi_node is not None:
+            self._multi_node.report_disk_fault()
 
     async def leave(self, timeout_s: float) -> None:
         """Tell the others that this node is shutting down, if that can be done within ``timeout_s``."""

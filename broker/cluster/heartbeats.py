@@ -65,7 +65,6 @@ class Heartbeats:
         self._renewed: tuple[int, int] | None = None
         """The controller and the incarnation of the last heartbeat, if it has renewed the lease."""
         self._outstanding = Tasks(logger)
-        parts.disk.on_fault = self.wake_if_needed
 
     def start(self) -> None:
         """Start sending, unless already started."""

@@ -150,6 +150,10 @@ class MultiNode:
         self._crashes.probe_disconnected()
         self.applied_here.on_change(log.applied_index)
 
+    def report_disk_fault(self) -> None:
+        """See `Cluster.report_disk_fault`."""
+        self._heartbeats.wake_if_needed()
+
     def update_lease(self) -> None:
         """Make the lease on the segments end when the session does."""
         self._heartbeats.update_lease()

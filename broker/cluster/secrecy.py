@@ -48,7 +48,7 @@ class Secrecy:
     def distrust_caller(self) -> None:
         """Require the cluster that has dialed this empty node to run as the same user, since any user can dial."""
         if isinstance(self.secret, MadeSecret):
-            self.secret.is_wary = self.secret.is_protected
+            self.secret.distrust_other_users()
 
     def require_if_proven(self, drop_unproven: Callable[[], None]) -> None:
         """Require the secret if all members have proven it. Only a node that has registered knows all members."""

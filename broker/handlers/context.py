@@ -209,6 +209,10 @@ class Services:
         for fetch in list(self.waiting_fetches):
             fetch.end()
 
+    def attach_registry(self, url: str, ask: Callable[[str, str, str], Awaitable[tuple[int, Any]]]) -> None:
+        """Announce the schema registry. It is built from these services, and has a URL only once its port is open."""
+        self.registry_url, self.ask_registry = url, ask
+
 
 @dataclass(slots=True)
 class Context:

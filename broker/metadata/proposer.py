@@ -24,17 +24,22 @@ class Proposer:
     """Proposes commands to the metadata log. Used on the event loop."""
 
     log: MetadataLog
-    """Set when the node opens the log, before any proposal. The log needs the node's id, which only startup finds."""
+    """Exists once `attach_log` has been called, which ``has_log`` tells."""
 
     def __init__(
         self, image: ClusterImage, slicer: TimeSlicer, others_have_applied: Callable[[], Awaitable[None]]
     ) -> None:
         self.others_have_applied = others_have_applied
         """Waits briefly until the other live nodes have applied every entry that this node has applied."""
+        self.has_log = False
         self._image = image
         self._slicer = slicer
         self._batcher: Batcher[Any, Any] = Batcher(self._propose_batch, MAX_BATCHED)
         self._config_locks: WeakValueDictionary[tuple[int, str], asyncio.Lock] = WeakValueDictionary()
+
+    def attach_log(self, log: MetadataLog) -> None:
+        """Call this before any proposal. The log is built late: it needs the node's id, which only startup finds."""
+        self.log, self.has_log = log, True
 
     @property
     def controller_id(self) -> int:

@@ -82,9 +82,8 @@ class ObjectStore:
         self._repairs: Repairs = Repairs(parts, store.files, partitions.sealed.changes, claim, downloads, health)
         self._old_folders = OldFolders(parts, downloads)
         self.backlog = Backlog(parts, partitions, health)
-        self.sweeper = Sweeper(parts, self._repairs, bucket, claim, health)
         self.snapshots = Snapshots(parts, partitions, bucket, claim, health, self._old_folders)
-        self.sweeper.protectors.append(self.snapshots.protected)
+        self.sweeper = Sweeper(parts, self._repairs, bucket, claim, health, self.snapshots.protected)
         self._tasks = Tasks(logger)
         partitions.use_object_store(self._reads, downloads)
 

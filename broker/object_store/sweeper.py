@@ -36,10 +36,19 @@ WHAT = "be swept"  # in reports, this follows "the object store can't"
 class Sweeper:
     """Compares the cluster's folder with the metadata. It deletes unused objects, and has missing objects repaired.
 
-    It never deletes an object that the metadata or one of the `protectors` refers to.
+    It never deletes an object that the metadata refers to, or whose key ``protected_keys`` returns. If that function
+    raises, nothing is deleted.
     """
 
-    def __init__(self, parts: NodeParts, repairs: Repairs, bucket: Bucket, claim: Claim, health: Health) -> None:
+    def __init__(
+        self,
+        parts: NodeParts,
+        repairs: Repairs,
+        bucket: Bucket,
+        claim: Claim,
+        health: Health,
+        protected_keys: Callable[[], Awaitable[Collection[str]]],
+    ) -> None:
         self._parts = parts
         self._image = parts.image
         self._repairs = repairs
@@ -47,8 +56,7 @@ class Sweeper:
         self._claim = claim
         self._health = health
         self._unnamed_since_s: dict[str, float] = {}
-        self.protectors: list[Callable[[], Awaitable[Collection[str]]]] = []
-        """Functions that return further keys to keep. If any of them raises, nothing is deleted."""
+        self._protected_keys = protected_keys
 
     def interval_s(self) -> float:
         return min(max(self._delay_s / 4, SHORTEST_INTERVAL_S), LONGEST_INTERVAL_S)
@@ -110,10 +118,8 @@ class Sweeper:
         self._parts.metrics.store_deleted_objects += 1
 
     async def _unprotected(self, keys: list[str]) -> list[str]:
-        for protector in self.protectors if keys else ():
-            protected = await protector()
-            keys = [key async for key in self._parts.slicer.each(keys) if key not in protected]
-        return keys
+        protected = await self._protected_keys() if keys else ()
+        return [key async for key in self._parts.slicer.each(keys) if key not in protected]
 
     async def _repair(self, unlisted: Collection[LocalSegment]) -> list[LocalSegment]:
         """Repair missing objects. Returns the segments that are still neither in the store nor on any node."""

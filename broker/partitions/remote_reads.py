@@ -76,6 +76,10 @@ class RemoteReads:
         self.stored: RemoteReader | None = None
         """Reads from the object store, if this node has one."""
 
+    def use_object_store(self, reader: RemoteReader) -> None:
+        """Read from the object store too. The store depends on the partitions' services, so it is built later."""
+        self.stored = reader
+
     async def stop(self) -> None:
         """Cancel the reads in progress."""
         await self._pending.stop()

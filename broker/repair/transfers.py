@@ -134,6 +134,10 @@ class Transfers:
         self.is_serving = False
         """Whether this node accepts requests to copy segments. False during startup recovery, and after `stop`."""
 
+    def use_object_store(self, logs: StoredLogs) -> None:
+        """Copy from the object store too. The store depends on the repair services, so it is built later."""
+        self.stored = logs
+
     async def stop(self) -> None:
         """Abandon the transfers. What they have written is used the next time."""
         self.is_serving = False

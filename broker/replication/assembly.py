@@ -71,7 +71,7 @@ class ReplicationServices:
             parts, store, led, requests, self.close_handler, self.seals, rollovers.slots, is_copy=cluster.is_copy
         )
         self._member_changes = MemberChanges(parts, led, rollovers, self._rejoins)
-        cluster.streamed = self._followers.streamed
+        self.streamed = self._followers.streamed
 
     def peer_handlers(self) -> dict[type, PeerHandler]:
         """The handlers, by request type."""

@@ -116,7 +116,7 @@ def text(name: str, configs: Mapping[str, str]) -> str:
     return config.type.render(config.type.parse(configs.get(name, config.default or ""))) or ""
 
 
-def takes_dead_letters(topic_configs: Mapping[str, str]) -> bool:
+def accepts_dead_letters(topic_configs: Mapping[str, str]) -> bool:
     """Whether share groups may write dead letters to a topic with these configs (KIP-1191)."""
     return bool(Boolean().parse(topic_configs.get(TAKES_DEAD_LETTERS, "false")))
 

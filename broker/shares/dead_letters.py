@@ -25,7 +25,7 @@ from walrusmq.broker.partitions.peer_requests import append_handed_over
 from walrusmq.broker.partitions.pending_reads import read_when_ready
 from walrusmq.broker.security.dead_letter_rights import would_gain_copies
 from walrusmq.broker.security.denials import new_authorizer
-from walrusmq.broker.settings.group_configs import takes_dead_letters
+from walrusmq.broker.settings.group_configs import accepts_dead_letters
 from walrusmq.broker.shares.share_partition import Counts, Rules, State
 from walrusmq.protocol.errors import (
     InvalidConfig,
@@ -146,7 +146,7 @@ class DeadLetters:
         topic = image.topics_by_name.get(name)
         if topic is None:
             raise UnknownTopicOrPartition(f"create the topic {name!r}, with errors.deadletterqueue.group.enable=true")
-        if not takes_dead_letters(topic.configs):
+        if not accepts_dead_letters(topic.configs):
             raise InvalidConfig(f"the topic {name!r} needs errors.deadletterqueue.group.enable=true")
         return topic
 

@@ -111,7 +111,7 @@ class DialerHello:
     @property
     def _insists(self) -> bool:
         secret, is_joining = self._secret, self._identity.cluster_id is None
-        return secret is not None and (secret.is_required or (secret.is_wary and is_joining))
+        return secret is not None and (secret.is_required or (secret.needs_same_user and is_joining))
 
     def start(self) -> bytes:
         """The frame that opens the connection."""

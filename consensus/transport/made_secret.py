@@ -37,7 +37,7 @@ _CONTENT = re.compile(rb"([0-9a-f]{%d})\n" % (2 * SECRET_BYTES))
 class MadeSecret(Secret):
     """A generated secret. All nodes adopt the secret of the lowest node id. Once true, `is_required` stays true."""
 
-    __slots__ = ("_folder", "_proven", "is_protected", "is_required", "is_wary", "path")
+    __slots__ = ("_folder", "_proven", "is_protected", "is_required", "needs_same_user", "path")
 
     def __init__(self, folder: str, *, is_protected: bool) -> None:
         """Read the secret in a node's data folder, or generate it.
@@ -47,7 +47,7 @@ class MadeSecret(Secret):
         self._folder = os.path.abspath(folder)
         self.path = os.path.join(self._folder, SECRET_NAME)
         self.is_protected = is_protected
-        self.is_wary = False
+        self.needs_same_user = False
         self._proven: set[tuple[int, Role]] = set()
         # The file is missing, or belongs to another user. Either way, it is written below.
         with contextlib.suppress(OSError):
@@ -65,6 +65,13 @@ class MadeSecret(Secret):
         if not is_protected and os.path.exists(required):  # nodes without the secret may join from now on
             shared_files.remove(required)
 
+    def distrust_other_users(self) -> None:
+        """Make a protected node join only a cluster that runs as the same user.
+
+        Called when a cluster dials this empty node, which can't be known when the secret is created.
+        """
+        self.needs_same_user = self.is_protected
+
     def excuses(self, *, is_member: bool) -> bool:
         return not self.is_required and (is_member or not self.is_protected)
 
@@ -72,7 +79,7 @@ class MadeSecret(Secret):
         """Read the acceptor's secret. A member trusts only its own user's files, or any user could pose as a peer."""
         if path is None or mark == self.mark(nonce):
             return self
-        text = _read(path, owner=None if is_joining and not self.is_wary else system.user_id())
+        text = _read(path, owner=None if is_joining and not self.needs_same_user else system.user_id())
         return self if text is None else Secret(text)
 
     def adopt(self, other: Secret) -> None:

@@ -27,7 +27,7 @@ class Secret:
 
     is_required = True
     """Whether every peer must prove that it knows the secret. This is false only for some generated secrets."""
-    is_wary = False
+    needs_same_user = False
     """Whether a joining node requires the cluster's secret file to belong to the node's own system user."""
     path: str | None = None
 

@@ -23,8 +23,7 @@ def move_log_start(partition: Partition, offset: int) -> list[SealedSegment]:
     """
     if offset < partition.log_start_offset:
         return []
-    partition.log_start_offset = offset
-    dropped = partition.chain.drop_below(offset)
+    dropped = partition.advance_log_start(offset)
     if dropped:
         work = partial(_remove_segments, partition.resources.files, partition.log, dropped)
         partition.resources.removals.add(

@@ -539,6 +539,12 @@ class Partition:
         assert not self.is_open, "a segment is stopped before it is sealed"
         self.sealed, self.next_producers = sealed, unwritten_producers
 
+    def advance_log_start(self, offset: int) -> list[SealedSegment]:
+        """Drop the sealed segments below `offset` from the chain, and return them. The caller removes their files."""
+        assert offset >= self.log_start_offset, "the log start never decreases"
+        self.log_start_offset = offset
+        return self.chain.drop_below(offset)
+
     def begin_move(self) -> None:
         """Set `may_have_moved`. Call this before proposing a rollover to another leader."""
         self.may_have_moved = True

@@ -25,8 +25,16 @@ def disk(tmp_path: Path) -> CrashDisk:
 
 
 @pytest.fixture
-async def health(disk: CrashDisk, tmp_path: Path) -> AsyncIterator[DiskHealth]:
-    health = DiskHealth(disk, str(tmp_path), (), lambda: TIMEOUT_LOOKS * CHECK_S)
+def reported() -> list[str]:
+    """The paths that ``health`` has reported as unreadable."""
+    return []
+
+
+@pytest.fixture
+async def health(disk: CrashDisk, tmp_path: Path, reported: list[str]) -> AsyncIterator[DiskHealth]:
+    health = DiskHealth(
+        disk, str(tmp_path), (), lambda: TIMEOUT_LOOKS * CHECK_S, on_unreadable=lambda path, _: reported.append(path)
+    )
     yield health
     await health.stop()
 
@@ -70,9 +78,9 @@ async def test_a_failed_write_makes_it_sick_unless_a_limit_was_the_reason(
     await check_until_healthy(health)
 
 
-async def test_read_errors_are_damage_until_many_files_have_them(disk: CrashDisk, health: DiskHealth) -> None:
-    reported = []
-    health.on_unreadable = lambda path, reason: reported.append(path)
+async def test_read_errors_are_damage_until_many_files_have_them(
+    disk: CrashDisk, health: DiskHealth, reported: list[str]
+) -> None:
     paths = [f"{health.folder}/{number}.log" for number in range(MAX_UNREADABLE_FILES)]
     with sick(disk, ("pread",), errno.EIO, ".log"):
         for path in [paths[0]] * 10 + paths:

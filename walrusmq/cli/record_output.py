@@ -137,7 +137,7 @@ class Printer:
 
     def __init__(self, line: Line, group: str | None) -> None:
         self.output = Output()
-        self._line, self._group = line, group
+        self._format_line, self._group = line, group
         self._consumer: Consumer | None = None
         self._printed: deque[Printed] = deque()
         """Batches whose lines are being written, or may still be in the pipe."""
@@ -173,10 +173,10 @@ class Printer:
             return
         lines: list[bytes] = []
         try:
-            if isinstance(self._line, DecodingLine):
+            if isinstance(self._format_line, DecodingLine):
                 async with self._committing:  # a commit during this wait would count these records as printed
-                    await self._line.prepare(records)
-            lines += (self._line(record) + b"\n" for record in records)
+                    await self._format_line.prepare(records)
+            lines += (self._format_line(record) + b"\n" for record in records)
         except ValueError as error:
             raise Failed(str(error)) from None
         finally:

@@ -28,7 +28,7 @@ class DecodingLine:
     """
 
     def __init__(self, line: Line, bootstrap: str, registry: SchemaRegistry | None) -> None:
-        self._line, self._bootstrap, self._registry = line, bootstrap, registry
+        self._format_line, self._bootstrap, self._registry = line, bootstrap, registry
         self._is_asked_for, self._is_off = registry is not None, False
         self._deserializer: SchemaDeserializer | None = None
         self._loaded: set[object] = set()
@@ -67,7 +67,7 @@ class DecodingLine:
 
     def __call__(self, record: Record) -> bytes:
         if self._deserializer is None:
-            return self._line(record)
+            return self._format_line(record)
         decoded: dict[str, Any] = {}
         for part, data, named in _framed(record):
             if named in self._loaded:
@@ -77,10 +77,10 @@ class DecodingLine:
                     self._warn_once(named, record, f"its {part} seems to name schema {named}, but: {error}")
                 else:
                     decoded[part] = json_text(value)
-        if self._line is json_line:
+        if self._format_line is json_line:
             more = (b', "%s_decoded": %s' % (part.encode(), text) for part, text in decoded.items())
             return json_line(record)[:-1] + b"".join(more) + b"}"
-        return self._line(record._replace(**decoded))
+        return self._format_line(record._replace(**decoded))
 
     def _warn_once(self, kind: object, record: Record, why: str) -> None:
         if kind not in self._told and (len(self._told) < MAX_NOTES or kind == "many"):

@@ -78,7 +78,7 @@ class Worker:
     def __init__(self, consumer: ShareConsumer, line: Line) -> None:
         self.output = Output()
         self.has_failed = False
-        self._consumer, self._line = consumer, line
+        self._consumer, self._format_line = consumer, line
         self._accepting: deque[asyncio.Task[None]] = deque()
         """One task for each printed batch. The group's limit on record locks bounds their number."""
         self._unanswered: dict[int, list[ShareRecord]] = {}
@@ -109,10 +109,10 @@ class Worker:
                     raise outcome
 
     async def _print(self, records: list[ShareRecord]) -> None:
-        if isinstance(self._line, DecodingLine):
-            await self._line.prepare(records)
+        if isinstance(self._format_line, DecodingLine):
+            await self._format_line.prepare(records)
         try:
-            lines = b"".join(self._line(record) + b"\n" for record in records)
+            lines = b"".join(self._format_line(record) + b"\n" for record in records)
         except ValueError as error:
             raise Failed(str(error)) from None
         await self.output.write(lines)

@@ -216,7 +216,7 @@ class Cluster:
             raise Closed("the client is closed")
         opening = self._opening.get(key)
         if opening is None:
-            opening = self._opening[key] = self._share(self._open(key))
+            opening = self._opening[key] = self._shared_task(self._open(key))
             opening.add_done_callback(lambda _: self._opening.pop(key, None))
         return await self._join(opening)
 
@@ -257,10 +257,10 @@ class Cluster:
         if self._is_closed:
             raise Closed("the client is closed")
         if self._search is None or self._search.done():
-            self._search = self._share(self._connect_to_any())
+            self._search = self._shared_task(self._connect_to_any())
         return await self._join(self._search)
 
-    def _share(self, work: Coroutine[Any, Any, R]) -> asyncio.Task[R]:
+    def _shared_task(self, work: Coroutine[Any, Any, R]) -> asyncio.Task[R]:
         """Start a task that several callers may wait for. They all get its error, so asyncio must not log it."""
         task = asyncio.create_task(work)
         self._tasks.add(task)
@@ -288,7 +288,7 @@ class Cluster:
 
         known = [(node.host, node.port) for node in self.metadata.nodes.values()]
         first, *others = dict.fromkeys([*self.bootstrap, *known])
-        attempts = {self._share(attempt(*first))}
+        attempts = {self._shared_task(attempt(*first))}
         while attempts:
             done, attempts = await asyncio.wait(
                 attempts, timeout=HEAD_START_S if others else None, return_when=asyncio.FIRST_COMPLETED
@@ -299,7 +299,7 @@ class Cluster:
                         slower.cancel()
                     return connection
             while others:
-                attempts.add(self._share(attempt(*others.pop(0))))
+                attempts.add(self._shared_task(attempt(*others.pop(0))))
         raise problems[0] if len(problems) == 1 else none_reached(problems)
 
     def _keep(self, connection: Connection, host: str, port: int) -> Connection:
@@ -324,7 +324,7 @@ class Cluster:
         names = set(topics)
         invalid = {name: ErrorCode.INVALID_TOPIC_EXCEPTION.value for name in names if not can_name_a_topic(name)}
         if create not in self._next_refresh or self._next_refresh[create][1].done():  # a program may cancel all tasks
-            self._next_refresh[create] = set(), self._share(self._ask_for_metadata(create))
+            self._next_refresh[create] = set(), self._shared_task(self._ask_for_metadata(create))
         requested, request = self._next_refresh[create]
         requested.update(names - invalid.keys())
         errors = await self._join(request)

@@ -85,7 +85,7 @@ class Group:
         self._heartbeat_interval_s = heartbeat_interval_ms / 1000
         self._auto_commit_s = None if auto_commit_interval_ms is None else auto_commit_interval_ms / 1000
         self._must_join = asyncio.Event()
-        reader.topics.on_change = self._topics_changed
+        reader.topics.report_changes_to(self._topics_changed)
         self._joining = watched(self._stay(), "consumer", reader.fetcher.end)
         self._heartbeats = watched(self._keep_alive(), "consumer", reader.fetcher.end)
         self._doubts = watched(self.committer.resolve_doubts(), "consumer", reader.fetcher.end)

@@ -244,15 +244,14 @@ class Reader:
             if not 0 <= where.partition < (count := len(topics[where.topic].leaders)):
                 message = f"{where.topic} has {counted(count, 'partition')}, numbered from 0"
                 raise BrokerError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, str(where), message)
-        self.topics.subscription, self.topics.on_change = Subscription((), None), None
-        self.topics.follow(())
+        self.topics.unsubscribe()
         self.drop(positions.keys() - requested)
         ids = {name: topic.topic_id for name, topic in topics.items()}
         await self.located(self.add(dict.fromkeys(sorted(new - positions.keys())), ids))
 
     def follow(self) -> None:
         """Read all partitions of the subscription, as they come and go."""
-        self.topics.on_change = self._read_all
+        self.topics.report_changes_to(self._read_all)
         self._read_all()
 
     def _read_all(self) -> None:

@@ -28,12 +28,23 @@ class TopicWatch:
         self.subscription = subscription
         self.counts: dict[str, int] = {}
         """Each topic's partition count, or 0 if unknown. A deleted topic keeps its count, since it may be back soon."""
-        self.on_change: Callable[[], None] | None = None
-        """Called when a count has changed, or the subscription."""
+        self._on_change: Callable[[], None] | None = None
         self._cluster = cluster
         self._fetcher = fetcher
         self._ids: dict[str, bytes] = {}
         self._has_matched = False
+
+    def report_changes_to(self, on_change: Callable[[], None]) -> None:
+        """Call ``on_change`` whenever a partition count or the set of matching topics changes.
+
+        The listener is chosen later than construction: it is the group once the consumer joins, or else the reader.
+        """
+        self._on_change = on_change
+
+    def unsubscribe(self) -> None:
+        """Drop the subscription and its listener, because the program now assigns partitions itself."""
+        self.subscription, self._on_change = Subscription((), None), None
+        self.follow(())
 
     def follow(self, topics: Iterable[str]) -> None:
         """Watch exactly these topics, starting from what the metadata says now."""
@@ -52,8 +63,8 @@ class TopicWatch:
         for position in filter(self._fetcher.is_outdated, positions.values()):
             self._fetcher.recheck(position)
         has_matched, self._has_matched = self._has_matched, False
-        if (self._count() or has_matched) and self.on_change is not None:
-            self.on_change()
+        if (self._count() or has_matched) and self._on_change is not None:
+            self._on_change()
 
     def _count(self) -> bool:
         """Update the counts, and return whether any has changed.

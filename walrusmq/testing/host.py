@@ -244,10 +244,15 @@ class Host:
         is_founder = self.last_node is None and not settings.join
         if is_founder:
             self._found(settings)
-        node = Node(settings, files=self._disk, clock=self.clock, new_route=self.plan.new_route)
+        node = Node(
+            settings,
+            files=self._disk,
+            clock=self.clock,
+            new_route=self.plan.new_route,
+            clients_now_ms=self.clock._clients_now_ms,
+        )
         if self.last_node is not None:
             node.registry.ids_before_reset |= self.last_node.registry.ids_before_reset
-        node.store.resources.clients_now_ms = self.clock._clients_now_ms
         await node.start()
         self._ending = node  # in case the next step fails
         await self.security.set_up(node, is_founder=is_founder)

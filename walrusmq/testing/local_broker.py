@@ -51,6 +51,10 @@ class LocalBroker(LocalControls):
     def __repr__(self) -> str:
         return f"<Broker {self._host.addresses.get('listen', 'that is not running')}>"
 
+    def _join_network(self, network: Network) -> None:
+        """Use a cluster's network. The network is built from the brokers' hosts, so the brokers must exist first."""
+        self._network = network
+
     def start(self) -> None:
         self._host.open()
         try:

@@ -82,7 +82,7 @@ class LocalCluster(LocalControls):
         with ExitStack() as stack:
             stack.callback(_close_all, network.hosts)
             for broker in brokers:
-                broker._network = network
+                broker._join_network(network)
                 broker._host.open()
             # While the nodes join one by one, they would warn that a cluster of two is too small.
             with _without_warnings(network.hosts if len(brokers) > 2 else ()):

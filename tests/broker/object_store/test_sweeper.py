@@ -43,10 +43,10 @@ async def test_only_what_nothing_has_named_for_the_delay_is_swept(tmp_path: Path
             return [protected]
 
         node.settings.remote_storage_delete_delay_ms = 0
-        sweeper.protectors[:] = [failing]
+        sweeper._protected_keys = failing
         await sweeper.sweep()
         assert set(lasting_objects(bucket)) == before
-        sweeper.protectors[:] = [protecting]
+        sweeper._protected_keys = protecting
         await sweeper.sweep()
         assert before - set(lasting_objects(bucket)) == {removed}
         del bucket.objects[named]

@@ -48,7 +48,7 @@ class Follower:
             self.losses.append(self.path.stat().st_size if self.path.exists() else 0)
 
         store = a_store(self.folder, self.disk, callbacks=NodeCallbacks(follower=FollowerCallbacks(report_loss)))
-        store.node_id = 2
+        store.set_node_id(2)
         return store
 
     @property
