@@ -56,7 +56,7 @@ def prepare_kafka(folder: Path, address: str, controller: str, java_options: Seq
 
 @functools.cache
 def class_path(*options: str, pom: Path = POM) -> str:
-    """Kafka's jars, in Maven's local repository. Raises KafkaUnavailable."""
+    """Return the class path of Kafka's jars in Maven's local repository. Raises KafkaUnavailable."""
     if not (shutil.which("java") and shutil.which("mvn")):
         raise KafkaUnavailable("Apache Kafka needs java and mvn")
     with tempfile.TemporaryDirectory() as folder:

@@ -1,8 +1,8 @@
 """How the rate of synced requests depends on the number of busy partitions: ``python -m benchmarks.busy_partitions``.
 
 Each connection sends one record at a time to one partition, and every row has the same number of connections. The rows
-are repeated while another program writes heavily to the same disk. That program needs a core too, so compare the rows
-of one kind with each other.
+are repeated while another program writes heavily to the same disk. That program needs a core too, so don't compare
+a row that has the competing writer with a row that doesn't.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ ACKS_ALL = -1
 WRITE_BYTES = 1 << 20
 OTHER_FILE_BYTES = 512 << 20
 OTHER_SYNC_BYTES = 64 << 20
-"""The other program writes its file again and again, and syncs after this much."""
+"""The competing writer overwrites its file in a loop, and syncs after this many bytes."""
 
 
 def write_heavily(path: str) -> None:
@@ -58,7 +58,7 @@ def other_writer() -> Iterator[None]:
 
 
 def measure(target: Target, topic: str, counts: list[int], seconds: float, runs: int) -> dict[int, list[Figure]]:
-    """The runs for each number of partitions. The numbers take turns, so a noisy moment doesn't hit just one."""
+    """Return the runs for each partition count. The counts alternate, so that noise affects all of them alike."""
     requests = [produce_one(topic, index, ACKS_ALL) for index in range(max(counts))]
     repeat(target, requests, len(requests), seconds)  # the partitions' files are made here
     figures: dict[int, list[Figure]] = {count: [] for count in counts}

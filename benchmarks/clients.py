@@ -41,7 +41,7 @@ class Load(NamedTuple):
 
     topics: list[str]
     records: list[tuple[str, bytes, bytes | None, list[tuple[str, bytes]] | None]]
-    """The topic, value, key and headers of each."""
+    """The topic, value, key and headers of each record."""
 
 
 Work = Callable[[str, Load], Awaitable["Stretch"]]
@@ -174,7 +174,7 @@ def order(number: int) -> tuple[bytes, bytes, list[tuple[str, bytes]]]:
 
 
 def plan(kind: str, topics: list[str], count: int) -> dict[str, tuple[Work, Load]]:
-    """The rows of a table."""
+    """Return the work and the load for each row of a table, by the row's name."""
     first = topics[0]
     if kind == "real":
         load = Load([first], [(first, *order(number)) for number in range(count)])
@@ -228,7 +228,7 @@ def main(arguments: list[str]) -> None:
     partitions = REAL_PARTITIONS if options.kind == "real" else 1
     with target(options.bootstrap) as broker, new_topics(broker, count, partitions) as topics:
         rows = plan(options.kind, topics, options.records)
-        gc.freeze()  # no client should pay for collecting our input
+        gc.freeze()  # keeps the garbage collection of the input out of the clients' times
         runs: dict[str, list[Stretch]] = {name: [] for name in rows}
         for _ in range(options.runs):
             for name, (work, load) in rows.items():

@@ -54,7 +54,7 @@ FAILURES = (Exception, SystemExit)
 
 
 class Comparison:
-    """One run. It prints each line as soon as it is known, and a failure costs only the rows that depend on it."""
+    """One run of the comparison. Rows are printed as they finish, and a failure affects only its own rows."""
 
     def __init__(self, options: argparse.Namespace, kafka_version: str) -> None:
         self._options = options
@@ -110,7 +110,7 @@ class Comparison:
         self.rows("a leader is killed", ["ack_pause_ms"], _killed_leader, self._options.runs)
 
     def _warm_up(self, kafka: Target, loads: Sequence[Load]) -> float:
-        """Let Java compile its hot code. Returns how many seconds of load it had."""
+        """Put load on Kafka so that the JIT compiles its hot code. Returns the seconds of load."""
         began_s, seconds = time.monotonic(), self._options.warm_up * WARM_UP_ROUND_S * self._options.scale
         for load in itertools.takewhile(lambda _: time.monotonic() < began_s + seconds, itertools.cycle(loads)):
             try:
@@ -122,7 +122,7 @@ class Comparison:
 
     @contextlib.contextmanager
     def _watching_compiler(self, name: str, pids: Sequence[int], warm_up_s: float) -> Iterator[None]:
-        """Add a note that shows how warm Java was meanwhile."""
+        """Add a note on how much of Kafka's CPU time the JIT compiler used inside this context."""
         compiler_s, all_s = sum(map(compiler_cpu_s, pids)), sum(map(cpu_s, pids))
         yield
         share = (sum(map(compiler_cpu_s, pids)) - compiler_s) / (sum(map(cpu_s, pids)) - all_s)
@@ -143,7 +143,7 @@ class Comparison:
 
     @contextlib.contextmanager
     def _reporting(self, name: str, unit: str = "") -> Iterator[None]:
-        """Turn a failure into a row."""
+        """Print an exception as a failed row, so that the comparison continues."""
         try:
             yield
         except FAILURES as error:
@@ -168,7 +168,7 @@ def _killed_leader(index: int) -> Round:
 
 
 def write_pages(root: Path, lines: Sequence[str]) -> None:
-    """Put a run into docs/performance.md, and its headlines into the README."""
+    """Write a run's tables into docs/performance.md, and its main figures into the README."""
     headlines = list(dict.fromkeys(line for line in lines if line.startswith(HEADLINES)))
     for page, part in ((root / "docs" / "performance.md", lines), (root / "README.md", headlines)):
         before, rest = page.read_text("utf-8").split(BEGIN)

@@ -34,7 +34,7 @@ class Load(NamedTuple):
 
 
 class Bulk(NamedTuple):
-    """What librdkafka sends in one turn."""
+    """The records that librdkafka sends in one bulk measurement."""
 
     record_bytes: int
     batch_bytes: int
@@ -52,7 +52,7 @@ LARGE, SMALL = Bulk(1000, MB, 300 * MB), Bulk(100, 16_384, 50 * MB)
 def _used_topic(
     target: Target, partitions: int = 1, configs: Mapping[str, str] | None = None
 ) -> Iterator[tuple[Target, str]]:
-    """Yield the leader and the name of a new topic. Each partition has taken records, so its files and copies exist."""
+    """Yield the leader and the name of a new topic. Each partition has records, so its files and replicas exist."""
     with target.topic(partitions, configs) as topic:
         known = target.admin.list_topics(topic, PATIENCE_S)
         node = known.brokers[known.topics[topic].partitions[0].leader]

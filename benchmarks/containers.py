@@ -36,7 +36,7 @@ def until(condition: Callable[[], object]) -> None:
 
 
 def live_nodes(bootstrap: str) -> int:
-    """How many nodes a client sees. 0 if it gets no answer."""
+    """Return how many nodes a client sees, or 0 if the cluster doesn't answer."""
     admin = AdminClient({"bootstrap.servers": bootstrap, **CLIENT_SETTINGS})
     try:
         return len(admin.list_topics(timeout=2).brokers)
@@ -86,7 +86,7 @@ class ContainerCluster(ExitStack):
         return ",".join(node.get_bootstrap_server() for node in self.nodes)
 
     def new_node(self, **volume_options: Any) -> WalrusMQContainer:
-        """One more node, not started yet. Its data is in a new volume, which outlives the container."""
+        """Create another node without starting it. Its data is in a new volume, which outlives the container."""
         number = len(self.nodes) + 1
         settings = self._settings | {"WALRUS_NODE_ID": str(number), "WALRUS_BOOTSTRAP": f"node-{number}:9092"}
         if number > 1:
@@ -196,9 +196,9 @@ class CheckedTraffic:
             consumer.close()
 
     def _count(self, message: Message, counts: list[int]) -> None:
-        """After a rebalance, a group may see a record again. It must never skip one."""
+        """Count a consumed record. A group may see a record again after a rebalance, but must never skip a record."""
         partition, offset = message.partition(), message.offset()
-        if offset is None:  # librdkafka inferred the delivery from a later batch's; consumers check the real offset
+        if offset is None:  # librdkafka inferred the delivery from a later batch; consumers check the real offset
             offset = counts[partition]
         if offset > counts[partition] or message.value() != self._value(partition, offset):
             found = f"{message.value().strip()!r} at offset {offset}"

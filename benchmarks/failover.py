@@ -4,11 +4,11 @@ Each run has a fresh cluster with the default settings. One idempotent librdkafk
 failing node leads, and another to partitions that it follows. A pause is the longest time between two acknowledgements
 of any one partition.
 
-librdkafka waits for a frozen leader until its own request times out, whatever the cluster does. So there the figure is
-the time until other nodes take records for all of its partitions.
+librdkafka waits for a frozen leader until its own request times out, whatever the cluster does. So for a frozen node,
+the figure is the time until other nodes accept records for all partitions that it led.
 
-The second table has large failovers. One producer writes a record to each partition, in turns. Once all copies are in
-sync, a node that isn't the controller is killed between two turns. The table has the times of these two turns.
+The second table has large failovers. In each *turn*, one producer writes a record to every partition. Once all replicas
+are in sync, a node that isn't the controller is killed between two turns. The table shows how long both turns took.
 Apache Kafka needs minutes to create thousands of partitions.
 """
 
@@ -46,17 +46,17 @@ VICTIMS = {"a node": 3, "the controller": 1}
 RECORDS_PER_S = 2000
 SHORTEST_TURN_S = 0.005
 CALM_S = 1.0
-"""How long all partitions take records before the fault, and again after it."""
+"""How long the producers write to all partitions before the fault, and again after it."""
 LARGE = "a large failover"
 LARGE_PARTITIONS = 3000
 LARGE_PATIENCE_S = 290.0
-"""The limit on a turn. librdkafka gives up on a record after 300 s."""
+"""The time limit for writing a record to every partition. librdkafka gives up on a record after 300 s."""
 
 Cluster = Callable[[], contextlib.AbstractContextManager[list[LocalNode]]]
 
 
 class Writer:
-    """One producer, and the longest pause of its partitions."""
+    """A producer that records the longest pause between two acknowledgements of any partition."""
 
     def __init__(self, bootstrap: str, partitions: Sequence[int]) -> None:
         settings = {"bootstrap.servers": bootstrap, "enable.idempotence": True, "linger.ms": 0, "log_level": 0}
@@ -67,7 +67,7 @@ class Writer:
         self.pause_s = 0.0
 
     def write(self) -> None:
-        """Send a record to each partition, and take the acknowledgements that have come."""
+        """Send a record to each partition, and process the acknowledgements that have arrived."""
         for partition in self.last_sent_s:
             acknowledged = partial(self._acknowledged, partition, time.monotonic())
             self._producer.produce(TOPIC, b"x" * 100, partition=partition, on_delivery=acknowledged)
@@ -106,7 +106,7 @@ def write_until_calm(writers: Sequence[Writer]) -> None:
 
 
 def time_to_new_leaders_s(nodes: Sequence[LocalNode], partitions: Sequence[int]) -> float:
-    """Offer a record of each partition to these nodes until one takes it, and return how long all that took."""
+    """Send a record for each partition to these nodes until a node accepts it. Returns the total time."""
     began_s = time.monotonic()
     with contextlib.ExitStack() as stack:
         addresses = [node.target.bootstrap.rsplit(":", 1) for node in nodes]
@@ -128,7 +128,7 @@ def is_taken(link: socket.socket, request: Request) -> bool:
 
 
 def pauses_s(nodes: Sequence[LocalNode], victim: int, fault: signal.Signals, total: int, busy: int) -> list[float]:
-    """The pause of the partitions that the victim leads, and of those that it follows."""
+    """Return the longest pause of the partitions that the failing node leads, and of the partitions it follows."""
     nodes[0].create([NewTopic(TOPIC, total)])
     target = nodes[0].target
     known = list(target.admin.list_topics(TOPIC, PATIENCE_S).topics[TOPIC].partitions.values())[:busy]
@@ -160,9 +160,9 @@ class LargeFailover(NamedTuple):
     led: int
     """How many partitions the killed node led."""
     before_s: float
-    """The last turn before the kill."""
+    """How long the last write to all partitions took before the kill."""
     after_s: float
-    """From the kill until all partitions have taken a record."""
+    """The time from the kill until every partition has acknowledged a record."""
 
 
 def large_failover(cluster: Cluster, partitions: int) -> LargeFailover:

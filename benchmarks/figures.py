@@ -40,7 +40,7 @@ Measure = Callable[[Target, float], Figure]
 
 @dataclass(frozen=True, slots=True)
 class Benchmark:
-    """A figure's name and what measures it."""
+    """The name of a figure, and the function that measures it."""
 
     name: str
     measure: Measure
@@ -89,7 +89,7 @@ def _beside_partitions(target: Target, scale: float) -> Figure:
 
 
 def _after_segments(segments: int) -> Measure:
-    """One-record requests to a partition with a chain of this many sealed segments."""
+    """Measure one-record requests to a partition that has this many sealed segments."""
 
     def measure(target: Target, scale: float) -> Figure:
         with _chain(target, segments) as topic:
@@ -99,7 +99,7 @@ def _after_segments(segments: int) -> Measure:
 
 
 def _fetch_from_chain(part: float) -> Measure:
-    """Fetch requests for an offset at ``part`` (0 to 1) of a long chain."""
+    """Measure Fetch requests in a partition with many sealed segments. ``part`` (0 to 1) chooses the offset."""
 
     def measure(target: Target, scale: float) -> Figure:
         with _chain(target, MANY_SEGMENTS) as topic:

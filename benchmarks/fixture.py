@@ -34,7 +34,7 @@ def test_an_order_is_stored(walrus, number):
 
 
 def run_cpu_ms(python: str, folder: Path, tests: int) -> float:
-    """The CPU time of a run with this many brokers. pytest waits for its child, so that is included."""
+    """Return the CPU time of a pytest run with this many brokers, including the brokers' child process."""
     environment = {**os.environ, "TESTS": str(tests), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     environment.pop("PYTHONDONTWRITEBYTECODE", None)
     chosen = "test_orders.py" if tests else "test_orders.py::test_without_a_broker"
@@ -48,13 +48,13 @@ def run_cpu_ms(python: str, folder: Path, tests: int) -> float:
 
 
 def costs_ms(python: str, folder: Path) -> tuple[float, float]:
-    """The cost of a run's first test, and of each further one."""
+    """Return the CPU time of a run's first test, and of each further test."""
     none, one, many = (run_cpu_ms(python, folder, tests) for tests in (0, 1, 1 + FURTHER_TESTS))
     return one - none, (many - one) / FURTHER_TESTS
 
 
 def main() -> None:
-    """Print the medians for each Python. They take turns, so that a busy machine affects all alike."""
+    """Print the medians for each interpreter. The runs alternate, so that a busy machine affects all alike."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("pythons", nargs="*", default=[sys.executable], help="each has a WalrusMQ to measure")
     parser.add_argument("--rounds", type=int, default=5)

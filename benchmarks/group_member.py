@@ -81,7 +81,7 @@ class Connection(asyncio.Protocol):
 
 
 class Member:
-    """A dynamic member."""
+    """A dynamic group member, which has no ``group.instance.id``."""
 
     def __init__(self, connection: Connection, group_id: str) -> None:
         self.group_id = group_id

@@ -35,7 +35,7 @@ LEAVE_VERSION = 4
 
 
 def storm(target: Target, scale: float) -> Figure:
-    """Members join one group within a tenth of a second: time and CPU until all are in one stable generation."""
+    """Measure the time and CPU until a group is stable, when all its members join within a tenth of a second."""
     return asyncio.run(_storm(target, max(int(STORM_MEMBERS * scale), FEWEST)))
 
 

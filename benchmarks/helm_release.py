@@ -38,7 +38,7 @@ def wait_for(condition: Callable[[], object]) -> None:
 
 
 class Release:
-    """The release ``name`` in a ``namespace``. The name must contain "walrusmq", so that it is the StatefulSet's."""
+    """A Helm release. Its ``name`` must contain "walrusmq", so that the chart gives the StatefulSet the same name."""
 
     def __init__(self, namespace: str, name: str = "walrusmq") -> None:
         self.namespace, self.name = namespace, name
@@ -63,7 +63,7 @@ class Release:
         return json.loads(self.walrusmq("nodes", "--json"))["nodes"]
 
     def apply(self, **values: Any) -> str:
-        """Install or upgrade with these values and the earlier ones, and return the notes."""
+        """Install or upgrade the release, adding these values to the earlier values. Returns the chart's notes."""
         given = self.values | values
         notes = self.run("helm", "upgrade", "--install", self.name, CHART, "-f", "-", stdin=json.dumps(given))
         self.values = given
@@ -137,7 +137,7 @@ class Traffic:
         return count
 
     def read_all(self) -> list[int]:
-        """The numbers that the topic has now."""
+        """Read the whole topic, and return the numbers in its records."""
         consumer = Consumer(self._options | {"group.id": "check", "enable.partition.eof": True})
         consumer.assign([TopicPartition("numbers", each, OFFSET_BEGINNING) for each in range(PARTITIONS)])
         numbers, ended = [], set[int | None]()
@@ -152,7 +152,7 @@ class Traffic:
 
 @contextmanager
 def traffic_to(bootstrap: str, options: dict[str, Any] | None = None) -> Iterator[Traffic]:
-    """At the end, assert that each record was acknowledged, and is stored exactly once."""
+    """Run `Traffic` in this context, then assert that each record was acknowledged and is stored exactly once."""
     traffic = Traffic({"bootstrap.servers": bootstrap} | (options or {}))
     with ThreadPoolExecutor() as threads:
         clients = [threads.submit(traffic.produce)]

@@ -31,11 +31,11 @@ SETTLING_S = 25
 
 @contextmanager
 def java_producer(bootstrap: str) -> Iterator[Callable[[], list[float]]]:
-    """Run Kafka's producer test. Yields a function that returns the longest wait of each 5 s so far, in seconds."""
+    """Run Kafka's producer test. Yields a function that lists the longest wait, in seconds, per 5 s interval."""
     command = ["java", "-Xmx200m", "-XX:TieredStopAtLevel=1", "-cp", class_path("--offline", TOOLS_VERSION, pom=TOOLS)]
     command += ["org.apache.kafka.tools.ProducerPerformance", "--topic", "java", "--num-records", "1000000"]
     command += ["--record-size", "100", "--throughput", str(RECORDS_PER_S)]
-    command += ["--producer-props", f"bootstrap.servers={bootstrap}", "batch.size=100"]  # so all partitions get some
+    command += ["--producer-props", f"bootstrap.servers={bootstrap}", "batch.size=100"]  # to reach every partition
     with tempfile.NamedTemporaryFile() as output, subprocess.Popen(command, stdout=output) as java:
         try:
             yield lambda: [float(ms) / 1000 for ms in re.findall(r"([\d.]+) ms max", Path(output.name).read_text())]

@@ -1,6 +1,6 @@
 """The CPU that three nodes use while no client is connected: ``python -m benchmarks.idle``.
 
-The nodes have the default settings. A used cluster has topics with records, and a group that has committed offsets.
+The nodes have the default settings. The "used" cluster has topics with records, and a group that has committed offsets.
 A wake-up costs more on a core that has slept, so the figure is highest on a machine that does nothing else.
 """
 
@@ -19,7 +19,7 @@ from walrusmq.client import Admin, Consumer, Producer
 
 SECONDS = 20.0
 SETTLING_SHARE = 0.25
-"""The nodes first get this share of the time to finish their work."""
+"""Before the measurement, the nodes get this fraction of its duration to finish their background work."""
 TOPICS = ("orders", "payments", "shipments")
 PARTITIONS = 3
 
@@ -51,7 +51,7 @@ def idle_cluster_percent(seconds: float = SECONDS, *, is_used: bool = True) -> f
 
 
 def idle_percent(nodes: Sequence[LocalNode], seconds: float, *, is_used: bool = True) -> float:
-    """The same for nodes that already run."""
+    """Let running nodes settle, and return the percent of one core that they use together while idle."""
     if is_used:
         asyncio.run(use(nodes[0].target.bootstrap))
     time.sleep(seconds * SETTLING_SHARE)

@@ -18,7 +18,7 @@ from benchmarks.target import PATIENCE_S, logged, spawn
 
 
 class KafkaNode(LocalNode):
-    """It starts when it is made, and is killed at the end, since Kafka takes minutes to stop with many partitions."""
+    """A Kafka process that starts at once. It ends by a kill, since a shutdown with many partitions takes minutes."""
 
     def __init__(self, folder: Path, node_id: int, address: str, controllers: list[str]) -> None:
         super().__init__(folder, {"listen": address})

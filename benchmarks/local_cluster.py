@@ -27,7 +27,7 @@ NODES = 3
 
 
 class LocalNode:
-    """A data folder, and the process that serves it while it is up. It keeps its addresses across restarts."""
+    """A node's data folder and, while the node runs, its process. The addresses stay the same across restarts."""
 
     def __init__(self, folder: Path, settings: dict[str, str], program: Sequence[str] = ()) -> None:
         folder.mkdir()
@@ -55,7 +55,7 @@ class LocalNode:
         return took_s
 
     def stop(self) -> None:
-        """Shut down gracefully, unless it has ended."""
+        """Shut the node down gracefully, unless its process has already exited."""
         if self._process.returncode is not None:
             return
         self._process.terminate()
@@ -64,7 +64,7 @@ class LocalNode:
 
     @contextlib.contextmanager
     def failing(self, fault: signal.Signals) -> Iterator[None]:
-        """Send it a signal, and kill it at the end."""
+        """Send a signal to the node's process, and kill the process when the context ends."""
         self._process.send_signal(fault)
         try:
             yield
@@ -81,12 +81,12 @@ class LocalNode:
 
     @property
     def pid(self) -> int:
-        """The id of its process."""
+        """The node's process id."""
         return self._process.pid
 
     @property
     def internal(self) -> str:
-        """Its address for other nodes."""
+        """The address at which other nodes reach this node."""
         return self._settings["internal.listen"]
 
     @property
@@ -102,7 +102,7 @@ class LocalNode:
 
 @contextlib.contextmanager
 def local_cluster(program: Sequence[str] = (), settings: dict[str, str] | None = None) -> Iterator[list[LocalNode]]:
-    """Start a cluster in which every node votes. ``program`` stands in for ``walrusmq``."""
+    """Start a cluster in which every node is a Raft voter. ``program`` is run instead of ``walrusmq``."""
     with tempfile.TemporaryDirectory() as name:
         nodes: list[LocalNode] = []
         try:

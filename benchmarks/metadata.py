@@ -77,7 +77,7 @@ async def _alter(nodes: list[LocalNode], names: list[str], seconds: float) -> Fi
 
 
 def many_topics(scale: float) -> Figure:
-    """A thousand topics in one CreateTopics; it is answered once they can be used through any node."""
+    """Time one CreateTopics request for a thousand topics. Its response waits until every node can serve them."""
     with local_cluster() as nodes:
         topics = [NewTopic(f"topic-{number}", 1, 1) for number in range(int(MANY_TOPICS * scale))]
         began = time.perf_counter()
@@ -86,7 +86,7 @@ def many_topics(scale: float) -> Figure:
 
 
 def many_partitions(scale: float) -> Figure:
-    """Twenty thousand idle partitions on three nodes: the slowest start, the largest process, the busiest one."""
+    """Measure start time, memory and idle CPU with 20,000 partitions. Each figure is the worst of three nodes."""
     with local_cluster() as nodes:
         for number in range(MANY_PARTITIONS // PARTITIONS_PER_TOPIC):
             nodes[0].create([NewTopic(f"topic-{number}", max(1, int(PARTITIONS_PER_TOPIC * scale)), 1)])

@@ -1,8 +1,10 @@
 """What uploads cost, and how fast consumers read from an object store: ``python -m benchmarks.object_store``.
 
 One node stores a topic in a folder. Then librdkafka reads it from that folder, and through a small S3 server on
-loopback that serves the same files, at once or with a delay. obstore alone gets the same objects in the same ranges.
-With ``--set``, a store of your own takes the place of all three. Give it an empty prefix, which is left full.
+loopback that serves the same files, at once or with a delay. As a baseline, the library obstore downloads the same
+byte ranges without a broker.
+
+With ``--set``, your own store is measured instead. Give it an empty prefix. The objects aren't deleted afterwards.
 """
 
 from __future__ import annotations
@@ -36,14 +38,14 @@ from walrusmq.broker.settings import Settings
 TOPIC = "stored"
 RECORD_BYTES = 50_000
 RECORDS_AT_ONCE = 20
-"""For each call of the consumer, which waits up to a second for that many. So it divides the topic's records."""
+"""The records per call of the consumer. It must divide the topic's record count, or the last call waits a second."""
 SEGMENT_BYTES = 64 << 20
 DELAY_S = 0.05
 POLL_S = 0.05
 
 
 class S3Reads(BaseHTTPRequestHandler):
-    """Answers GET for the files of a folder, whatever the bucket is."""
+    """Answers S3 GET requests from the files of a folder, and ignores the bucket's name."""
 
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
@@ -74,7 +76,7 @@ class S3Reads(BaseHTTPRequestHandler):
 
 @contextlib.contextmanager
 def s3_server(folder: Path, delay_s: float) -> Iterator[dict[str, str]]:
-    """Serve a folder from another process. Gives the settings for it."""
+    """Serve a folder over S3 from another process. Yields the settings with which a node connects to that server."""
     S3Reads.folder, S3Reads.delay_s = folder, delay_s
     ThreadingHTTPServer.request_queue_size = 128
     with ThreadingHTTPServer(("127.0.0.1", 0), S3Reads) as server:
@@ -99,13 +101,13 @@ def fill_topic(node: LocalNode, size_bytes: int) -> None:
 
 
 def read_topic(node: LocalNode, size_bytes: int) -> str:
-    """The last two cells of a row."""
+    """Consume the topic. Returns two table cells: MB per second, and the broker's CPU seconds per GB."""
     read = consume(node.target, TOPIC, size_bytes // RECORD_BYTES, {"fetch.queue.backoff.ms": 1}, RECORDS_AT_ONCE)
     return f"{read['mb_per_s']:.0f} | {read['broker_cpu_s_per_gb']:.2f}"
 
 
 def store_topic(node: LocalNode, size_bytes: int) -> float:
-    """Have the topic stored. Returns the CPU seconds for each GB."""
+    """Move the topic to the object store. Returns the broker's CPU seconds per GB."""
     target = node.target
     with Admin(target.bootstrap) as admin:
         meter, deadline = Meter(target.pid), time.monotonic() + TIMEOUT_S
@@ -120,7 +122,7 @@ def store_topic(node: LocalNode, size_bytes: int) -> float:
 
 
 async def object_sizes(store: dict[str, str]) -> dict[str, int]:
-    """The segments' objects, by key."""
+    """Return the size of each segment's object, by key."""
     bucket = open_bucket(store["remote.storage.url"], Settings.load(store))
     (folder,) = await bucket.folders()
     sizes = {each.key: each.size_bytes async for some in bucket.list(f"{folder}/segments") for each in some}
@@ -129,7 +131,7 @@ async def object_sizes(store: dict[str, str]) -> dict[str, int]:
 
 
 async def alone_mb_per_s(store: dict[str, str], sizes: dict[str, int]) -> float:
-    """How fast obstore gets these objects."""
+    """Measure how fast obstore downloads these objects without a broker."""
     bucket = open_bucket(store["remote.storage.url"], Settings.load(store))
     ranges = ((key, at) for key, size in sizes.items() for at in range(0, size, BLOCK_BYTES))
 

@@ -84,7 +84,7 @@ class OneInFlight(asyncio.Protocol):
 
 
 def repeat(target: Target, requests: list[Request], connections: int, seconds: float) -> Figure:
-    """Requests per second and their latency; the connections take ``requests`` in turn."""
+    """Measure requests per second and their latency. ``requests`` are assigned to the connections round-robin."""
     return asyncio.run(_repeat(target, requests, connections, seconds))
 
 

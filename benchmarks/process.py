@@ -62,7 +62,7 @@ class Meter:
         self._broker_s = sum(map(cpu_s, self._pids))
 
     def stop(self) -> Usage:
-        """What was used since ``start``."""
+        """Return the usage since ``start``."""
         return Usage(
             wall_s=time.perf_counter() - self._began_s,
             client_s=time.process_time() - self._client_s,

@@ -1,7 +1,7 @@
 """Compare share groups with Apache Kafka's: ``python -m benchmarks.queues``. It needs Linux, a JDK and Maven.
 
 As in ``benchmarks.compare``, the brokers share one core and take turns. Java's KafkaShareConsumer has another core. It
-accepts each record of one partition, and a record counts once the broker has confirmed that.
+accepts each record of one partition, and a record counts once the broker has confirmed the acknowledgement.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class Load(NamedTuple):
     mode: str
     poll_records: int
     fetch_bytes: int = 50 << 20
-    """Java's default. Kafka goes through that many bytes of batches for each fetch, however few records it asks for."""
+    """Java's default. Kafka scans this many bytes of batches per fetch, even if the consumer wants few records."""
 
 
 LOADS = {
@@ -81,7 +81,7 @@ def fill(target: Target, topic: str, records: int, batch_records: int) -> None:
 
 @contextlib.contextmanager
 def members() -> Iterator[subprocess.Popen[str]]:
-    """The JVM with the consumers. It serves all turns, so that it is warm too."""
+    """Start the JVM that runs the consumers. All measurements use the same JVM, so that it stays warmed up."""
     quiet = "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"
     command = ["java", "-Xmx1G", quiet, "-cp", class_path(), str(POM.with_name("QueueLoad.java"))]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
@@ -92,7 +92,7 @@ def members() -> Iterator[subprocess.Popen[str]]:
 
 
 def turn(java: subprocess.Popen[str], target: Target, topic: str, load: Load, seconds: float) -> Figure:
-    """Let a new group read the topic."""
+    """Measure a new share group while it reads the topic."""
     words = target.bootstrap, topic, load.records, *load[2:], round(seconds * 1000)
     print(*words, file=java.stdin, flush=True)
 

@@ -42,7 +42,7 @@ def produce_one(topic: str, partition: int, acks: int) -> Request:
 
 
 def produce_to_each(topic: str, partitions: Iterable[int], acks: int, record_count: int = 1) -> Request:
-    """The same with a batch of such records for each partition. Only the first one's error code is looked at."""
+    """A Produce request with a batch for each partition. Only the first partition's error code is checked."""
     records = [Record(offset, int(time.time() * 1000), None, bytes(VALUE_BYTES)) for offset in range(record_count)]
     data = [PartitionProduceData(index=partition, records=encode_batch(records)) for partition in partitions]
     topic_data = [TopicProduceData(name=topic, partition_data=data)]

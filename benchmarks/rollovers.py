@@ -194,7 +194,7 @@ def _bootstrap(nodes: Sequence[LocalNode]) -> str:
 
 
 def _first_offsets(node: LocalNode) -> list[int]:
-    """Where each segment but the first begins."""
+    """Return the first offset of every segment except the first segment."""
 
     async def asked() -> list[int]:
         async with Admin(node.target.bootstrap) as admin:

@@ -31,7 +31,7 @@ REGISTRATIONS = 30
 BATCH_RECORDS = 20
 TOPIC = "_schemas"
 SETTLING_S = 3.0
-"""The time for restarted nodes to get their copies back."""
+"""How long restarted nodes are given to bring their replicas back in sync."""
 RETRY_S = 0.01
 FIRST_USES = 3
 FIRST_USE = """
@@ -65,7 +65,7 @@ def connected(node: LocalNode) -> contextlib.closing[HTTPConnection]:
 
 
 def ask(connection: HTTPConnection, path: str, body: str | None = None) -> Any:
-    """A GET, or with a body a POST. Raises Refused."""
+    """Send a GET request, or a POST request if there is a body. Raises Refused."""
     connection.request("GET" if body is None else "POST", path, body, {"Content-Type": "application/json"})
     response = connection.getresponse()
     answer = json.load(response)
@@ -80,7 +80,7 @@ def register(connection: HTTPConnection, number: int) -> None:
 
 
 def fill(node: LocalNode, count: int) -> None:
-    """Store schemas in the registry's format while it is off. Registering them would take a minute."""
+    """Write schemas straight to the registry's topic while the registry is off. Registering would take a minute."""
     node.create([NewTopic(TOPIC, 1, NODES, config={"cleanup.policy": "compact"})])
     producer = Producer({"bootstrap.servers": node.target.bootstrap, "batch.num.messages": BATCH_RECORDS})
     for number in range(1, count + 1):
@@ -92,7 +92,7 @@ def fill(node: LocalNode, count: int) -> None:
 
 
 def median_ms(work: Callable[[int], object], numbers: Iterable[int]) -> str:
-    """The median time of the work for one number."""
+    """Call ``work`` with each number, and return the median duration as text."""
     times_s = []
     for number in numbers:
         began = time.perf_counter()
@@ -102,7 +102,7 @@ def median_ms(work: Callable[[int], object], numbers: Iterable[int]) -> str:
 
 
 def requests(node: LocalNode, count: int) -> str:
-    """The times to find one of ``count`` schemas, and to register a further one."""
+    """Measure how long it takes to find one of ``count`` schemas, and to register a new schema."""
     numbers = random.Random(0).choices(range(1, count + 1), k=LOOK_UPS)
     with connected(node) as connection:
         by_id = median_ms(lambda number: ask(connection, f"/schemas/ids/{number}"), numbers)
@@ -112,7 +112,7 @@ def requests(node: LocalNode, count: int) -> str:
 
 
 def failover_s(leader: LocalNode, other: LocalNode, number: int) -> float:
-    """From the leader's kill until another node has registered a schema."""
+    """Measure the time from killing the leader of ``_schemas`` until another node has registered a schema."""
     began = time.perf_counter()
     with leader.failing(getattr(signal, "SIGKILL", signal.SIGTERM)):
         while time.perf_counter() < began + PATIENCE_S:
@@ -130,13 +130,13 @@ async def leader_of(nodes: list[LocalNode]) -> LocalNode:
 
 
 def first_use_s() -> float:
-    """From asking a test's broker for its registry until a schema is registered, in new processes."""
+    """Measure, in new processes, how long a test's broker needs to start its registry and register a schema."""
     command = [sys.executable, "-c", FIRST_USE.format(body=schema(0))]
     return statistics.median(float(subprocess.check_output(command)) for _ in range(FIRST_USES))
 
 
 def measure(count: int) -> str:
-    """Ask a node that doesn't lead the topic, in a new cluster with so many schemas."""
+    """Start a cluster with this many schemas, and time requests to a node that doesn't lead ``_schemas``."""
     with local_cluster() as nodes:
         fill(nodes[0], count)
         for node in nodes:

@@ -1,4 +1,4 @@
-"""WalrusMQ and Apache Kafka side by side: how they start, how they take turns, and the row that compares them."""
+"""Starts WalrusMQ and Apache Kafka side by side, measures them alternately, and formats the rows that compare them."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ def single_nodes(fsync: str, cpu: int) -> Iterator[tuple[Target, Target, Target]
 
 
 def as_one(nodes: Sequence[LocalNode]) -> Target:
-    """A cluster as one target."""
+    """Combine the nodes of a cluster into one benchmark target."""
     return Target(nodes[0].target.bootstrap, nodes[0].pid, [node.pid for node in nodes[1:]])
 
 

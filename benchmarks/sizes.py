@@ -27,7 +27,7 @@ from benchmarks.report import machine
 RECORD_BYTES = 1000
 SETTLING_S = 5
 PATIENCE_S = 240
-"""Generous, since sizes can be measured on a busy machine too."""
+"""This limit is generous, so that sizes can be measured on a busy machine too."""
 BLOCK_BYTES = 512
 """The unit of ``st_blocks``."""
 API_VERSIONS_FRAME = struct.pack(">ihhih", 10, 18, 0, 1, -1)

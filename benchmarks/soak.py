@@ -26,7 +26,7 @@ Samples = Sequence[Mapping[str, float]]
 
 
 class Gauge(NamedTuple):
-    """Something that must stay flat."""
+    """A metric that must not grow during the soak test."""
 
     title: str
     metric: str
@@ -35,7 +35,7 @@ class Gauge(NamedTuple):
     """The growth allowed between the middle third of the run and the last third."""
 
     def thirds(self, samples: Samples) -> list[float]:
-        """Its mean in each third of the run."""
+        """Return the metric's mean in each third of the run."""
         values = [sample[self.metric] / self.unit for sample in samples]
         return [fmean(values[len(values) * third // 3 : len(values) * (third + 1) // 3]) for third in range(3)]
 
@@ -48,7 +48,7 @@ GAUGES = (
 
 
 def problems(samples: Samples, log: str) -> Iterator[str]:
-    """What is wrong with a node that had these metrics and wrote this log."""
+    """List the problems that a node's metrics and log show."""
     for gauge in GAUGES:
         _, second, last = gauge.thirds(samples)
         if last > second * (1 + gauge.max_growth):

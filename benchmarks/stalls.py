@@ -27,7 +27,7 @@ TIMED_NODE = (sys.executable, "-m", "benchmarks.timed_node")
 
 
 def longest_turns(scale: float) -> Figure:
-    """The longest turn on any node: while each topic gets its first record, and while segments roll over."""
+    """Measure the longest event loop iteration on any node, during each topic's first write and during rollovers."""
     names = [f"topic-{number}" for number in range(max(ROLLING, int(TOPICS * scale)))]
     with local_cluster(TIMED_NODE) as nodes:
         config = {"walrus.segment.entries": str(SEGMENT_ENTRIES)}
@@ -59,7 +59,7 @@ async def _rollovers(bootstrap: str, topics: list[str]) -> int:
 
 
 def _turns_s(nodes: list[LocalNode]) -> list[float]:
-    """The turns of all nodes since the last call, without the ones that wrote the last report."""
+    """Return the durations of all nodes' loop iterations since the last call, except those that wrote a report."""
     turns_s = []
     deadline = time.monotonic() + PATIENCE_S
     for node in nodes:

@@ -1,7 +1,8 @@
 """How a start, a snapshot and a restore grow with the stored segments: ``python -m benchmarks.stored_segments``.
 
 Each segment has one record, in a folder store. Objects and metadata are written directly, since producing them would
-take hours. Times are the node's CPU, and memory is its peak. A start and a snapshot count until the node is idle again.
+take hours. The figures are the node's CPU time and peak memory. A start and a snapshot are measured until the node is
+idle again.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ PATIENCE_S = 600
 
 
 def fill(node: LocalNode, bucket: Path, segments: int) -> None:
-    """Give a stopped node that many stored segments, and take away its snapshots."""
+    """Add this many segments to a stopped node's object store and metadata, and delete its snapshots."""
     image = ClusterImage.restore(decode_snapshot(max(snapshots(bucket)).read_bytes(), "").image())
     topic, files, now_ms = image.topics_by_name[TOPIC], OsFiles(), int(time.time() * 1000)
     (data,) = (each.parent for each in node.folder.glob("*/metadata"))
@@ -88,14 +89,14 @@ def is_idle(pid: int) -> bool:
 
 
 def peak_mb(pid: int) -> float:
-    """Since the last call."""
+    """Return the process's peak resident memory since the last call."""
     status = dict(line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
     Path(f"/proc/{pid}/clear_refs").write_text("5")
     return int(status["VmHWM"].split()[0]) / 1000
 
 
 def measure(segments: int) -> list[float]:
-    """Seconds and MB, for each of the three."""
+    """Return the CPU seconds and the peak MB of a start, a snapshot and a restore."""
     with tempfile.TemporaryDirectory() as name:
         bucket = Path(name) / "bucket"
         given = {"remote.storage.url": f"file://{bucket}"}

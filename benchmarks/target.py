@@ -31,7 +31,7 @@ class Target:
     bootstrap: str
     pid: int | None
     other_pids: Sequence[int] = ()
-    """Further nodes. Their CPU counts too, and each gets a copy of every topic."""
+    """The process ids of the other nodes. Their CPU time counts too, and each node has a replica of every topic."""
     tls: Mapping[str, str] = field(default_factory=dict)
     """The settings with which librdkafka reaches its TLS listener, if it has one."""
     admin: AdminClient = field(init=False)
@@ -54,7 +54,7 @@ class Target:
             self.admin.delete_topics([name], request_timeout=PATIENCE_S)[name].result(PATIENCE_S)
 
     def _wait_led(self, topic: str, partitions: int) -> None:
-        """Poll until the leaders know the topic. Kafka confirms its creation before they do."""
+        """Poll until the partitions' leaders know the topic. Kafka answers CreateTopics earlier than that."""
         consumer = Consumer({"bootstrap.servers": self.bootstrap, "group.id": "benchmark"})
         deadline = time.monotonic() + PATIENCE_S
         for index in range(min(partitions, MAX_ASKED_PARTITIONS)):

@@ -1,4 +1,4 @@
-"""Produce and consume in bulk with confluent-kafka, and what that costs the broker."""
+"""Measures bulk produce and consume with confluent-kafka: the throughput, and the broker's CPU time."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Runs ``walrusmq`` and times each turn of its event loop.
+"""Runs ``walrusmq`` and times each iteration (*turn*) of its event loop.
 
-SIGUSR1 writes the turns since the last one to the file ``turns.json`` beside the ready file.
+SIGUSR1 writes the durations since the previous signal to the file ``turns.json`` beside the ready file.
 """
 
 from __future__ import annotations

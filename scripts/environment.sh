@@ -1,4 +1,4 @@
-# Sourced by ./run and ./run-tests, which set $root to the clone. Keeps an environment in the clone's .venv.
+# Sourced by ./run and ./run-tests, which set $root to the clone. Maintains a virtual environment in its .venv.
 venv=$root/.venv
 
 fail() {
@@ -43,7 +43,7 @@ create_environment() {
   } || fail "Can't add pip to $venv. On Debian and Ubuntu, run: sudo apt install python3-venv"
 }
 
-# install [EXTRA]   Does nothing if the clone's place and its pyproject.toml are as they were the last time.
+# install [EXTRA]   Installs the clone, unless its path and pyproject.toml are unchanged since the last installation.
 install() {
   stamp=$venv/installed${1:+-$1}
   wanted=$(echo "$root" && cat "$root/pyproject.toml")

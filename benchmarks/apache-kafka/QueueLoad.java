@@ -16,9 +16,11 @@ import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
 /**
- * The load of benchmarks/queues.py. Each line of input is a turn: BOOTSTRAP TOPIC RECORDS MEMBERS MODE PER_POLL BYTES MS.
+ * The load of benchmarks/queues.py. Each line of input starts one measurement:
+ * BOOTSTRAP TOPIC RECORDS MEMBERS MODE PER_POLL BYTES MS.
  * A new group reads the topic from its start, and accepts each record. The number of acknowledgements that the broker
- * has confirmed is printed once all members work, and again after MS, or before the topic runs out.
+ * has confirmed is printed twice: once all members are reading, and after MS milliseconds (or earlier, if the topic
+ * is about to run out).
  */
 public class QueueLoad {
     public static void main(String[] arguments) throws Exception {

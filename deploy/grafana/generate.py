@@ -1,4 +1,4 @@
-"""What the dashboards show. ``python deploy/grafana/generate.py`` writes them, and ``--check`` only compares."""
+"""Defines the dashboards. Running this file writes their JSON, and ``--check`` only tests whether it is up to date."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ SHORTAGES = {
 
 
 def copies() -> tuple[list[Panel], list[Panel]]:
-    """Two rows: what lacks copies, and how they are made."""
+    """Two rows of panels, on missing replicas and on the replication that restores them."""
     lag = of("walrus_follower_lag_seconds", ALL)
     return [
         graph(
@@ -92,7 +92,7 @@ def copies() -> tuple[list[Panel], list[Panel]]:
 
 
 def object_store() -> list[Panel]:
-    """A row that stays at zero without a store."""
+    """A row of panels for tiered storage. They stay at zero on a cluster without an object store."""
     return [
         graph(
             "Object store traffic",

@@ -22,11 +22,11 @@ NODES = {number: (f"node {number}", colour) for number, colour in enumerate(NODE
 BY_NODE = "node {{node_id}}"
 
 Panel = Any
-"""The SDK's builders of panels have no common base."""
+"""A panel's builder. The Grafana SDK has no common base class for them."""
 Queries = Mapping[str, str]
-"""PromQL by legend."""
+"""Maps the legend of each series to its PromQL query."""
 States = Mapping[int, tuple[str, str]]
-"""Text and colour by value."""
+"""Maps a metric's value to the text and the colour that show it."""
 
 
 def number(
@@ -38,7 +38,7 @@ def number(
     bad_from: float | None = None,
     states: States | None = None,
 ) -> Panel:
-    """The current value. With ``bad_from`` it is green or red."""
+    """A panel with the current value. If ``bad_from`` is given, lower values are green, and all others red."""
     panel = _panel(stat.Panel(), title, meaning, {title: query}, is_instant=True).height(3).unit(unit)
     panel.graph_mode(styles.BigValueGraphMode.NONE).reduce_options(common.ReduceDataOptions().calcs(["lastNotNull"]))
     return panel.thresholds(_thresholds("text", bad_from)).mappings(_mappings(states))
@@ -47,7 +47,7 @@ def number(
 def graph(
     title: str, meaning: str, queries: Queries, unit: str = "short", colours: Mapping[str, str] | None = None
 ) -> Panel:
-    """Lines over time. ``colours`` are by legend."""
+    """A line chart over time. ``colours`` maps a series' legend to its colour."""
     panel = _panel(timeseries.Panel(), title, meaning, queries).height(7).unit(unit).min(0)
     panel.line_width(2).fill_opacity(8).show_points(styles.VisibilityMode.NEVER).legend(_legend())
     panel.tooltip(common.VizTooltipOptions().mode(styles.TooltipDisplayMode.MULTI).sort(styles.SortOrder.DESCENDING))
@@ -59,7 +59,7 @@ def graph(
 def stack(
     title: str, meaning: str, queries: Queries, unit: str = "short", colours: Mapping[str, str] | None = None
 ) -> Panel:
-    """Parts of a whole over time."""
+    """A stacked chart over time, for series that add up to a total."""
     panel = graph(title, meaning, queries, unit, colours).line_width(1).fill_opacity(45)
     return panel.stacking(common.StackingConfig().mode(styles.StackingMode.NORMAL).group("A"))
 
@@ -80,13 +80,13 @@ def bars(title: str, meaning: str, queries: Queries, unit: str = "short") -> Pan
 
 
 def one_of(name: str, title: str, series: str, label: str) -> dashboard.QueryVariable:
-    """A variable that has one value of a label."""
+    """A dashboard variable with which the viewer selects one value of a label."""
     variable = dashboard.QueryVariable(name).label(title).datasource(SOURCE).query(f"label_values({series}, {label})")
     return variable.refresh(model.VariableRefresh.ON_TIME_RANGE_CHANGED).sort(model.VariableSort.ALPHABETICAL_ASC)
 
 
 def some_of(name: str, title: str, series: str, label: str) -> dashboard.QueryVariable:
-    """A variable that has any values of a label, and all by default."""
+    """A dashboard variable with which the viewer selects several values of a label. The default is all values."""
     everything = model.VariableOption(selected=True, text="All", value="$__all")
     return one_of(name, title, series, label).multi(True).include_all(True).all_value(".*").current(everything)
 

@@ -40,7 +40,7 @@ def commonest(metric: str, *matchers: str, by: str) -> str:
 
 
 def growth(gauge: str, *matchers: str, by: str) -> str:
-    """Per second. ``rate`` would show a huge spike when somebody resets a group."""
+    """The growth per second. ``rate`` would show a huge spike when a group's offsets are reset."""
     return _sum(f"clamp_min(deriv({of(gauge, *matchers)}[$__rate_interval]), 0)", by)
 
 
@@ -62,7 +62,7 @@ def by_node(query: str) -> dict[str, str]:
 
 
 def in_cluster(metric: str) -> str:
-    """A count that every node makes for the whole cluster."""
+    """Query a cluster-wide count. Every node reports the whole count, so this uses the maximum and not the sum."""
     return f"max({of(metric, ALL)})"
 
 
