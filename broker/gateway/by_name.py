@@ -76,10 +76,13 @@ async def forward_to_coordinator(request: Any, context: GatewayContext) -> Any:
     return _response_class(request)(error_code=NO_COORDINATOR) if isinstance(response, NoResponse) else response
 
 
-async def forward_offset_commit(request: offset_commit.OffsetCommitRequest, context: GatewayContext) -> Any:
+async def forward_offset_commit(
+    request: offset_commit.OffsetCommitRequest, context: GatewayContext
+) -> offset_commit.OffsetCommitResponse:
     """Forward OffsetCommit, which has an error code for each partition."""
     topic, partition = offset_commit.OffsetCommitResponseTopic, offset_commit.OffsetCommitResponsePartition
-    return await forward_commit(request, context, topic, partition)
+    response: offset_commit.OffsetCommitResponse = await forward_commit(request, context, topic, partition)
+    return response
 
 
 async def forward_commit(

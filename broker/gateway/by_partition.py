@@ -157,14 +157,18 @@ OFFSET_FOR_LEADER_EPOCH = Shape(
 )
 
 
-async def forward_list_offsets(request: list_offsets.ListOffsetsRequest, context: GatewayContext) -> Any:
+async def forward_list_offsets(
+    request: list_offsets.ListOffsetsRequest, context: GatewayContext
+) -> list_offsets.ListOffsetsResponse:
     """Forward ListOffsets."""
     topic = _named(list_offsets.ListOffsetsTopicResponse)
     topics = await _ask_leaders(request, unfenced(_entries(request)), LIST_OFFSETS, topic, context)
     return list_offsets.ListOffsetsResponse(topics=topics)
 
 
-async def forward_delete_records(request: delete_records.DeleteRecordsRequest, context: GatewayContext) -> Any:
+async def forward_delete_records(
+    request: delete_records.DeleteRecordsRequest, context: GatewayContext
+) -> delete_records.DeleteRecordsResponse:
     """Forward DeleteRecords."""
     shape = Shape(
         _named(delete_records.DeleteRecordsTopic),
@@ -180,7 +184,7 @@ async def forward_delete_records(request: delete_records.DeleteRecordsRequest, c
 
 async def forward_describe_producers(
     request: describe_producers.DescribeProducersRequest, context: GatewayContext
-) -> Any:
+) -> describe_producers.DescribeProducersResponse:
     """Forward DescribeProducers."""
     shape = Shape(
         lambda name, indexes: describe_producers.TopicRequest(name=name, partition_indexes=indexes),
@@ -194,7 +198,7 @@ async def forward_describe_producers(
 
 async def forward_offset_for_leader_epoch(
     request: offset_for_leader_epoch.OffsetForLeaderEpochRequest, context: GatewayContext
-) -> Any:
+) -> offset_for_leader_epoch.OffsetForLeaderEpochResponse:
     """Forward OffsetForLeaderEpoch. Epoch -1 means the current epoch, because the gateway's Metadata reports -1."""
 
     def with_real_epochs() -> Iterable[Entry]:

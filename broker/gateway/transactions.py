@@ -20,7 +20,7 @@ from walrusmq.broker.handlers.end_txn import FIRST_VERSION_WITH_NEW_EPOCH
 from walrusmq.broker.handlers.records.stale_clients import Entry
 from walrusmq.broker.handlers.txn_offset_commit import FIRST_VERSION_THAT_ADDS
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
-from walrusmq.broker.server.handling import CLOSE_CONNECTION
+from walrusmq.broker.server.handling import CLOSE_CONNECTION, Unanswered
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages import add_partitions_to_txn as adding
 from walrusmq.protocol.messages import txn_offset_commit
@@ -42,10 +42,10 @@ DESCRIBE_TRANSACTIONS = Split(
 )
 
 
-async def forward_init_producer_id(request: InitProducerIdRequest, context: GatewayContext) -> Any:
+async def forward_init_producer_id(request: InitProducerIdRequest, context: GatewayContext) -> InitProducerIdResponse:
     """Forward InitProducerId. Without a transactional id, any node answers it."""
     if request.transactional_id is None:
-        response = await context.ask(context.node.me.node_id, request)
+        response: InitProducerIdResponse | NoResponse = await context.ask(context.node.me.node_id, request)
     else:
         response = await ask_coordinator(request, context, TRANSACTIONS_TOPIC, request.transactional_id)
     if isinstance(response, NoResponse):
@@ -55,9 +55,11 @@ async def forward_init_producer_id(request: InitProducerIdRequest, context: Gate
     return response
 
 
-async def forward_add_offsets(request: AddOffsetsToTxnRequest, context: GatewayContext) -> Any:
+async def forward_add_offsets(request: AddOffsetsToTxnRequest, context: GatewayContext) -> AddOffsetsToTxnResponse:
     """Forward AddOffsetsToTxn."""
-    response = await ask_coordinator(request, context, TRANSACTIONS_TOPIC, request.transactional_id)
+    response: AddOffsetsToTxnResponse | NoResponse = await ask_coordinator(
+        request, context, TRANSACTIONS_TOPIC, request.transactional_id
+    )
     if isinstance(response, NoResponse):
         return AddOffsetsToTxnResponse(error_code=NO_COORDINATOR)
     if not response.error_code:
@@ -65,10 +67,14 @@ async def forward_add_offsets(request: AddOffsetsToTxnRequest, context: GatewayC
     return response
 
 
-async def forward_add_partitions(request: adding.AddPartitionsToTxnRequest, context: GatewayContext) -> Any:
+async def forward_add_partitions(
+    request: adding.AddPartitionsToTxnRequest, context: GatewayContext
+) -> adding.AddPartitionsToTxnResponse:
     """Forward AddPartitionsToTxn. The versions for brokers go to the coordinator of their first transaction."""
     key = request.transactions[0].transactional_id if request.transactions else request.v3_and_below_transactional_id
-    response = await ask_coordinator(request, context, TRANSACTIONS_TOPIC, key)
+    response: adding.AddPartitionsToTxnResponse | NoResponse = await ask_coordinator(
+        request, context, TRANSACTIONS_TOPIC, key
+    )
     if not isinstance(response, NoResponse):
         results = (each for topic in response.results_by_topic_v3_and_below for each in topic.results_by_partition)
         if (first := next(results, None)) is not None and not first.partition_error_code:  # all succeed or none
@@ -85,31 +91,38 @@ async def forward_add_partitions(request: adding.AddPartitionsToTxnRequest, cont
     return refused
 
 
-async def forward_end_txn(request: EndTxnRequest, context: GatewayContext) -> Any:
+async def forward_end_txn(request: EndTxnRequest, context: GatewayContext) -> EndTxnResponse | Unanswered:
     """Forward EndTxn, unless the producer has abandoned this connection, and so may be in its next transaction."""
     may_be_late = context.api_version < FIRST_VERSION_WITH_NEW_EPOCH
     if may_be_late and context.newest_connections.is_old(request.producer_id, context.connection.opened_at):
         return CLOSE_CONNECTION
-    response = await ask_coordinator(request, context, TRANSACTIONS_TOPIC, request.transactional_id, needs_client=True)
+    response: EndTxnResponse | NoResponse = await ask_coordinator(
+        request, context, TRANSACTIONS_TOPIC, request.transactional_id, needs_client=True
+    )
     return EndTxnResponse(error_code=NO_COORDINATOR) if isinstance(response, NoResponse) else response
 
 
-async def forward_txn_offset_commit(request: txn_offset_commit.TxnOffsetCommitRequest, context: GatewayContext) -> Any:
+async def forward_txn_offset_commit(
+    request: txn_offset_commit.TxnOffsetCommitRequest, context: GatewayContext
+) -> txn_offset_commit.TxnOffsetCommitResponse | Unanswered:
     """Forward TxnOffsetCommit to its group's coordinator. Like EndTxn, it is dropped if its connection is abandoned."""
     topic = txn_offset_commit.TxnOffsetCommitResponseTopic
     partition = txn_offset_commit.TxnOffsetCommitResponsePartition
-    if context.api_version >= FIRST_VERSION_THAT_ADDS:
-        return await forward_commit(request, context, topic, partition, needs_client=True)
+    may_be_late = context.api_version < FIRST_VERSION_THAT_ADDS
     key, opened_at = (request.producer_id, hash(request.group_id)), context.connection.opened_at
-    if context.newest_connections.is_old(key, opened_at):
+    if may_be_late and context.newest_connections.is_old(key, opened_at):
         return CLOSE_CONNECTION
-    response = await forward_commit(request, context, topic, partition, needs_client=True)
-    if any(not each.error_code for answered in response.topics for each in answered.partitions):
+    response: txn_offset_commit.TxnOffsetCommitResponse = await forward_commit(
+        request, context, topic, partition, needs_client=True
+    )
+    if may_be_late and any(not each.error_code for answered in response.topics for each in answered.partitions):
         context.newest_connections.record(key, opened_at)
     return response
 
 
-async def forward_list_transactions(request: ListTransactionsRequest, context: GatewayContext) -> Any:
+async def forward_list_transactions(
+    request: ListTransactionsRequest, context: GatewayContext
+) -> ListTransactionsResponse:
     """List the transactions of all live nodes. Fails if any node does, because a partial list would look complete."""
     merged = ListTransactionsResponse()
     for response in (await ask_all(request, context)).values():
@@ -140,7 +153,9 @@ _MARKER = Shape(
 )
 
 
-async def forward_write_txn_markers(request: markers.WriteTxnMarkersRequest, context: GatewayContext) -> Any:
+async def forward_write_txn_markers(
+    request: markers.WriteTxnMarkersRequest, context: GatewayContext
+) -> markers.WriteTxnMarkersResponse:
     """Forward each marker to the leaders of its partitions."""
     response = markers.WriteTxnMarkersResponse()
     async for marker in context.slicer.each(request.markers):

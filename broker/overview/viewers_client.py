@@ -51,7 +51,7 @@ class Viewer:
     async def run(self, work: Callable[[Admin], Awaitable[T]]) -> T:
         """Connect, do the work, and disconnect."""
         admin = Admin(self._bootstrap, request_timeout_ms=REQUEST_TIMEOUT_MS)
-        admin._cluster._connect = self._connect  # type: ignore[method-assign]
+        admin._cluster.connect_with(self._connect)
         async with asyncio.timeout(TIMEOUT_S), admin:
             return await work(admin)
 

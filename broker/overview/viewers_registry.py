@@ -52,6 +52,14 @@ class InNode(RegistryHttp):
         return await self._node.ask_registry(path, self._viewer.principal, self._viewer.peer)
 
 
+class InNodeClient(SchemaRegistry):
+    """A registry client whose requests go to this node's own registry, without HTTP."""
+
+    def __init__(self, transport: InNode) -> None:
+        super().__init__()
+        self._http = transport
+
+
 class ViewersRegistry:
     """Uses the external registry if one is configured, with the node's credentials, or else the cluster's own.
 
@@ -86,6 +94,4 @@ class ViewersRegistry:
     def _client(self, request: HttpRequest) -> SchemaRegistry:
         if self._outside is not None:
             return self._outside
-        client = SchemaRegistry()
-        client._http = InNode(self._node, self._loop, request)
-        return client
+        return InNodeClient(InNode(self._node, self._loop, request))

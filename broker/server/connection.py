@@ -171,6 +171,14 @@ class Connection(ClientSocket):
         #: The timer that ends a pause, for a quota or for gathering requests. None unless the connection is muted.
         self._mute: asyncio.TimerHandle | None = None
 
+    def require_login(self, login: Login) -> None:
+        """Require SASL. Call this before the first read: a `Login` needs its connection, so it is built second."""
+        self.login = login
+
+    def dispatch_to(self, dispatcher: Dispatching) -> None:
+        """Pass further requests to this dispatcher. A tracer is swapped in and out, so it costs nothing while off."""
+        self.dispatcher = dispatcher
+
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # uvloop's transports have the same methods as asyncio.Transport, but another base class
         transport = cast(asyncio.Transport, transport)

@@ -125,6 +125,12 @@ class Listener:
             )
         self._idle_task = asyncio.create_task(self._close_idle_connections(), name="idle connections")
 
+    def dispatch_to(self, dispatcher: Dispatching) -> None:
+        """Use this dispatcher for all current and future connections. Tracing can be turned on and off at run time."""
+        self.dispatcher = dispatcher
+        for connection in self.connections:
+            connection.dispatch_to(dispatcher)
+
     def _new_connection(self, port: Port) -> Connection:
         """Create a connection with its `Login`, so that no later failure can leave it open without authentication."""
         connection = Connection(self, self.dispatcher, port)
@@ -132,7 +138,7 @@ class Listener:
             from walrusmq.broker.server.login import Login
 
             assert self.logins is not None
-            connection.login = Login(connection, self.logins)
+            connection.require_login(Login(connection, self.logins))
         return connection
 
     def _handshake_failed(self, peer: str, why: str) -> None:

@@ -76,9 +76,7 @@ class Tracer:
     def log_slower_than(self, slow_ms: int) -> None:
         """Trace all requests, and log those that take this long. -1 turns that off."""
         self._slow_ms = slow_ms
-        dispatcher = self._listener.dispatcher = self if slow_ms >= 0 else self._dispatcher
-        for connection in self._listener.connections:
-            connection.dispatcher = dispatcher
+        self._listener.dispatch_to(self if slow_ms >= 0 else self._dispatcher)
 
     def start_sampling(self) -> None:
         """Trace a few requests each second from now on."""
@@ -87,7 +85,7 @@ class Tracer:
         chosen = random.sample(busy, min(len(busy), SAMPLED_CONNECTIONS))
         self._samples_left = dict.fromkeys(chosen, SAMPLED_REQUESTS)
         for connection in chosen:
-            connection.dispatcher = self
+            connection.dispatch_to(self)
         self._timer = asyncio.get_running_loop().call_later(SAMPLE_EVERY_S, self.start_sampling)
 
     def stop_sampling(self) -> None:
@@ -101,7 +99,7 @@ class Tracer:
         if samples_left:
             self._samples_left[connection] = samples_left
         elif self._slow_ms < 0:
-            connection.dispatcher = self._dispatcher
+            connection.dispatch_to(self._dispatcher)
         api = API_BY_KEY.get(int.from_bytes(view[start : start + 2]))
         outgoing = connection.outgoing
         last_slot = outgoing.slots[-1] if outgoing.slots else None

@@ -89,5 +89,7 @@ async def test_read_errors_are_damage_until_many_files_have_them(
             with suppress(OSError):
                 read_file(health.files, path)
             health.check()
+            if health._probing is not None:  # timeouts are counted in checks, so a running probe would seem to hang
+                await health._probing
     assert f"pread of {paths[-1]} has failed" in health.problem
     assert set(reported) == set(paths[:-1])

@@ -6,7 +6,7 @@ import asyncio
 import math
 import os
 import ssl
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from functools import wraps
 from typing import Any, TypeVar, cast
 
@@ -105,6 +105,7 @@ class Cluster:
         check_positive(request_timeout_ms=request_timeout_ms)
         self.metadata = Metadata()
         self.request_timeout_s = request_timeout_ms / 1000
+        self._custom_connect: Callable[[str, int], Awaitable[Connection]] | None = None
         self._client_id = client_id
         self.login = Login.of(sasl_mechanism, sasl_plain_username, sasl_plain_password, sasl_oauth_token_provider)
         if isinstance(bootstrap_servers, SecuredServers):
@@ -239,7 +240,16 @@ class Cluster:
         )
         return ConnectError(error.reason, error.address, message)
 
+    def connect_with(self, connect: Callable[[str, int], Awaitable[Connection]]) -> None:
+        """Open all connections through ``connect``, as a node's overview page does to act for its viewer.
+
+        This is no constructor argument, because the public clients build their `Cluster`, and don't offer the option.
+        """
+        self._custom_connect = connect
+
     async def _connect(self, host: str, port: int) -> Connection:
+        if self._custom_connect is not None:
+            return await self._custom_connect(host, port)
         return await Connection.open(
             host,
             port,
