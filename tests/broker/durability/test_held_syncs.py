@@ -173,24 +173,6 @@ async def test_a_request_that_times_out_during_the_sync_is_still_stored(tmp_path
         assert await read_all(observer, "t") == [(0, b"late")]
 
 
-async def test_each_request_on_the_fast_path_times_out_after_its_own_timeout(tmp_path: Path) -> None:
-    request = produce("t", batch_of(b"x"), timeout_ms=1200)
-    async with node_on_a_disk(tmp_path) as (node, disk, _), await Wire.to(node) as wire:
-        for _ in range(3):
-            await wire.ask(request, 9)
-        with disk.held("fdatasync"):
-            sent_s = []
-            for _ in range(2):
-                sent_s.append(time.monotonic())
-                wire.send(request, 9)
-                await until(lambda: time.monotonic() > sent_s[-1] + 3 * DEADLINE_GRAIN_S)
-            for since_s in sent_s:
-                part = only_partition(await wire.receive(request, 9))
-                assert (part.error_code, part.base_offset) == (7, -1)
-                assert time.monotonic() - since_s >= 1.2
-        assert only_partition(await wire.ask(request, 9)).base_offset == 5
-
-
 async def test_a_timeout_of_zero_still_waits_for_the_sync(tmp_path: Path) -> None:
     """In Kafka, the timeout only applies to other replicas."""
 

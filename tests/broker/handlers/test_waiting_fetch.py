@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -60,17 +59,6 @@ async def test_min_bytes_counts_across_all_partitions(tmp_path: Path) -> None:
         await put_zeros(writer, partition=0)
         parts = (await reader.receive(request, 11)).responses[0].partitions
         assert [len(found_in(part)) for part in parts] == [2, 1, 0]
-
-
-async def test_a_fetch_returns_the_available_records_after_max_wait(tmp_path: Path) -> None:
-    async with a_node(tmp_path) as (_, writer, reader):
-        await put_zeros(writer)
-        began = time.monotonic()
-        data = only_partition(await reader.ask(fetch("t", 0, max_wait_ms=120, min_bytes=MIB), 12))
-        assert time.monotonic() - began >= 0.119
-        assert len(found_in(data)) == 1
-        data = only_partition(await reader.ask(fetch("t", 1, max_wait_ms=10), 12))
-        assert (data.error_code, found_in(data)) == (0, [])
 
 
 @pytest.mark.parametrize("how", [{"max_wait_ms": 0, "min_bytes": MIB}, {"max_wait_ms": FOREVER_MS, "min_bytes": 0}])

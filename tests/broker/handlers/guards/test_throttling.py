@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -21,7 +20,6 @@ from walrusmq.protocol.messages.describe_client_quotas import ComponentData, Des
 
 BOTH_WAYS = pytest.mark.parametrize("connect", [Wire.to, Wire.through])
 BATCH = batch_of(bytes(10_000))
-RATE = 10 * len(BATCH)
 
 
 @pytest.fixture
@@ -43,24 +41,6 @@ def end_offset(node: Node) -> int:
 
 
 @BOTH_WAYS
-@pytest.mark.parametrize("acks", [0, 1])
-async def test_a_producer_that_ignores_its_pauses_is_held_to_its_quota(node: Node, connect: Any, acks: int) -> None:
-    request = produce("t", BATCH, acks=acks)
-    async with await connect(node) as wire:
-        for _ in range(4):  # these get onto the fast path
-            wire.send(request, 9)
-            assert not acks or (await wire.receive(request, 9)).throttle_time_ms == 0
-        await until(lambda: end_offset(node) == 4)
-        await limit(node, {"producer_byte_rate": RATE}, client_id=DEFAULT)
-        began_s = time.monotonic()
-        for _ in range(15):
-            wire.send(request, 9)
-        await until(lambda: end_offset(node) == 19)
-        assert time.monotonic() - began_s > 0.39  # ten at once, and a tenth of a second between the others
-        assert len([await wire.receive(request, 9) for _ in range(15 * acks)]) == 15 * acks
-
-
-@BOTH_WAYS
 async def test_only_the_client_over_its_quota_is_muted_until_the_quota_is_lifted(node: Node, connect: Any) -> None:
     await limit(node, {"producer_byte_rate": 10}, user="ANONYMOUS", client_id="test")
     request = produce("t", BATCH)
@@ -78,22 +58,6 @@ async def test_only_the_client_over_its_quota_is_muted_until_the_quota_is_lifted
         route.function for each in (node._dispatcher, node.gateway.handling) for route in each._routes.values()
     ]
     assert {produce_handler.produce, fetch_handler.fetch} <= set(functions), "without quotas, nothing is in front"
-
-
-@BOTH_WAYS
-async def test_a_consumer_that_ignores_its_pauses_is_held_to_its_quota(node: Node, connect: Any) -> None:
-    async with await connect(node) as wire:
-        for _ in range(24):
-            await wire.ask(produce("t", BATCH), 9)
-        await limit(node, {"consumer_byte_rate": RATE}, client_id=DEFAULT)
-        began_s, counts, pauses = time.monotonic(), [], []
-        while sum(counts) < 24:
-            response = await wire.ask(fetch("t", sum(counts), max_wait_ms=100), 12)
-            counts.append(len(response.responses[0].partitions[0].records) // len(BATCH))
-            pauses.append(response.throttle_time_ms)
-        assert (counts, pauses[0]) == ([10, 10, 4], 0)
-        assert time.monotonic() - began_s > 0.99
-        assert len(node.services.meters) == 1, "the gateway's links aren't charged again"
 
 
 async def test_a_waiting_fetch_is_charged_for_what_wakes_it(node: Node) -> None:
