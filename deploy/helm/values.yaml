@@ -2,7 +2,7 @@
 
 image:
   repository: "" # required: the image that you have pushed, such as registry.example.com/walrusmq
-  tag: "latest" # keep the quotes, or 1.0 becomes 1. Give each build its own tag: a machine doesn't pull a tag that it has already
+  tag: "latest" # in quotes. Give each build its own tag: a machine doesn't pull a tag that it has already
   digest: "" # wins over the tag
   pullPolicy: IfNotPresent
   pullSecrets: [] # names of Secrets
@@ -31,7 +31,7 @@ provisioning:
   # - {name: orders, partitions: 6, replicationFactor: 3, config: {retention.ms: 30d}}
   topics: []
 
-# The secret with which nodes authenticate each other.
+# The secret with which nodes authenticate each other. Changing it means stopping all pods at once.
 clusterSecret:
   existingSecret: "" # has the key cluster-secret. Empty: it is generated
 

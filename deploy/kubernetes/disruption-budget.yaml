@@ -3,7 +3,7 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: walrusmq
+  name: "walrusmq"
   labels:
     app.kubernetes.io/name: "walrusmq"
     app.kubernetes.io/instance: "walrusmq"

@@ -3,7 +3,7 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: walrusmq-cluster
+  name: "walrusmq-cluster"
   labels:
     app.kubernetes.io/name: "walrusmq"
     app.kubernetes.io/instance: "walrusmq"
@@ -14,7 +14,7 @@ data:
 apiVersion: v1
 kind: Service
 metadata:
-  name: walrusmq
+  name: "walrusmq"
   labels:
     app.kubernetes.io/name: "walrusmq"
     app.kubernetes.io/instance: "walrusmq"
@@ -29,7 +29,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: walrusmq-nodes
+  name: "walrusmq-nodes"
   labels:
     app.kubernetes.io/name: "walrusmq"
     app.kubernetes.io/instance: "walrusmq"
@@ -45,7 +45,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: walrusmq-0-broker
+  name: "walrusmq-0-broker"
   labels:
     app.kubernetes.io/name: "walrusmq"
     app.kubernetes.io/instance: "walrusmq"
@@ -60,7 +60,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: walrusmq-1-broker
+  name: "walrusmq-1-broker"
   labels:
     app.kubernetes.io/name: "walrusmq"
     app.kubernetes.io/instance: "walrusmq"
@@ -75,7 +75,7 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: walrusmq-2-broker
+  name: "walrusmq-2-broker"
   labels:
     app.kubernetes.io/name: "walrusmq"
     app.kubernetes.io/instance: "walrusmq"

@@ -2,7 +2,7 @@
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: walrusmq
+  name: "walrusmq"
   labels:
     app.kubernetes.io/name: "walrusmq"
     app.kubernetes.io/instance: "walrusmq"
@@ -55,7 +55,7 @@ spec:
           command: [walrusmq, pod, serve]
           envFrom:
             - configMapRef: {name: walrusmq-cluster}
-            - configMapRef: {name: walrusmq}
+            - configMapRef: {name: "walrusmq"}
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}

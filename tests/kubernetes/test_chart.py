@@ -114,6 +114,18 @@ def test_with_existing_secrets_nothing_is_generated() -> None:
     }
 
 
+def test_a_name_that_yaml_reads_as_a_boolean_stays_text() -> None:
+    own = ON | {"existingSecret": "own"}
+    values = EVERYTHING | {"auth": own, "tls": own, "clusterSecret": {"existingSecret": "own"}}
+    odd, plain = (render(values | {"fullnameOverride": name, "nameOverride": name}) for name in ("on", "plain"))
+    assert repr(odd).count("True") == repr(plain).count("True")
+
+
+def test_a_release_may_have_the_name_of_an_object_of_another_release(everything) -> None:
+    for name in {name for _, name in everything} - {"walrusmq"}:
+        assert not render(IMAGE, name).keys() & everything.keys()
+
+
 @pytest.mark.parametrize("name", ["shop", "1.0", "x" * 53, "events-auditlog"])
 def test_two_subcharts_get_valid_names_and_select_only_their_own_pods(name: str, tmp_path: Path) -> None:
     aliases = ("events", "auditLog")
@@ -150,6 +162,7 @@ def test_two_subcharts_get_valid_names_and_select_only_their_own_pods(name: str,
         ({"replicaCount": None}, "replicaCount"),
         ({"terminationGracePeriodSeconds": None}, "terminationGracePeriodSeconds"),
         ({"image": {"repository": "walrusmq", "tag": None}}, "tag"),
+        ({"image": {"repository": "walrusmq", "tag": 1.0}}, "Put the tag in quotes"),
         ({"objectStore": ON}, "needs objectStore.url"),
         ({"provisioning": {"topics": [{"name": "t", "replicationFactor": 4}]}}, "above replicaCount"),
     ],

@@ -153,6 +153,26 @@ def test_the_advice_in_each_refusal_works(release: Release) -> None:
 
 
 @pytest.mark.soak
+def test_the_cluster_secret_changes_only_for_all_pods_at_once(release: Release) -> None:
+    install(release)
+    release.walrusmq("produce", "kept", "hello")
+    for name, value in (("same", secret(release, "walrusmq")["cluster-secret"]), ("other", "x" * 32)):
+        release.kubectl("create", "secret", "generic", name, f"--from-literal=cluster-secret={value}")
+    same = "--set=clusterSecret.existingSecret=same"
+    release.run("helm", "upgrade", release.name, CHART, "--reuse-values", "--dry-run=server", same)
+    with pytest.raises(CommandFailed, match="would change the cluster secret"):
+        release.apply(clusterSecret={"existingSecret": "other"})
+    release.kubectl("delete", "secret", "walrusmq")
+    with pytest.raises(CommandFailed, match="would change the cluster secret"):
+        release.apply()
+    release.apply(clusterSecret={"existingSecret": "other"}, updateStrategy={"type": "OnDelete"})
+    release.kubectl("delete", "pods", "-l", "app.kubernetes.io/component=broker", "--wait=false")
+    assert_has_nodes(release, 3)
+    release.apply(updateStrategy={"type": "RollingUpdate"})
+    assert release.walrusmq("consume", "kept") == "hello\n"
+
+
+@pytest.mark.soak
 def test_the_other_switches_work_beside_a_second_release(release: Release) -> None:
     on, other = {"enabled": True}, Release(release.namespace, "walrusmq-0")
     install(other, replicaCount=1)

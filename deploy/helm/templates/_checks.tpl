@@ -1,5 +1,8 @@
 {{/* Refuses the wrong values that values.schema.json can't explain. */}}
 {{- define "walrusmq.checkValues" -}}
+{{- if kindIs "float64" .Values.image.tag }}
+{{- fail "image.tag is a number, so Helm can't tell 1.0 from 1. Put the tag in quotes, or use --set-string." }}
+{{- end }}
 {{- $known := .Files.Lines "files/settings.txt" }}
 {{- $managed := list "data.dir" "log.dir" "log.dirs" "node.id" "broker.id" "join" "join.or.found" "cluster.secret" "listen" "advertised.listener" "internal.listen" "http.listen" "health.listen" "gateway.listen" "drain.on.stop.ms" }}
 {{- range $key, $_ := .Values.config }}
@@ -48,6 +51,7 @@
 {{- if and (has "walrusmq/tls" $changed) (gt (int $.Values.replicaCount) 1) }}
 {{- fail "Pods with and without TLS can't talk to each other, so tls.enabled can't change one pod at a time. Upgrade with --set updateStrategy.type=OnDelete, and delete all pods at once." }}
 {{- end }}
+{{- if gt (int $.Values.replicaCount) 1 }}{{ include "walrusmq.checkClusterSecret" (list $ .) }}{{ end }}
 {{- if has "walrusmq/pods" $changed }}
 {{- /* Kubernetes updates from the last pod to the first, and doesn't wait for a pod with a lower number. */}}
 {{- $down := "" }}
@@ -63,6 +67,25 @@
 {{- fail (printf "The pod %s isn't ready, and this upgrade would stop a second pod. Wait until it is ready. If this upgrade is the cure, add --set updateStrategy.type=OnDelete, delete that pod, and upgrade with RollingUpdate once it is ready." $down) }}
 {{- end }}
 {{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/*
+Refuses to switch to a Secret with another cluster secret, or to generate a deleted Secret again.
+Takes the root context and the running StatefulSet.
+*/}}
+{{- define "walrusmq.checkClusterSecret" -}}
+{{- $root := first . }}
+{{- $newName := include "walrusmq.clusterSecret" $root }}
+{{- range (first (last .).spec.template.spec.containers).env }}
+{{- $oldName := dig "valueFrom" "secretKeyRef" "name" "" . }}
+{{- if and (eq .name "WALRUS_CLUSTER_SECRET") $oldName (ne $oldName ($root.Values.clusterSecret.existingSecret | default "")) }}
+{{- $old := lookup "v1" "Secret" $root.Release.Namespace $oldName | dig "data" "cluster-secret" "" }}
+{{- $new := lookup "v1" "Secret" $root.Release.Namespace $newName | dig "data" "cluster-secret" "" }}
+{{- if or (not $old) (ne $old $new) }}
+{{- fail (printf "This upgrade would change the cluster secret, and pods with different secrets can't talk to each other. To keep the secret, copy a pod's WALRUS_CLUSTER_SECRET to the key cluster-secret of the Secret %s, and set clusterSecret.existingSecret to that name. To change the secret, upgrade with --set updateStrategy.type=OnDelete, and delete all pods at once." (empty $old | ternary $oldName $newName)) }}
 {{- end }}
 {{- end }}
 {{- end }}

@@ -3,10 +3,14 @@
 {{ .Values.nameOverride | default .Chart.Name | lower | replace "_" "-" | trunc 63 | trimSuffix "-" }}
 {{- end }}
 
-{{/* A valid name for a Service, with room for suffixes. A hash keeps shortened names apart. */}}
+{{/*
+A valid name for a Service, with room for suffixes. A hash keeps shortened names apart.
+A release name that ends in one of the chart's suffixes is extended too: the release walrusmq already has a ConfigMap walrusmq-cluster.
+*/}}
 {{- define "walrusmq.fullname" -}}
 {{- $chart := include "walrusmq.name" . }}
-{{- $name := and (eq $chart "walrusmq") (contains $chart .Release.Name) | ternary .Release.Name (printf "%s-%s" .Release.Name $chart) | replace "." "-" }}
+{{- $hasSuffix := regexMatch "[-.](auth|[0-9]+-broker|cluster|dashboards|external|metrics|nodes|tls)$" .Release.Name }}
+{{- $name := and (eq $chart "walrusmq") (contains $chart .Release.Name) (not $hasSuffix) | ternary .Release.Name (printf "%s-%s" .Release.Name $chart) | replace "." "-" }}
 {{- if regexMatch "^[0-9]" $name }}{{ $name = print "w" $name }}{{ end }}
 {{- if gt (len $name) 48 }}{{ $name = printf "%s-%s" (trunc 41 $name) (sha256sum $name | trunc 6) }}{{ end }}
 {{- .Values.fullnameOverride | default $name }}
@@ -29,7 +33,7 @@ app.kubernetes.io/component: broker
 {{/* Takes the root context and the suffix of the name. The caller may append further labels. */}}
 {{- define "walrusmq.metadata" -}}
 metadata:
-  name: {{ include "walrusmq.fullname" (first .) }}{{ last . }}
+  name: {{ print (include "walrusmq.fullname" (first .)) (last .) | quote }}
   namespace: {{ (first .).Release.Namespace | quote }}
   labels:
     {{- include "walrusmq.labels" (first .) | nindent 4 }}
@@ -45,6 +49,10 @@ metadata:
 
 {{- define "walrusmq.externalAddress" -}}
 {{- with .Values.externalAccess }}{{ .host }}:{{ eq .service.type "NodePort" | ternary .service.nodePort .service.port }}{{ end }}
+{{- end }}
+
+{{- define "walrusmq.clusterSecret" -}}
+{{ .Values.clusterSecret.existingSecret | default (include "walrusmq.fullname" .) }}
 {{- end }}
 
 {{- define "walrusmq.authSecret" -}}

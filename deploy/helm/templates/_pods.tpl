@@ -21,7 +21,7 @@ imagePullSecrets:
 {{- $repository := required "Set image.repository to the image that you have built and pushed: see docs/kubernetes.md." $image.repository }}
 {{- if regexMatch "[:@][^/]*$" $repository }}{{ fail "image.repository has a tag or a digest. Move that to image.tag or image.digest." }}{{ end -}}
 name: walrusmq
-image: "{{ $repository }}{{ with $image.digest }}@{{ . }}{{ else }}:{{ toJson $image.tag | trimAll "\"" }}{{ end }}"
+image: "{{ $repository }}{{ with $image.digest }}@{{ . }}{{ else }}:{{ $image.tag }}{{ end }}"
 imagePullPolicy: {{ $image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
 securityContext:
@@ -97,7 +97,7 @@ spec:
       command: [walrusmq, pod, serve]
       envFrom:
         - configMapRef: {name: {{ $name }}-cluster}
-        - configMapRef: {name: {{ $name }}}
+        - configMapRef: {name: {{ quote $name }}}
         {{- with .Values.extraEnvVarsSecret }}
         - secretRef: {name: {{ quote . }}}
         {{- end }}

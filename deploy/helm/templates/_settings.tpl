@@ -61,7 +61,7 @@
 - name: WALRUS_DRAIN_ON_STOP_MS # keep it below the grace period, so that there is time for the shutdown itself
   value: {{ sub .Values.terminationGracePeriodSeconds 15 }}s
 - name: WALRUS_CLUSTER_SECRET
-  valueFrom: {secretKeyRef: {name: {{ .Values.clusterSecret.existingSecret | default (include "walrusmq.fullname" .) | quote }}, key: cluster-secret}}
+  valueFrom: {secretKeyRef: {name: {{ include "walrusmq.clusterSecret" . | quote }}, key: cluster-secret}}
 - name: WALRUS_BOOTSTRAP # for commands in the pod
   value: {{ .Values.tls.enabled | ternary "$(POD_NAME)-broker.$(POD_NAMESPACE).svc" "127.0.0.1" }}:9092
 {{- if .Values.auth.enabled }}
