@@ -118,7 +118,7 @@ class History:
     def has_diverged(self, log: LogView, leaders_ranges: list[TermRange]) -> bool:
         """Whether the member can't follow a current leader with these ranges.
 
-        Raft replaces uncommitted entries by itself, unless they have the same term as the leader's.
+        Raft replaces uncommitted entries by itself, unless they have the same term as the leader's entries.
         """
         own = {each.term: each for each in self.ranges_with(log)}
         is_term_reused = any(each.has_other_leader(own.get(each.term, each)) for each in leaders_ranges)

@@ -61,7 +61,7 @@ class DurableLog:
         """The last synced entry, or 0."""
         self.last_term = 0
         self.written_bytes = 0
-        """The size of all entries in memory: those that were loaded, and those appended since."""
+        """The size of all entries in memory: those that were loaded, and those appended later."""
         self.sync_count = 0
         self._folder = folder
         self._files = files
@@ -154,7 +154,7 @@ class DurableLog:
         self._write_mark()
 
     def replace(self, entries: Sequence[Entry], previous_term: int) -> None:
-        """Replace the log from the first of these entries on, and sync.
+        """Replace the log's tail, starting at the first entry's index, and sync.
 
         ``previous_term`` is the term of the entry before them. A crash leaves either the old entries or the new ones.
         Raises EntriesUncertain; the log then ends before the replaced part, and the next append voids any old entries

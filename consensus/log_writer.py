@@ -147,7 +147,7 @@ class LogWriter:
         return done.result()
 
     def retry_later(self, batch: PersistBatch, now_s: float) -> None:
-        """Write a failed batch again after a pause, ahead of everything that was queued since."""
+        """Write a failed batch again after a pause, ahead of everything that was queued after it."""
         assert self._writing is None, "no write may overtake a failed write"
         self._queue.put_back(batch)
         self._retry_at_s = now_s + RETRY_DISK_S

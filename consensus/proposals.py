@@ -143,7 +143,7 @@ class Proposals:
                 self._outcomes.popitem(last=False)
 
     def fail_from(self, index: int, error: Callable[[], KafkaError]) -> None:
-        """Give up on the entries from this index on: their outcome won't be known."""
+        """Give up on the entries at or after this index: their outcome won't be known."""
         self._fail(lambda at, undecided: at >= index, error)
 
     def passed(self, index: int, error: Callable[[], KafkaError]) -> None:

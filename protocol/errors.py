@@ -426,7 +426,7 @@ class IllegalGeneration(KafkaError):
 
 
 class InconsistentGroupProtocol(KafkaError):
-    """The member's protocols don't match the group's."""
+    """The member's protocols don't match the group's protocols."""
 
     code = ErrorCode.INCONSISTENT_GROUP_PROTOCOL
 

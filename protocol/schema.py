@@ -154,7 +154,7 @@ class Schema:
 
     @property
     def name(self) -> str:
-        """The name of the class, which is Kafka's."""
+        """The name of the class, which is the same as in Kafka."""
         name: str = self.cls.__name__
         return name
 

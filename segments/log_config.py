@@ -1,4 +1,4 @@
-"""The settings of one partition's log, resolved from its topic's and the node's."""
+"""The settings of one partition's log, resolved from the topic's configs and the node's settings."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ class LogConfig:
     file_delete_delay_ms: int = 60_000
     """How long compacted or dropped files are kept, so that a running backup still finds them."""
     codec: Codec | None = None
-    """The codec for stored batches (`compression.type`). None keeps the producer's."""
+    """The codec for stored batches (`compression.type`). None keeps the producer's codec."""
     retention_ms: int = 604_800_000
     """The age at which sealed segments are removed. Negative means never, as when `cleanup.policy` lacks delete."""
     retention_bytes: int = -1

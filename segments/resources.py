@@ -58,7 +58,7 @@ class RemoteReader(Protocol):
     async def first_since(
         self, partition: Any, segment: SealedSegment, timestamp: int, start_offset: int
     ) -> tuple[int, int] | None:
-        """Return the timestamp and offset of the first record at or after `timestamp` (ms), from `start_offset` on.
+        """Return the timestamp and offset of the first record at or after `timestamp` (ms), starting at `start_offset`.
 
         Raises KafkaStorageError.
         """

@@ -279,7 +279,7 @@ async def _tell(listener: Any, method: str, partitions: object) -> None:
 
 @contextlib.contextmanager
 def _aiokafka_errors() -> Iterator[None]:
-    """Convert errors to aiokafka's, which FastStream logs and backs off from. Others would cause a busy loop."""
+    """Convert errors to aiokafka's types. FastStream backs off after those, but retries others in a busy loop."""
     try:
         yield
     except Closed as error:

@@ -101,7 +101,7 @@ class ClientPorts:
             self.gateway.handling.forget_routes()
         for listener in self.listeners:
             for connection in listener.connections:
-                # during authentication, this shortcut may be handling SASL messages
+                # Drop the fast path, which skips ACLs and quotas. Keep it during a login: it may be handling SASL.
                 if connection.login is None or connection.login.has_logged_in:
                     connection.repeated = None
                 if has_new_quotas:

@@ -115,8 +115,8 @@ def _old_image(store: SegmentStore, name: str, *, has_zero_epochs: bool) -> Clus
 def _is_known(segment_id: int, me: int, ours: PartitionImage | None, theirs: PartitionImage | None) -> bool:
     """Whether this node's log of a segment belongs to the cluster's history too.
 
-    ``ours`` is from the old metadata, and ``theirs`` is from the cluster's. The node has been away since the two
-    diverged. So if the cluster lists it as a replica of a segment, that segment is from before the divergence.
+    ``ours`` is from the old metadata, and ``theirs`` is from the cluster's metadata. The node has been away since the
+    two diverged. So if the cluster lists it as a replica of a segment, that segment is from before the divergence.
     """
     if theirs is None:
         return False

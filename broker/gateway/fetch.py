@@ -88,7 +88,7 @@ class ForwardedFetch:
         """Prepare the fetch.
 
         ``refusal`` returns the error for a partition that mustn't be read. ``last_fetched_epoch`` returns the epoch to
-        send to a partition's leader in place of the client's.
+        send to a partition's leader in place of the epoch that the client sent.
         """
         self._last_fetched_epoch = last_fetched_epoch
         self._request = request

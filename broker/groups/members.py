@@ -92,7 +92,7 @@ class ClassicMember:
     """It hasn't had a JoinGroup response yet, so it can't send heartbeats."""
     assignment: bytes = b""
     protocol_type: str | None = None
-    """The protocol type that it joined with. The first member sets the group's."""
+    """The protocol type that the member joined with. The group takes the type of its first member."""
 
     def metadata(self, protocol: str | None) -> bytes:
         """The member's metadata for a protocol; empty if it doesn't support it."""

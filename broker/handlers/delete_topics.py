@@ -1,4 +1,4 @@
-"""DeleteTopics: delete topics by name or, from version 6 on, by id (KIP-4, KIP-516)."""
+"""DeleteTopics: delete topics by name or, in version 6 and later, by id (KIP-4, KIP-516)."""
 
 from __future__ import annotations
 

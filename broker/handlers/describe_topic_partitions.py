@@ -32,7 +32,7 @@ MAX_PAGE_SEGMENTS = 100_000
 async def describe_topic_partitions(
     request: DescribeTopicPartitionsRequest, context: Context
 ) -> DescribeTopicPartitionsResponse:
-    """Describe topics in the order of their names, from the cursor on, until the page is full."""
+    """Describe topics in the order of their names, starting at the cursor, until the page is full."""
     image = context.node.image
     names = sorted({topic.name for topic in request.topics} if request.topics else image.topics_by_name)
     refusal = _refusal(request, names)

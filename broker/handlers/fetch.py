@@ -120,7 +120,7 @@ class Fetch:
         self._reader: FetchReader | None = None
         """Set for as long as this fetch is attached to its subscription."""
         self._timer: asyncio.TimerHandle | None = None
-        """Ends the waiting. It is set from the first wait on."""
+        """Ends the waiting. It is set when the first wait begins."""
         self._resume: Callable[[], None] | None = None
         """Starts the next attempt. It is only set during a wait."""
         self._is_woken = False

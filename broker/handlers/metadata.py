@@ -46,7 +46,7 @@ from walrusmq.protocol.messages.metadata import (
 )
 from walrusmq.protocol.primitives import ZERO_UUID
 
-#: Requests have ids from version 10 on, but Kafka accepts them only from version 12 (KIP-516).
+#: Requests have ids in version 10 and later, but Kafka accepts them only from version 12 (KIP-516).
 FIRST_VERSION_WITH_IDS = 10
 FIRST_VERSION_THAT_TAKES_IDS = 12
 #: How long creating a topic may take. The request has no timeout, and most clients give up after 30 s.

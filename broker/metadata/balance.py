@@ -151,7 +151,7 @@ def _decrement(counts: dict[int, int], node: int) -> None:
 
 
 def _target_counts(led: Mapping[int, int]) -> dict[int, int]:
-    """How many partitions each node should lead. Any remainder stays with the nodes that now lead the most."""
+    """How many partitions each node should lead. Any remainder goes to the nodes that now lead the most partitions."""
     if not led:
         return {}
     each, left = divmod(sum(led.values()), len(led))

@@ -165,8 +165,8 @@ class NamedValue:
 class RegisterNode:
     """A node has started. Its incarnation is the index of this command, and replaces the previous one.
 
-    The tagged fields take effect from `COPIES_LEVEL` on. They are tags instead of a new version, because a starting
-    node doesn't know the cluster's feature level yet.
+    The tagged fields take effect at `COPIES_LEVEL` and above. They are tags instead of a new version, because a
+    starting node doesn't know the cluster's feature level yet.
     """
 
     node_id: int = field(Int32, "0+")

@@ -74,7 +74,7 @@ class ImageState:
         return self.topics_by_name.get(key) if isinstance(key, str) else self.topics.get(key)
 
     def is_live(self, node_id: int) -> bool:
-        """Whether the node is registered, and its session hasn't ended since."""
+        """Whether the node is registered, and its session hasn't ended."""
         node = self.nodes.get(node_id)
         return node is not None and node.is_live
 

@@ -13,6 +13,6 @@ if TYPE_CHECKING:
 
 
 def gaps_of(partition: PartitionImage, offset: int = 0) -> Gaps:
-    """The gaps of a partition. They are only valid from ``offset`` on."""
+    """The gaps of a partition. They are only valid at or after ``offset``."""
     sealed = partition.sealed[bisect_right(partition.sealed, offset, key=attrgetter("end_offset")) :]
     return gaps_around(map(attrgetter("first_offset", "end_offset"), sealed), partition.open.first_offset)

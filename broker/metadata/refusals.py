@@ -12,19 +12,19 @@ class StaleRollover(KafkaError):
 
 
 class StaleCompaction(KafkaError):
-    """The segment isn't in the chain any more, or has been compacted since."""
+    """The segment isn't in the chain any more, or has been compacted in the meantime."""
 
     code = ErrorCode.INVALID_UPDATE_VERSION
 
 
 class StaleMove(KafkaError):
-    """The segment isn't there any more, has been compacted since, or other nodes hold it by now."""
+    """The segment isn't there any more, has been compacted in the meantime, or other nodes hold it by now."""
 
     code = ErrorCode.INVALID_UPDATE_VERSION
 
 
 class StaleIncarnation(KafkaError):
-    """The node has registered again since, or was never registered."""
+    """The node has registered again in the meantime, or was never registered."""
 
     code = ErrorCode.STALE_BROKER_EPOCH
 

@@ -342,7 +342,7 @@ def _make_private(folder: str) -> None:
     os.makedirs(folder, exist_ok=True)
     try:
         keep_to_owner(folder)
-    except PermissionError:  # it is another user's, or the file system has no modes
+    except PermissionError:  # another user owns the folder, or the file system has no modes
         if os.stat(folder).st_mode & stat.S_IROTH:
             logger.warning("other users of this machine can read the credentials in %s: close that folder", folder)
 

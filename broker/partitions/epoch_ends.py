@@ -38,7 +38,7 @@ async def end_of_epoch(partition: Partition, chain: PartitionImage, epoch: int) 
 
 
 async def _epoch_at(partition: Partition, offset: int) -> int | None:
-    """The epoch of the first batch from this offset on, or None if that can't be read now."""
+    """The epoch of the first batch at or after this offset, or None if that can't be read now."""
     if offset >= partition.high_watermark:
         return None
     try:

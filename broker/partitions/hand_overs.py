@@ -75,7 +75,7 @@ MAX_HELD_BYTES = 1 << 25
 BATCH_OVERHEAD_BYTES = 1_500
 """What a batch takes in memory besides its records."""
 MAX_GAPS = 10_000
-"""The limit on producers whose failed batch is remembered. Beyond it, tracking starts over."""
+"""The limit on producers whose failed batch is remembered. Over this limit, tracking starts over."""
 TIMEOUT_MS = 30_000
 """How long a slow leader may take to answer. The connection to a silent leader is closed much sooner."""
 RETRY_PAUSES_S = doubling_pauses_s(first_s=0.0015, longest_s=0.6, count=11)
@@ -145,7 +145,7 @@ class _Lane:
     applied_index: int = 0
     """An index of the metadata log at which `leader` is known to lead the partition."""
     is_confirmed: bool = False
-    """Whether `leader` has accepted a request in this epoch, and refused none since.
+    """Whether `leader` has accepted a request in this epoch, and refused no later request.
 
     Only then are requests pipelined.
     """

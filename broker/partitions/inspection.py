@@ -97,7 +97,7 @@ class Inspection:
         self.aborts, self._aborts_end = self._load_aborts()
         """The aborted transactions in the `.aborts` file.
 
-        An open segment has that file only from its first checkpoint on.
+        An open segment has that file only after its first checkpoint.
         """
         self._base: int | None = None
         """The base offset of the indexes. Only the metadata stores it, but it can be derived from any entry."""

@@ -100,7 +100,7 @@ class Rollovers:
         self._warnings = LogBudget(WARNINGS_PER_S)
 
     def begin(self, partition: Partition, reason: str, next_leader: int | None = None) -> asyncio.Task[None]:
-        """Seal the partition's open segment, unless that is under way; ``reason`` is one of RolloverReason's.
+        """Seal the partition's open segment, unless that is under way; ``reason`` is a value of RolloverReason.
 
         The next segment opens on ``next_leader`` if that node accepts it. None means the next node in the ring.
         """

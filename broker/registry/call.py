@@ -20,7 +20,7 @@ from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.schemas.sources import FORMS, Sources
 
 MAX_STORED_BYTES = 256 << 20
-"""The limit on the memory for all schemas. Beyond it, only deleting works."""
+"""The limit on the memory for all schemas. Over this limit, only deleting works."""
 MAX_BODY_VALUES = 5000
 """The limit on JSON values in a body, which the event loop has to process. A schema is one, and a reference four."""
 
@@ -94,7 +94,7 @@ class Call:
     def require(self, operation: Operation, subject: str) -> None:
         """Raise Refused unless the operation is allowed.
 
-        A subject uses its topic's ACLs, anything else the cluster's.
+        A subject uses its topic's ACLs. Anything else uses the cluster's ACLs.
         """
         if split(subject)[1]:
             what = f"the topic '{topic_of(subject)}'"

@@ -103,7 +103,7 @@ class RegistryShard:
     def config(self, subject: str) -> Json:
         """Return a subject's effective configuration.
 
-        Its own overrides its context's, which overrides the global one.
+        The subject's own settings take priority, then its context's settings, then the global ones.
         """
         config: Json = {"compatibilityLevel": "BACKWARD"}
         for scope in _scopes(subject):

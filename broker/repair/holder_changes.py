@@ -35,7 +35,7 @@ Answers = dict[int, "Confirmation | KafkaError"]
 class HolderChanges:
     """Asks nodes to copy a sealed segment, and records the new holders.
 
-    ``current`` is always the segment as the caller found it. If it has changed since, the command is refused.
+    ``current`` is always the segment as the caller found it. If it has changed meanwhile, the command is refused.
     """
 
     def __init__(

@@ -48,7 +48,7 @@ logger = logging.getLogger("walrusmq.replication")
 
 
 class ReplicationServices:
-    """Owns the stream, the followers, the seals and the failover. It answers other nodes from `start` on."""
+    """Owns the stream, the followers, the seals and the failover. It answers other nodes once `start` is called."""
 
     def __init__(
         self, parts: NodeParts, store: SegmentStore, cluster: Cluster, led: LedPartitions, rollovers: Rollovers

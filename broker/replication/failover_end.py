@@ -41,7 +41,7 @@ class Members(NamedTuple):
     trusted: Collection[int] = ()
     """The members that know of no loss of any record that they acknowledged."""
     running: Collection[int] = ()
-    """The live members. A node is live from its registration on, even before it has scanned its logs."""
+    """The live members. A node is live as soon as it registers, even before it has scanned its logs."""
 
 
 class End(NamedTuple):

@@ -4,7 +4,7 @@ A leader and a failover both use these steps:
 
 1. Gather holders: enough nodes confirm that they have the whole segment on their disks.
 2. Offer the next segment. Those that accept are its members.
-3. Propose the rollover. It is refused if one of these nodes has restarted or died since.
+3. Propose the rollover. It is refused if one of these nodes has restarted or died in the meantime.
 """
 
 from __future__ import annotations

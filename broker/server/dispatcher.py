@@ -171,7 +171,7 @@ class Dispatcher:
         elif outcome is CLOSE_CONNECTION:
             connection.close_in_turn(slot)
         elif type(outcome) is CoroutineType:
-            # Block even Produce requests, whose batches could otherwise overtake this request's.
+            # Block even Produce requests, whose batches could otherwise overtake this request's batches.
             slot = slot or outgoing.reserve(request_bytes, False)
             self._run(connection, slot, route, correlation_id, outcome)
         else:

@@ -35,11 +35,11 @@ logger = logging.getLogger("walrusmq.http")
 #: The size limit for a request's *head*: its request line and headers. Prometheus sends about 300 bytes; proxies add a
 #: few hundred.
 MAX_HEAD_BYTES = 8 << 10
-#: The limit on open connections. Scrapers and probes need a handful. Beyond it, an idle one is closed, or else the one
-#: that has had the most responses. So a flood of connections can't lock probes out.
+#: The limit on open connections. Scrapers and probes need a handful. A new connection over the limit evicts an idle
+#: one, or else the one that has had the most responses. So a flood of connections can't lock probes out.
 MAX_CONNECTIONS = 64
-#: A separate limit for connections whose login is being checked, since a wrong password is answered late. Beyond it,
-#: the newest such connection of the address with the most is closed.
+#: A separate limit for connections whose login is being checked, because we delay the response to a wrong password.
+#: Over this limit, the IP address with the most pending logins loses its newest one.
 MAX_LOGGING_IN = 256
 #: How many connections are accepted in one turn of the event loop. The number is small, so that a probe's request is
 #: read before newer connections can evict it.
@@ -101,7 +101,7 @@ class HttpRequest:
 
 @dataclass(slots=True)
 class HttpResponse:
-    """A page's response. If there is a ``stream``, it follows the body until it ends or the client leaves."""
+    """A page's response. The chunks of ``stream`` are sent after ``body``, for as long as the client is connected."""
 
     status: int
     body: bytes

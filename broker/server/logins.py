@@ -38,8 +38,8 @@ logger = logging.getLogger("walrusmq.logins")
 
 T = TypeVar("T")
 
-#: The limit on connections that haven't logged in yet. Beyond it, the oldest such connection of the address with the
-#: most is closed.
+#: The limit on connections that haven't logged in yet. Over this limit, the IP address with the most such
+#: connections loses its oldest one.
 MAX_WAITING = 1000
 #: The limit on passwords and tokens that wait to be checked. One address may use half, which is a few seconds of work.
 MAX_QUEUED = 1024

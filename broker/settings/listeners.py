@@ -121,7 +121,7 @@ def follow_listeners(settings: Settings) -> None:
 
 
 def derive_ports(settings: Settings) -> None:
-    """Derive unset ports from the main listener's, so that a second node on a machine needs only one flag."""
+    """Derive unset ports from the main listener's port, so that a second node on a machine needs only one flag."""
     if settings.schema_registry and settings.schema_registry_listen is None:
         settings.schema_registry_listen = settings.listen._replace(port=REGISTRY_PORT)
     names, main_port = ("internal.listen", "http.listen"), settings.listen.port

@@ -1,4 +1,4 @@
-"""The settings of share groups. Their bounds are Kafka's."""
+"""The settings of share groups. They have the same bounds as in Kafka."""
 
 from __future__ import annotations
 

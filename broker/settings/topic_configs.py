@@ -82,7 +82,7 @@ def validate(name: str, value: str | None) -> None:
 
 
 def check_together(configs: Mapping[str, str], settings: Settings) -> None:
-    """Raise ``InvalidConfig`` if a topic's configs contradict each other or the node's."""
+    """Raise ``InvalidConfig`` if a topic's configs contradict each other or the node's settings."""
     values = _values(configs, settings)
     minimum, maximum = values["min.compaction.lag.ms"], values["max.compaction.lag.ms"]
     if minimum > maximum:
@@ -156,7 +156,7 @@ def _is_given(name: str, configs: Mapping[str, str], settings: Settings) -> bool
 
 
 def _values(configs: Mapping[str, str], settings: Settings) -> dict[str, Any]:
-    """The value of each config that has an effect: the topic's own, or else the node's."""
+    """The value of each config that has an effect: the topic's own value, or else the node's default."""
     values = {name: getattr(settings, attribute) for name, attribute in _ATTRIBUTES.items()}
     for name, text in configs.items():
         if name in values:

@@ -59,7 +59,7 @@ class Delivery(NamedTuple):
 
 @dataclass(slots=True, eq=False)
 class _Piece:
-    """The result of one read of the log: consecutive batches from ``offset`` on."""
+    """The result of one read of the log: consecutive batches starting at ``offset``."""
 
     records: FileRegion | bytes
     aborts: Sequence[Abort]

@@ -170,7 +170,7 @@ class Leadership:
         self._beat_index = -1
 
     def _is_settled(self) -> bool:
-        """Whether all members have answered the last heartbeat, and have the log, which hasn't grown since."""
+        """Whether all members have answered the last heartbeat, and have the log, which hasn't grown since then."""
         last_index, latest = self._node.log.last_index, self.rounds.latest
         if self._target != NOBODY or not self._beat_index == self._node.commit == last_index:
             return False

@@ -18,7 +18,7 @@ NOBODY = -1
 
 
 def without_promises_from(index: int, messages: Iterable[Message]) -> list[Message]:
-    """Filter out the messages that acknowledge entries from ``index`` on, because those are being replaced.
+    """Filter out the messages that acknowledge entries at or after ``index``, because those are being replaced.
 
     Sending them would let an earlier term's leader commit entries that this node doesn't have.
     """
@@ -199,7 +199,7 @@ class Ready:
     snapshot: Snapshot | None
     """Persist this in place of the whole log, then restore the state machine from it."""
     entries: tuple[Entry, ...]
-    """Persist these. They replace everything in the log from the first of them on."""
+    """Persist these. They replace everything in the log at or after the first entry's index."""
     messages_after: tuple[Message, ...]
     """Send these once everything up to here is synced."""
     committed: tuple[Entry, ...]

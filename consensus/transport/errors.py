@@ -104,7 +104,7 @@ class IdTaken(HelloRefused):
 
 
 class StaleIncarnation(HelloRefused):
-    """The same node has restarted since."""
+    """The same node has restarted in the meantime."""
 
     code = HelloError.STALE_INCARNATION
 

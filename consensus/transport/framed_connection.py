@@ -114,7 +114,7 @@ class FramedConnection(asyncio.BufferedProtocol):
                 self._transport.pause_reading()
 
     def limit_frames(self, max_frame_bytes: int) -> None:
-        """Set the largest size of a frame, from the next one on."""
+        """Set the largest size for all further frames."""
         self._reader.max_frame_bytes = max_frame_bytes
 
     @property

@@ -193,7 +193,7 @@ class Transport:
 
     @property
     def addresses(self) -> list[Address]:
-        """The addresses of the other nodes, as far as they are known. A named node's is known only while it is up."""
+        """The known addresses of the other nodes. A named node's address is known only while it is up."""
         controls = (links[Purpose.CONTROL] for links in self._links.values())
         return [each.last_address for each in controls if each.connection is not None or not each.is_named]
 

@@ -11,7 +11,7 @@ from importlib import import_module
 from typing import Any
 
 FIRST_INTERNAL_KEY = 10_000
-"""The keys of APIs between nodes begin here (``internal``). Kafka's are lower."""
+"""The keys of APIs between nodes begin here (``internal``). Kafka's API keys are lower."""
 
 
 class Api:

@@ -64,7 +64,7 @@ class AddPartitionsToTxnResult:
 
 @message(api_key=24, kind="response", versions="0-5", flexible="3+")
 class AddPartitionsToTxnResponse:
-    """The results by topic up to version 3, and by transaction from version 4 on."""
+    """The results by topic up to version 3, and by transaction in version 4 and later."""
 
     throttle_time_ms: int = field(Int32, "0+")
     error_code: int = field(Int16, "4+", ignorable=True)

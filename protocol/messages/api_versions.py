@@ -9,7 +9,7 @@ from walrusmq.protocol.schema import field, message, struct
 
 @message(api_key=18, kind="request", versions="0-5", flexible="3+")
 class ApiVersionsRequest:
-    """The client's software (KIP-511) and, from version 5 on, the cluster and node that it expects (KIP-1242)."""
+    """The client's software (KIP-511) and, in version 5 and later, the cluster and node that it expects (KIP-1242)."""
 
     client_software_name: str = field(String, "3+", ignorable=True)
     client_software_version: str = field(String, "3+", ignorable=True)

@@ -16,7 +16,7 @@ class DeleteTopicState:
 
 @message(api_key=20, kind="request", versions="1-6", flexible="4+")
 class DeleteTopicsRequest:
-    """Delete topics: names up to version 5, names or ids from version 6 on."""
+    """Delete topics: names up to version 5, names or ids in version 6 and later."""
 
     topics: list[DeleteTopicState] = field(Array(DeleteTopicState), "6+")
     topic_names: list[str] = field(Array(String), "0-5", ignorable=True)

@@ -12,7 +12,7 @@ from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int8, Int16, In
 from walrusmq.protocol.schema import field, message, struct
 
 FIRST_OWN_TAG = 10_000
-"""Lower tags are Kafka's."""
+"""Lower tags belong to Kafka."""
 UNKNOWN = -1
 
 

@@ -29,7 +29,7 @@ class Coordinator:
 
 @message(api_key=10, kind="response", versions="0-6", flexible="3+")
 class FindCoordinatorResponse:
-    """One coordinator up to version 3, a list from version 4 on."""
+    """One coordinator up to version 3, a list in version 4 and later."""
 
     throttle_time_ms: int = field(Int32, "1+", ignorable=True)
     error_code: int = field(Int16, "0-3")

@@ -17,7 +17,7 @@ class MemberIdentity:
 
 @message(api_key=13, kind="request", versions="0-5", flexible="4+")
 class LeaveGroupRequest:
-    """One member up to version 2, a list from version 3 on."""
+    """One member up to version 2, a list in version 3 and later."""
 
     group_id: str = field(String, "0+")
     member_id: str = field(String, "0-2")
@@ -35,7 +35,7 @@ class MemberResponse:
 
 @message(api_key=13, kind="response", versions="0-5", flexible="4+")
 class LeaveGroupResponse:
-    """The result, for each member from version 3 on."""
+    """The result, for each member in version 3 and later."""
 
     throttle_time_ms: int = field(Int32, "1+", ignorable=True)
     error_code: int = field(Int16, "0+")

@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message, struct
 
 @struct
 class MetadataRequestTopic:
-    """One topic, by name or, from version 10 on, by id (KIP-516)."""
+    """One topic, by name or, in version 10 and later, by id (KIP-516)."""
 
     topic_id: bytes = field(Uuid, "10+", ignorable=True)
     name: str | None = field(String, "0+", nullable="10+")
@@ -16,7 +16,7 @@ class MetadataRequestTopic:
 
 @message(api_key=3, kind="request", versions="0-13", flexible="9+")
 class MetadataRequest:
-    """Ask about some topics or all: null from version 1 on; in version 0 an empty list means all."""
+    """Ask about topics. To get all topics, send null (or an empty list in version 0)."""
 
     topics: list[MetadataRequestTopic] | None = field(Array(MetadataRequestTopic), "0+", nullable="1+")
     allow_auto_topic_creation: bool = field(Bool, "4+", default=True)

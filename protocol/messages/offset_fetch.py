@@ -64,7 +64,7 @@ class OffsetFetchResponseTopic:
 
 @struct
 class OffsetFetchResponsePartitions:
-    """The offset of one partition, from version 8 on; -1 if there is none."""
+    """The offset of one partition, in version 8 and later; -1 if there is none."""
 
     partition_index: int = field(Int32, "8+")
     committed_offset: int = field(Int64, "8+")
@@ -75,7 +75,7 @@ class OffsetFetchResponsePartitions:
 
 @struct
 class OffsetFetchResponseTopics:
-    """The offsets of one topic, from version 8 on."""
+    """The offsets of one topic, in version 8 and later."""
 
     name: str = field(String, "8-9", ignorable=True)
     topic_id: bytes = field(Uuid, "10+", ignorable=True)
@@ -93,7 +93,7 @@ class OffsetFetchResponseGroup:
 
 @message(api_key=9, kind="response", versions="1-10", flexible="6+")
 class OffsetFetchResponse:
-    """The offsets of one group up to version 7, of several from version 8 on."""
+    """The offsets of one group up to version 7, of several in version 8 and later."""
 
     throttle_time_ms: int = field(Int32, "3+", ignorable=True)
     topics: list[OffsetFetchResponseTopic] = field(Array(OffsetFetchResponseTopic), "0-7")

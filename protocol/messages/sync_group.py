@@ -16,7 +16,7 @@ class SyncGroupRequestAssignment:
 
 @message(api_key=14, kind="request", versions="0-5", flexible="4+")
 class SyncGroupRequest:
-    """Request this member's assignment. The leader's request carries everyone's. KIP-559 added the protocol name."""
+    """Request this member's assignment. The leader sends all assignments. KIP-559 added the protocol name."""
 
     group_id: str = field(String, "0+")
     generation_id: int = field(Int32, "0+")

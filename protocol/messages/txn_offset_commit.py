@@ -18,7 +18,7 @@ class TxnOffsetCommitRequestPartition:
 
 @struct
 class TxnOffsetCommitRequestTopic:
-    """The partitions of one topic, by name up to version 5, by id from version 6 on."""
+    """The partitions of one topic, by name up to version 5, by id in version 6 and later."""
 
     name: str = field(String, "0-5", ignorable=True)
     topic_id: bytes = field(Uuid, "6+", ignorable=True)

@@ -29,8 +29,8 @@ Headers = tuple[tuple[str, bytes | None], ...]
 class Record(NamedTuple):
     """One entry. The timestamp is in ms since 1970, -1 for none.
 
-    Header keys are UTF-8 on the wire. Other bytes become lone surrogates (PEP 383), and those become the same bytes
-    again, so that decoding and encoding change no batch.
+    Header keys are UTF-8 on the wire. Invalid bytes are decoded with ``surrogateescape`` (PEP 383), so encoding a
+    decoded key restores its original bytes.
     """
 
     offset: int
@@ -60,9 +60,9 @@ class RecordBatch:
 
 
 def decode_batch(data: bytes | bytearray | memoryview, max_bytes: int = MAX_UNPACKED_BYTES) -> RecordBatch:
-    """Decode exactly one batch, whose records may unpack to `max_bytes`.
+    """Decode exactly one batch. `max_bytes` limits the decompressed size of its records.
 
-    Anything else raises the same error as in Produce: an old message set, several batches, or a partial one.
+    An old message set, several batches, or a partial batch raise the same error as in Produce.
     """
     batch = memoryview(data)
     if len(batch) < HEADER_BYTES:

@@ -56,7 +56,7 @@ def with_new_prefix(crc: int, old: bytes, new: bytes, rest_bytes: int) -> int:
 
 
 def _multiply(left: int, right: int) -> int:
-    """Multiply two polynomials, modulo the checksum's."""
+    """Multiply two polynomials, modulo the CRC polynomial."""
     product = 0
     for degree in range(32):
         if left & (_ONE >> degree):

@@ -1,6 +1,6 @@
 """Reads the batches of a log file by their headers, for recovery and for rebuilding an index.
 
-Both scans yield `(position, header)` for each batch from `position` on. They end normally if the last batch ends
+Both scans yield `(position, header)` for each batch at or after `position`. They end normally if the last batch ends
 exactly at `end`. At the first batch that is torn or wrong they raise DamagedLog, which says where and why. What was
 yielded before is good. `read(size, position)` is a pread: it returns fewer bytes only at the end of the file.
 """
@@ -44,13 +44,13 @@ class _Window:
         self._start = start
 
     def whole(self, position: int, size: int) -> memoryview:
-        """`size` bytes from `position` on, or as many as there are before the end; at most a block of them."""
+        """`size` bytes starting at `position`, or as many as there are before the end; at most a block of them."""
         if not self._start <= position <= self._start + len(self._block) - size:
             self._move_to(position)
         return self._block[position - self._start :][:size]
 
     def piece(self, position: int, size: int) -> memoryview:
-        """Up to `size` bytes from `position` on, from memory if any are buffered. Empty past the end."""
+        """Up to `size` bytes starting at `position`, from memory if any are buffered. Empty past the end."""
         if not self._start <= position < self._start + len(self._block):
             self._move_to(position)
         return self._block[position - self._start :][:size]

@@ -83,7 +83,7 @@ def describe_missing(read: Read, position: int, end: int, next_offset: int, plac
 def _scan_past_damage(
     read: Read, position: int, end: int, next_offset: int, place: LogPlace, skipped: list[ByteRange]
 ) -> Iterator[tuple[int, BatchHeader]]:
-    """Yield the intact batches from `position` on, and add the ranges between them to `skipped`."""
+    """Yield the intact batches at or after `position`, and add the ranges between them to `skipped`."""
     while position < end:
         # Skipped damage leaves a gap in the offsets, so the first batch after it may have any later offset.
         after_damage = place._replace(gaps=None, max_last_gap_offset=sys.maxsize) if skipped else place
@@ -143,7 +143,7 @@ def next_whole_batch(read: Read, position: int, end: int, next_offset: int, plac
 def _candidates(
     read: Read, position: int, end: int, next_offset: int, place: LogPlace
 ) -> Iterator[tuple[int, BatchHeader]]:
-    """Yield possible batch starts from `position` on, by searching for the bytes of the leader epoch and the magic.
+    """Yield possible batch starts at or after `position`, by searching for the bytes of the leader epoch and the magic.
 
     Both the segment's epoch and the epoch of the log's first batch are searched for.
     """

@@ -110,7 +110,7 @@ class PartitionFolder:
             self._unwritten_marks.add(path)
 
     def is_unsynced(self, segment_id: int) -> bool:
-        """Whether a sync of the segment's log has failed, and it hasn't been written again since. Raises OSError."""
+        """Whether a sync of the segment's log has failed, and the log hasn't been rewritten yet. Raises OSError."""
         path = self.file(segment_id, UNSYNCED)
         return path in self._unwritten_marks or self._files.exists(path)
 
@@ -218,7 +218,7 @@ class PartitionFolder:
         return self._files.exists(evidence)
 
     def logs(self, first: tuple[int, int] = (0, 0)) -> list[tuple[int, int]]:
-        """Segment id and generation of each log that isn't empty, from ``first`` on. Raises OSError."""
+        """Segment id and generation of each log that isn't empty, starting at ``first``. Raises OSError."""
         found = []
         for name in self._files.listdir(self.path):
             parsed = _parse_file_name(name)

@@ -39,7 +39,7 @@ An evicted producer may start at any sequence number, so a late retry would be s
 MAX_PRODUCERS_IN_ALL = 500_000
 """The limit on producers in all partitions of a node (about 250 MB).
 
-Beyond it, a partition must evict a producer to add another, unless it has fewer than the average.
+Over this limit, a partition must evict a producer to add another, unless it has fewer than the average.
 """
 EVICT_ONE_IN = 10
 """At the limit, one in this many producers is evicted: few enough to do little harm, and enough to happen rarely."""
@@ -315,7 +315,7 @@ class Producers:
         self._refusals[producer_id] = _Refusal(epoch, base_sequence, now_ms + REFUSAL_MS, type(error), str(error))
 
     def refuse_lost(self, end_offset: int, error: KafkaError, now_ms: int) -> None:
-        """Expect retries of the batches from this offset on, which a failed sync has lost. See `refuse`."""
+        """Expect retries of the batches at or after this offset, which a failed sync has lost. See `refuse`."""
         for producer_id, state in self._states.items():
             lost = [batch for batch in state.batches if batch.end_offset > end_offset]
             if lost:
@@ -438,7 +438,7 @@ class Producers:
         return state
 
     def _make_room(self, now_ms: int) -> None:
-        """Evict expired producers, then the longest idle ones of the sender that has the most."""
+        """Evict expired producers, then the longest idle ones of the sender with the most producers."""
         states = {key: state for key, state in self._states.items() if not state.must_stay(now_ms)}
         expired = now_ms - self.expiration_ms
         of_sender = Counter(state.sender for state in states.values())
@@ -460,7 +460,7 @@ class Producers:
         self._crowded_ms = now_ms + CROWDED_MS if len(self._states) >= MAX_PRODUCERS else 0
 
     def _forget_refusals(self) -> None:
-        """Evict the oldest refusals of the sender that has the most. Unknown producers count as one sender."""
+        """Evict the oldest refusals of the sender with the most refusals. Unknown producers count as one sender."""
         states = self._states
         senders = {each: states[each].sender if each in states else UNKNOWN_SENDER for each in self._refusals}
         ((maximum, count),) = Counter(senders.values()).most_common(1)

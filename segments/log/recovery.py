@@ -343,13 +343,13 @@ class LogRecovery:
         )
 
     def _finish(self, fd: int, begin: int, size: int) -> None:
-        """Cut a torn tail, and sync what was found from `begin` on."""
+        """Cut a torn tail, and sync what was found at or after `begin`."""
         if self._log.position < size:
             self._files.ftruncate(fd, self._log.position)
         self._make_durable(fd, begin)
 
     def _make_durable(self, fd: int, begin: int) -> None:
-        """Sync what was found from `begin` on. If an earlier sync failed, rewrite the data first.
+        """Sync what was found at or after `begin`. If an earlier sync failed, rewrite the data first.
 
         After a failed sync, the kernel marks the pages as clean, so the next sync would succeed without writing them.
         """

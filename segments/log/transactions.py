@@ -215,7 +215,7 @@ class Transactions:
             self._ending.popleft()
 
     def rewind(self, end_offset: int) -> None:
-        """Undo the batches from this offset on, which a failed sync has lost.
+        """Undo the batches at or after this offset, which a failed sync has lost.
 
         A commit that consumers have seen stays.
         """

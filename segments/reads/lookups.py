@@ -62,7 +62,7 @@ def _start(indexes: SegmentIndexes, timestamp: int, start_offset: int) -> tuple[
 def _first_from(
     files: Files, fd: int, offset: int, position: int, place: LogPlace, timestamp: int, start_offset: int
 ) -> tuple[int, int] | None:
-    """Search the batches from `position` on, and return the timestamp and offset of the first match.
+    """Search the batches starting at `position`, and return the timestamp and offset of the first match.
 
     Safe on any thread.
     """

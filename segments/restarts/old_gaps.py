@@ -35,7 +35,7 @@ def mark_old_gaps(files: Files, data_folder: str) -> None:
 
 
 def _has_gap_near_end(files: Files, folder: PartitionFolder, segment_id: int) -> bool:
-    """Read the headers from the second to last index entry on, which includes the last two batches. Raises OSError."""
+    """Scan at least the last two batches, by starting at the second-to-last index entry. Raises OSError."""
     fd = files.open(folder.file(segment_id, LOG))
     try:
         size, next_offset = files.size(fd), None
@@ -47,7 +47,8 @@ def _has_gap_near_end(files: Files, folder: PartitionFolder, segment_id: int) ->
                 offset = header.base_offset
                 if next_offset is not None and offset > next_offset:
                     return True
-                # The metadata isn't loaded yet, but the producers file confirms the segment's first offset.
+                # Check for a gap before the first batch. The metadata isn't loaded yet, so compare the batch's offset
+                # with the segment's first offset in the `.producers` file.
                 if not position and offset and read_producers(files, folder, segment_id, offset) is None:
                     return True
                 next_offset = header.last_offset + 1

@@ -160,7 +160,7 @@ class CompactedFiles:
         self._pace = pace
 
     def collect_keys(self, segments: Sequence[SealedSegment], from_offset: int, newest: NewestOffsets) -> None:
-        """Collect keys from an offset on, until the key map is full."""
+        """Collect keys starting at an offset, until the key map is full."""
         for segment in segments:
             self._enter(segment)
             for header, data in self._batches(segment):

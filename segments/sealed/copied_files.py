@@ -144,7 +144,7 @@ class LogCopy:
         self.is_unreadable = False
         """Whether `check` has met a read error."""
         self._pending = bytearray()
-        """Another node's bytes from `position` on, until they make a whole batch."""
+        """Another node's bytes starting at `position`, until they make a whole batch."""
         self.path = folder.log_of(segment)
         self.position = 0
         """The file is intact up to here."""

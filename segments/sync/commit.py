@@ -38,7 +38,7 @@ from walrusmq.segments.sync.sync_rounds import SyncDone, SyncRounds
 logger = logging.getLogger("walrusmq.segments")
 
 MAX_PINNED = 256
-"""The limit on extra descriptors that pending syncs hold. Beyond it, the thread opens files by path."""
+"""The limit on extra descriptors that pending syncs hold. Over this limit, the thread opens files by path."""
 MAX_RECENT_BYTES = 32 << 20
 """The limit on the copies of batches that pending syncs hold. Beyond it, the thread reads them from their logs."""
 FLUSH_S = 10.0

@@ -100,7 +100,7 @@ class Journal:
         self, topics_folder: str, *, is_outdated: bool = False, is_copy: bool = False, has_lost_power: bool = True,
         on_loss: Callable[[], None] = lambda: None,
     ) -> None:  # fmt: skip
-        """Replay what the last run left, unless the logs have been used since. Raises OSError.
+        """Replay what the last run left, unless the logs have been used after that run. Raises OSError.
 
         If the journal has lost entries, any log may lack its last batches. ``on_loss`` must then record that durably.
         """

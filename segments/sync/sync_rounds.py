@@ -145,7 +145,7 @@ class SyncRounds:
         return small if small and self.journal.has_room(total, len(small)) else []
 
     def _read_back(self, sync: LogSync, start: int) -> bytes | None:
-        """The log's bytes from `start` on. None if they can't be read, so that its file is synced instead."""
+        """The log's bytes at or after `start`. None if they can't be read, so that its file is synced instead."""
         size = sync.position - start
         with suppress(OSError), self._opened(sync) as fd:
             data = read_exactly(self._files, fd, size, start)

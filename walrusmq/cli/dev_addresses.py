@@ -77,7 +77,7 @@ def choose_ports(first_port: int | None, taken: set[int]) -> Iterator[dict[str, 
 
 
 def registry_ports() -> Iterator[int]:
-    """Free ports for the schema registry, from its usual one on."""
+    """Free ports for the schema registry, starting at its usual port."""
     return filter(_is_free, range(REGISTRY_PORT, REGISTRY_PORT + 100))
 
 

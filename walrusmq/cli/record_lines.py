@@ -31,7 +31,7 @@ PERCENT_FIELDS = {
     "v": "value",
     "h": "headers",
 }
-"""The same fields in kcat's formats. ``%v`` is rpk's."""
+"""The same fields in kcat's formats. ``%v`` comes from rpk."""
 BASE64 = "_base64"
 """The suffix of a JSON field whose bytes aren't text."""
 

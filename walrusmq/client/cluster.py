@@ -143,7 +143,7 @@ class Cluster:
 
     @property
     def is_forked(self) -> bool:
-        """Whether this process is a fork of the one that started the client. The connections are the parent's."""
+        """Whether this process is a fork of the one that started the client. The parent owns the connections."""
         return self._loop is not None and self._pid != os.getpid()
 
     def check_caller(self) -> None:

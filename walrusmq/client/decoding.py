@@ -226,7 +226,7 @@ def _leading(column: bytes, allowed: bytes) -> int:
 
 
 def _end_of_width(number: int) -> int:
-    """The first number whose varint is longer than this one's."""
+    """The smallest number that needs a longer varint than ``number``."""
     return ONE_BYTE_NUMBERS if number < ONE_BYTE_NUMBERS else TWO_BYTE_NUMBERS
 
 
@@ -242,7 +242,7 @@ def _layout(size: int, stride: int, count: int) -> Struct:
 
 
 def _are_consecutive(body: bytes, at: int, number: int, stride: int, count: int) -> bool:
-    """Whether the records are numbered from ``number`` on, without a gap."""
+    """Whether the records are numbered consecutively, starting at ``number``."""
     last_at = at if number < ONE_BYTE_NUMBERS else at + 1
     first, last = body[at : at + stride * count : stride], body[last_at : last_at + stride * count : stride]
     return (first, last) == (FIRST_BYTES[number : number + count], LAST_BYTES[number : number + count])

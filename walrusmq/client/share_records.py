@@ -69,7 +69,7 @@ class Hold:
     delivery_count: int
     limit: Limit
     lock_s: float
-    """How long the lock lasts. A change of the group's config applies from the next renewal on."""
+    """How long the lock lasts. A change of the group's config takes effect at the next renewal."""
     locked_at: float
     """When the request for the lock or its last renewal was sent. The broker's timer began no earlier."""
     expires_at: float

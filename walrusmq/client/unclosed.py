@@ -21,7 +21,7 @@ class Watch:
 
     def __init__(self, accumulator: Accumulator) -> None:
         self.is_forked = False
-        """Whether this process is a fork of the one that started the producer. The records are the parent's."""
+        """Whether this process is a fork of the one that started the producer. The parent owns the records."""
         self._accumulator = accumulator
         self._loop = asyncio.get_running_loop()
         self._has_ended = False

@@ -27,7 +27,7 @@ class Uncommitted(NamedTuple):
     def after_seek(self, origin: int | None, offset: int, last_returned: int) -> Uncommitted:
         """Return the state after a seek from ``origin`` to ``offset``.
 
-        Seeking forward skips the records in between, and seeking backward cancels all skips from ``offset`` on.
+        Seeking forward skips the records in between, and seeking backward cancels all skips at or after ``offset``.
         """
         if self.start is None or origin is None or offset < self.start:
             return Uncommitted(offset)

@@ -28,7 +28,7 @@ def write_exactly(files: Files, fd: int, data: Buffer, position: int) -> None:
 
 
 def read_exactly(files: Files, fd: int, size: int, position: int) -> bytes:
-    """`size` bytes from `position` on; fewer only where the file ends. A pread may stop short of 2 GiB."""
+    """`size` bytes starting at `position`; fewer only where the file ends. A pread may stop short of 2 GiB."""
     data = files.pread(fd, size, position)
     if len(data) == size or not data:
         return data

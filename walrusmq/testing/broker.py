@@ -38,7 +38,7 @@ class Broker(Controls):
             they need.
         tls: Whether the port uses TLS. The certificates are created for you.
         acls: Access rules. Clients may then do only what these rules allow.
-        assert_faults_used: Whether the end of the with block fails if a planned fault hasn't happened.
+        assert_faults_used: If true, leaving the ``with`` block raises if an injected fault was never triggered.
         **settings: Any settings of ``walrusmq serve``, with underscores for dots, such as ``num_partitions=3``.
     """
 
@@ -99,7 +99,7 @@ class Broker(Controls):
         return addresses[name]
 
     def _known_addresses(self) -> Mapping[str, str]:
-        if self._is_running and len(self._addresses) < 2:  # a node that waited for a majority may have started since
+        if self._is_running and len(self._addresses) < 2:  # the node was still starting when we last asked
             self._refresh()
         return self._addresses
 

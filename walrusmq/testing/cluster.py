@@ -75,7 +75,7 @@ class Cluster(Controls):
         return RemoteUndo(self._call_with_nodes("cut_link", one, other))
 
     def isolate(self, broker: Broker) -> AbstractContextManager[None]:
-        """Cut all links of a node until ``heal``, or the end of a with block. Clients still reach it."""
+        """Cut all links of a node until ``heal``, or the end of a ``with`` block. Clients still reach it."""
         return RemoteUndo(self._call_with_nodes("isolate", broker))
 
     def heal(self, *brokers: Broker) -> None:

@@ -164,7 +164,8 @@ class Controls(Waits):
     ) -> RecordMetadata:
         """Send a record to a topic. Planned faults don't affect it. Raises a ClientError.
 
-        It isn't compressed, so every client can read it. By default it has the real time, even if the test's is frozen.
+        It isn't compressed, so every client can read it. Its default timestamp is the real time, even if the test has
+        frozen the clock.
 
         >>> broker.send("orders", b"42", key="customer-7")
         """
@@ -267,7 +268,7 @@ class Controls(Waits):
         self._refresh()
 
     def pause(self) -> AbstractContextManager[None]:
-        """Freeze until ``resume``, or the end of a with block. Connections stay open, and requests wait."""
+        """Freeze until ``resume``, or the end of a ``with`` block. Connections stay open, and requests wait."""
         return RemoteUndo(self._handle.call("pause"))
 
     def resume(self) -> None:
@@ -284,7 +285,7 @@ class Controls(Waits):
     def fail(self, request: Request, *, error: str, times: int | None = 1) -> Fault:
         """Fail the next requests of this type with a Kafka error, without carrying them out.
 
-        With ``times=None``, the fault lasts until it is cancelled, for example at the end of a with block.
+        With ``times=None``, the fault lasts until it is cancelled, for example at the end of a ``with`` block.
 
         >>> broker.fail("Produce", error="NOT_LEADER_OR_FOLLOWER")
         """

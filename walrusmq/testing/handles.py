@@ -155,7 +155,7 @@ class RemoteFault(Fault):
 
 
 class RemoteUndo(AbstractContextManager[None]):
-    """Ends a pause, or heals links, at the end of a with block."""
+    """Ends a pause, or heals links, at the end of a ``with`` block."""
 
     def __init__(self, handle: Handle) -> None:
         self._handle = handle

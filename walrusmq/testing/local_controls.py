@@ -337,7 +337,7 @@ class LocalControls(Contents):
 
 
 class Undo(AbstractContextManager[None]):
-    """Ends a fault at the end of a with block."""
+    """Ends a fault at the end of a ``with`` block."""
 
     def __init__(self, *steps: Callable[[], None]) -> None:
         self._steps = steps

@@ -12,7 +12,7 @@ LOGGERS = ("cluster", "metadata", "transport", "replication", "rollovers", "part
 
 @contextmanager
 def without_logs(is_noise: Callable[[logging.LogRecord], bool]) -> Iterator[None]:
-    """Drop the log records for which ``is_noise`` is true, until the end of the with block."""
+    """Drop the log records for which ``is_noise`` is true, until the end of the ``with`` block."""
 
     def is_wanted(record: logging.LogRecord) -> bool:
         return not is_noise(record)

@@ -118,5 +118,5 @@ class InThread(Generic[T]):
         except BaseException as error:
             self._error = error
         self._has_ended = True
-        with suppress(RuntimeError):  # the task was cancelled, and its loop has closed since
+        with suppress(RuntimeError):  # the task was cancelled, and its loop is closed by now
             self._call_soon(self._is_done.set)

@@ -369,7 +369,7 @@ class AssignedGroup(ABC):
             yield
 
     def _charge(self) -> None:
-        """Charge the group's creator for the memory that isn't a member's."""
+        """Charge the group's creator for the memory that belongs to no member."""
         size_bytes = bytes_of_group(self.group_id) + CONSUMER_GROUP_BYTES + self.planner.size_bytes
         self._limits.memory.reserve(self._owner, size_bytes)
         self._limits.memory.give_back(self._owner, self._charged_bytes)

@@ -31,7 +31,7 @@ HELD_BYTES = 200
 K = TypeVar("K", bound=Hashable)
 
 Seat = tuple[str | None, str | None]
-"""A member's key in the target assignment. A static member's is its instance id, so it survives a restart."""
+"""A member's key in the target assignment. A static member uses its instance id, which survives a restart."""
 
 
 class MemberProgress(IntEnum):

@@ -100,7 +100,7 @@ class ClassicGroup(Generations):
     ) -> None:
         """Let a member join or rejoin. The answer, or the refusal, comes as a Reply.
 
-        ``needs_member_id`` is true from JoinGroup 4 on, ``can_skip_assignment`` from 9 on (KIP-814).
+        ``needs_member_id`` is true for JoinGroup v4+, and ``can_skip_assignment`` for v9+ (KIP-814).
         """
         try:
             self._check_join(request, now_ms)

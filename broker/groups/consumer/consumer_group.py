@@ -32,7 +32,8 @@ from walrusmq.protocol.errors import (
 from walrusmq.protocol.messages.group_records import GroupMetadataValue
 from walrusmq.runtime.time_slicer import Steps
 
-#: How long a live client may wait before it connects again: librdkafka's ``reconnect.backoff.max.ms``. Java's is less.
+#: How long a live client may wait before it connects again: librdkafka's ``reconnect.backoff.max.ms``. The Java client
+#: reconnects sooner.
 RECONNECT_MS = 10_000
 
 

@@ -19,7 +19,7 @@ MAX_HOLD_MS = 5_000
 FIRST_HOLD_MS = 4
 #: A client that asks again within this time has no backoff of its own.
 AT_ONCE_S = 0.25
-#: The limit on connections whose last error is remembered. Beyond it, tracking starts over.
+#: The limit on connections whose last error is remembered. Over this limit, tracking starts over.
 MAX_CONNECTIONS = 10_000
 
 

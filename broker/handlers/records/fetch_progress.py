@@ -6,7 +6,7 @@ from walrusmq.broker.handlers.records.subscription import PartitionKey
 
 #: How many repeats in a row count as stuck. One repeat may just be a consumer that dropped its buffer.
 REPEATS = 2
-#: The limit on tracked partitions per connection. Beyond it, tracking starts over.
+#: The limit on tracked partitions per connection. Over this limit, tracking starts over.
 MAX_WATCHED_PARTITIONS = 1000
 
 

@@ -96,7 +96,7 @@ def epoch_to_check(context: Context, topic: TopicKey, index: int, leader_epoch: 
 
 
 def has_only_rotated(context: Context, requested: WantedPartition, leader_epoch: int) -> bool:
-    """Whether ``leader_epoch`` is later than the consumer's, and all leader changes in between were rotations."""
+    """Whether ``leader_epoch`` is later than the consumer's epoch, and all leader changes in between were rotations."""
     known = requested.current_leader_epoch
     return 0 <= known < leader_epoch and epoch_to_check(context, requested.topic, requested.index, known) == NO_EPOCH
 

@@ -197,7 +197,7 @@ class Subscription:
             self._ranks[wanted] = next(self._next_rank)
 
     def due_under(self, conditions: object) -> list[WantedPartition]:
-        """The partitions to read, in order. That is all of them if ``conditions`` differ from the last call's."""
+        """The partitions to read, in order. That is all of them if ``conditions`` changed after the last call."""
         if conditions != self._conditions:
             self._conditions = conditions
             self._due = dict.fromkeys(self._ranks)

@@ -15,7 +15,7 @@ class ProbeNodeRequest:
 
 @message(api_key=10040, kind="response", versions="0", flexible="0+")
 class ProbeNodeResponse:
-    """``is_gone``: no connection to the node is left, and its port is closed or is another node's."""
+    """``is_gone``: no connection to the node is left, and its port is closed or used by another node."""
 
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)

@@ -54,7 +54,7 @@ class RaftAppendRequest:
 
 @struct
 class RaftAppendResponse:
-    """How far the follower's log matches the leader's."""
+    """How far the follower's log matches the leader's log."""
 
     is_success: bool = field(Bool, "0+")
     index: int = field(Int64, "0+")

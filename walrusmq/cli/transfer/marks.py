@@ -18,7 +18,7 @@ Key = tuple[str, str, int]
 
 @dataclass(slots=True, frozen=True)
 class Mark:
-    """A plan for the records that are written to a partition from ``target_offset`` on, until the next mark.
+    """A plan for the records that are written to a partition starting at ``target_offset``, until the next mark.
 
     A mark is stored before its records are written. Only the target partition itself shows how many have arrived.
     """
@@ -79,7 +79,7 @@ class Mark:
             yield range(offset + skipped, offset := offset + skipped + taken)
 
     def source_offsets(self, first: int, count: int) -> list[int]:
-        """The source offsets of ``count`` records, from the one with the index ``first`` on."""
+        """The source offsets of ``count`` records, starting at index ``first``."""
         offsets: list[int] = []
         for run in () if self.is_repair else self._runs():
             offsets += run[first : first + count - len(offsets)]

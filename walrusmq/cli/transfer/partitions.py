@@ -220,10 +220,10 @@ class PartitionCopy:
             await self._compare(first, records)
 
     async def _compare(self, first: int, records: Unsent) -> None:
-        """Raise Failed unless the target has these very records from offset ``first`` on.
+        """Raise Failed unless the target has these very records starting at offset ``first``.
 
         A delayed batch of the previous run may have been stored instead. Its records differ if the source has been
-        compacted since.
+        compacted after that run.
         """
         start = max(first, (await self._target.offsets([self.where], EARLIEST, READ_UNCOMMITTED))[self.where])
         end = min(first + len(records) // FIELDS, self.target_end)
