@@ -27,7 +27,7 @@ from walrusmq.runtime.whole_files import remove_unfinished
 
 SET_ASIDE = "set-aside"
 FIRST_TERM = 1
-"""The term of a single node, which needs no election."""
+"""The term of a one-node cluster, which needs no election."""
 
 
 class Recovered(NamedTuple):

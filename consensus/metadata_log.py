@@ -404,7 +404,7 @@ class MetadataLog:
         return self.is_disk_failing or not (self._writer.has_queued or (self._proposals and self.is_alone))
 
     def _set_timer(self) -> None:
-        """Schedule the next tick. A single node needs none: it only waits for proposals."""
+        """Schedule the next tick. A one-node cluster needs none: it only waits for proposals."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

@@ -34,7 +34,7 @@ class Proposal(NamedTuple):
 
     payload: bytes
     answer: asyncio.Future[Any]
-    """Gets the command's result or, with ``wants_place``, its Place as soon as it has one."""
+    """Gets the command's result. If ``wants_place`` is set, it gets the command's Place instead, once that is known."""
     wants_place: bool = False
 
 

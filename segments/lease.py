@@ -21,7 +21,7 @@ class Lease:
     def __init__(self, now_s: Callable[[], float] = time.monotonic) -> None:
         self.now_s = now_s
         self.valid_until_s = ENDLESS
-        """Infinite on a single node, because nobody else could lead its segments."""
+        """Infinite in a one-node cluster, because no other node could lead its segments."""
 
     @property
     def is_valid(self) -> bool:

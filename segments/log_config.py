@@ -16,11 +16,11 @@ class Durability(Enum):
     """When an appended batch is acknowledged (setting `fsync`)."""
 
     BATCH = "batch"
-    """After its fdatasync: what was acknowledged survives power loss."""
+    """Acknowledge after fdatasync, so the batch survives power loss."""
     INTERVAL = "interval"
-    """After the write; files are synced each `fsync.interval.ms`."""
+    """Acknowledge after the write. Files are synced every `fsync.interval.ms`."""
     NEVER = "never"
-    """After the write; the system writes to the disk when it likes."""
+    """Acknowledge after the write. The operating system decides when the data reaches the disk."""
 
 
 class TimestampType(Enum):
@@ -69,7 +69,7 @@ class LogConfig:
     retention_ms: int = 604_800_000
     """The age at which sealed segments are removed. Negative means never, as when `cleanup.policy` lacks delete."""
     retention_bytes: int = -1
-    """The size of a partition above which its oldest sealed segments are removed; negative: no limit."""
+    """The size of a partition above which its oldest sealed segments are removed. Negative means no limit."""
     compaction: Compaction | None = None
     """None if `cleanup.policy` lacks compact."""
     is_only_compacted: bool = False

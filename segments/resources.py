@@ -125,7 +125,7 @@ class StoreResources:
         return self.counters.syncs + self.background.finished
 
     def make_log(self, folder: PartitionFolder, segment: OpenSegment) -> OpenLog:
-        """The log of an open segment, empty; no file is touched."""
+        """Create an empty log for an open segment, without touching any file."""
         return OpenLog(segment, folder, LogFile(self.handles, folder.file(segment.id, LOG)), self.files)
 
     def make_sealed_log(

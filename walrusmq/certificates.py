@@ -1,4 +1,4 @@
-"""Makes a CA, and certificates for the nodes and clients of a small cluster. Needs the extra ``certificates``."""
+"""Makes a CA, and certificates for the nodes and clients of a small cluster. Needs the ``certificates`` extra."""
 
 from __future__ import annotations
 

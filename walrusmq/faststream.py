@@ -1,4 +1,4 @@
-"""A FastStream broker that runs on WalrusMQ's clients. Needs the extra ``faststream``.
+"""A FastStream broker that runs on WalrusMQ's clients. Needs the ``faststream`` extra.
 
 FastStream's Kafka broker already has routers, middlewares, AsyncAPI and a test client. This module keeps all that, and
 replaces only the three aiokafka clients underneath. Each *driver* here wraps one of our clients in the aiokafka methods
@@ -269,7 +269,7 @@ class ConsumerDriver:
 
 
 async def _tell(listener: Any, method: str, partitions: object) -> None:
-    """Call a rebalance listener. As in aiokafka, its error is logged, and reading goes on."""
+    """Call a rebalance listener. As in aiokafka, its error is logged, and reading continues."""
     try:
         if inspect.isawaitable(result := getattr(listener, method)(partitions)):
             await result

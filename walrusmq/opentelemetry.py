@@ -1,4 +1,4 @@
-"""OpenTelemetry spans for the clients. Needs the extra ``opentelemetry``."""
+"""OpenTelemetry spans for the clients. Needs the ``opentelemetry`` extra."""
 
 from __future__ import annotations
 

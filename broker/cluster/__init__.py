@@ -11,5 +11,5 @@
 - Requests between nodes: ``peer_calls`` sends them, ``peer_handlers`` answers them, and ``relays`` routes them around
   failed links. ``secrecy`` authenticates peers, and ``peer_names`` resolves their addresses.
 - ``node_status`` collects the nodes' status, and ``applied_everywhere`` waits until they have applied a change.
-- ``multi_node`` assembles the parts that a single node doesn't need.
+- ``multi_node`` assembles the parts that a one-node cluster doesn't need.
 """

@@ -44,7 +44,7 @@ COPY_WAIT_S = 0.5
 
 
 class Cluster:
-    """Works the same on a single node, so callers needn't check whether there are others.
+    """Works the same in a one-node cluster, so callers needn't check whether there are other nodes.
 
     A single node listens for peers, but imports the code for them only when the first one connects. That import would
     take a third of its startup time.
@@ -253,7 +253,7 @@ class Cluster:
     async def call(self, node_id: int, request: Any, timeout_ms: float, here: AnswerHere | None = None) -> Any:
         """Ask a node, and return its response unless that is an error.
 
-        If the node is this one, ``here`` answers, without a time limit: a single node has no transport.
+        If the node is this one, ``here`` answers, without a time limit: a one-node cluster has no transport.
         Raises the node's KafkaError if it refuses, NotSent if the request certainly had no effect, and OutcomeUnknown
         if it may have had one.
         """

@@ -47,7 +47,7 @@ class Heartbeats:
         send_request: SendRequest,
         live_until: Callable[[float], None],
     ) -> None:
-        """``live_until`` is told how long this node may believe that it is live; ``inf`` while it is alone."""
+        """``live_until`` is called with the expiry time of this node's session, or ``inf`` in a one-node cluster."""
         self._me = parts.me
         self._clock = parts.clock
         self._image = parts.image

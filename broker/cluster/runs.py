@@ -2,7 +2,7 @@
 
 A run lasts from a start to a stop, and has a random id. Once the id is registered, it is stored in a file beside the
 records. If the next start finds no id, or an older id than the cluster knows, the records are missing or outdated too.
-Losing the file is always safe, so a single node doesn't write it.
+Losing the file is always safe, so a one-node cluster doesn't write it.
 
 A node may crash between registering an id and storing it. So a start first writes its id as *pending*. A start that
 finds a pending id uses that id again.

@@ -1,7 +1,7 @@
 """A node whose disk is *sick* (it hangs or fails) *steps aside*: it stops serving until the disk works again.
 
 1. The node's heartbeats report the fault. If it is the controller, it hands that role to a healthy voter.
-2. The controller gives permission while a majority is healthy (``sick_nodes``). So a single node never steps aside.
+2. The controller gives permission only if a majority is healthy (``sick_nodes``), so never in a one-node cluster.
 3. The node gives up its lease, closes its clients' connections, and only then asks for its session to end.
 4. Once the disk has been healthy for a while, the node registers again, catches up with the metadata, and serves.
 """

@@ -70,7 +70,7 @@ async def forward_add_offsets(request: AddOffsetsToTxnRequest, context: GatewayC
 async def forward_add_partitions(
     request: adding.AddPartitionsToTxnRequest, context: GatewayContext
 ) -> adding.AddPartitionsToTxnResponse:
-    """Forward AddPartitionsToTxn. The versions for brokers go to the coordinator of their first transaction."""
+    """Forward AddPartitionsToTxn. If it lists several transactions, it goes to the first one's coordinator."""
     key = request.transactions[0].transactional_id if request.transactions else request.v3_and_below_transactional_id
     response: adding.AddPartitionsToTxnResponse | NoResponse = await ask_coordinator(
         request, context, TRANSACTIONS_TOPIC, key
@@ -92,7 +92,7 @@ async def forward_add_partitions(
 
 
 async def forward_end_txn(request: EndTxnRequest, context: GatewayContext) -> EndTxnResponse | Unanswered:
-    """Forward EndTxn, unless the producer has abandoned this connection, and so may be in its next transaction."""
+    """Forward EndTxn, unless the producer has reconnected since: a late EndTxn could end its next transaction."""
     may_be_late = context.api_version < FIRST_VERSION_WITH_NEW_EPOCH
     if may_be_late and context.newest_connections.is_old(request.producer_id, context.connection.opened_at):
         return CLOSE_CONNECTION

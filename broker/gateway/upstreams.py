@@ -160,7 +160,7 @@ class Links:
         self._by_node: dict[int, Link] = {}
 
     def to(self, node_id: int) -> Link:
-        """The link to a node; a new one if the last has failed."""
+        """Return the link to a node. A link that has failed is replaced."""
         link = self._by_node.get(node_id)
         if link is None or link.failure is not None:
             client = Client(self._connection.principal, self._connection.client_host)

@@ -79,7 +79,7 @@ class Group(Protocol):
         """The topics that its members subscribe to; None if they can't be read."""
 
     def topics_in_use(self) -> set[str] | None:
-        """The topics whose offsets don't expire now; None for all."""
+        """The topics whose offsets must not expire at present. None means all topics."""
 
     def tombstones(self) -> list[StateRecord]:
         """The records that delete the group, but not its offsets."""

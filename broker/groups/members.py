@@ -100,7 +100,7 @@ class ClassicMember:
 
 
 def topics_of(metadata: bytes) -> list[str] | None:
-    """The topics in a consumer's metadata; None if it can't be read: clients are free to write what they like."""
+    """The topics in a consumer's metadata, or None if it can't be parsed. Clients may put any bytes there."""
     if len(metadata) < 2:
         return None
     (version,) = struct.unpack_from(">h", metadata)

@@ -41,7 +41,7 @@ class CommittedOffset(NamedTuple):
     metadata: str = ""
     commit_ms: int = -1
     expire_ms: int = NO_EXPIRY_MS
-    """When it expires, if the client said so (OffsetCommit up to version 4); else the node's retention decides."""
+    """The expiry time, which a client can set up to OffsetCommit version 4. Otherwise the node's retention applies."""
     topic_id: bytes = ZERO_UUID
     """The topic's id, which tells a recreated topic from the old one. All zeros if unknown."""
     owner: str = ""

@@ -1,4 +1,4 @@
-"""LeaveGroup: remove a member immediately, or several from version 3 on (KIP-345)."""
+"""LeaveGroup: remove a member immediately. Since version 3, a request may name several (KIP-345)."""
 
 from __future__ import annotations
 

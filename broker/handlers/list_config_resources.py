@@ -1,4 +1,4 @@
-"""ListConfigResources: which resources have configs (KIP-1142); in version 0 only client metrics subscriptions."""
+"""ListConfigResources: list the resources with configs (KIP-1142). Version 0 lists only metrics subscriptions."""
 
 from __future__ import annotations
 

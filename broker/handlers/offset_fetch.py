@@ -115,7 +115,7 @@ async def _group(
 
 
 async def _keys(requested: OffsetFetchRequestGroup, context: Context) -> set[TopicPartition] | None:
-    """The partitions that a request names; None for all."""
+    """The partitions that a request names, or None if it asks for all."""
     if requested.topics is None:
         return None
     keys = set()

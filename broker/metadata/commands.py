@@ -299,7 +299,7 @@ class AllocateProducerIds:
 class CompactSegment:
     """A sealed segment was rewritten without its superseded records. This is the metadata of its new log.
 
-    Its offsets and entries stay as they are. A size of 0 says that nothing is left: the segment leaves the chain. The
+    Its offsets and entries stay as they are. A size of 0 says that nothing is left: the segment is removed. The
     command is refused unless the generation is newer than the current one, so a repeat has no effect.
     """
 
@@ -404,7 +404,7 @@ class MarkLeaving:
 class RemoveNode:
     """Like `UnregisterNode`, but the node is also taken out of all assigned nodes and holders.
 
-    Segments without another holder leave the chain. An open segment without another registered member is lost: its
+    Segments without another holder are dropped. An open segment without another registered member is lost: its
     partition continues after a gap, on one of the ``heirs``. Other open segments stay as they are. The command is
     refused if records may be lost, unless the node is dead and ``loses_records`` is set.
     """

@@ -26,7 +26,7 @@ Address = tuple[str, int]
 
 @dataclass(slots=True)
 class NodeImage:
-    """A node as it registered when it last started; ``incarnation`` is the index of that registration."""
+    """A node's latest registration. Its ``incarnation`` is that registration's index in the metadata log."""
 
     id: int
     incarnation: int
@@ -42,7 +42,7 @@ class NodeImage:
     run_id: bytes = ZERO_UUID
     """The random id of the node's last start. It is zero if the node started before `COPIES_LEVEL`."""
     losses: tuple[int, ...] = NO_LOSSES
-    """For each kind of `Loss`, the last incarnation that reported that kind or a worse kind."""
+    """When the node last reported each kind of data `Loss`, as an incarnation. ANY counts as UNSYNCED too."""
 
     def has_lost(self, loss: Loss, incarnation: int) -> bool:
         """Whether the node has had this loss, or a worse one, since that incarnation began."""
@@ -57,7 +57,7 @@ class RolledOver(NamedTuple):
 
 
 class HoldersChanged(NamedTuple):
-    """The result of SetHolders. ``new`` is None if the segment has left the chain."""
+    """The result of SetHolders. ``new`` is None if the segment was removed from its partition."""
 
     old: SealedSegment
     new: SealedSegment | None
@@ -84,7 +84,7 @@ class PartitionImage:
     While ``former_assigned`` isn't empty, leaders don't rotate, and sealed segments move to the assigned nodes.
     """
     unwitnessed_id: int = 0
-    """The last segment that a failover sealed with answers from restarted members only.
+    """The id of the last segment that was sealed in a failover where all the confirming members had restarted.
 
     Those members may have lost records. So a longer replica of that segment may contain acknowledged records.
     """
@@ -132,7 +132,8 @@ class PartitionImage:
     ) -> RolledOver:  # fmt: skip
         """Seal the open segment with the command's metadata, which has been checked, and open the next.
 
-        An empty segment is dropped from the chain if the members change, because idle partitions move now and then.
+        An empty segment is dropped if the command changes the leader or sets ``next_assigned``. Otherwise an idle
+        partition would gain an empty segment each time it moves.
         """
         old = self.open
         sealed = SealedSegment(
@@ -223,4 +224,4 @@ class TopicImage:
     epoch_floor: int = 0
     """The minimum for new leader epochs. Clients may have seen lower epochs under this topic's name."""
     offset_floor: int = 0
-    """The first offset of added partitions. Before a restore, they may have existed and used lower offsets."""
+    """The offset at which new partitions start, so that they don't reuse the offsets of any that a restore lost."""

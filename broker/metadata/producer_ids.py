@@ -24,7 +24,7 @@ class ProducerIds:
         self._lock = asyncio.Lock()
 
     def next_from_block(self) -> int | None:
-        """An id of the current block; None if it is used up."""
+        """An id from the current block, or None if the block is used up."""
         if self._next == self._end:
             return None
         self._next += 1

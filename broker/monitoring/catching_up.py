@@ -108,7 +108,7 @@ class CatchingUp:
         """Whether the node counts as ready, although it still waits."""
 
     def start(self) -> None:
-        """Call this just before the node serves. A single node has nothing to wait for."""
+        """Call this just before the node serves. A one-node cluster has nothing to wait for."""
         image = self._node.image
         if len(image.nodes) > 1 and image.feature_level >= COPIES_LEVEL and image.topics:
             self.waits_for = [CHECKING]

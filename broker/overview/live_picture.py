@@ -300,7 +300,7 @@ class LivePicture:
         return details
 
     def _changed_groups(self) -> Json:
-        """The groups that are new or have changed since the last call; None for those that have gone."""
+        """The groups that are new or have changed since the last call. A group that is gone maps to None."""
         groups: dict[str, Json] = {}
         self._groups_left_out = sum(reported.groups_left_out for reported in self._activity.nodes.values())
         in_flight = {

@@ -48,7 +48,7 @@ async def describe_record_times(request: DescribeRecordTimesRequest, node: Servi
 
 
 def sealed_at(partition: PartitionImage, offset: int) -> SealedSegment | None:
-    """The sealed segment with the first record at or after an offset; None if that is in the open one."""
+    """The sealed segment with the first record at or after an offset. None means the open segment."""
     place = bisect_right(partition.sealed, offset, key=attrgetter("end_offset"))
     return partition.sealed[place] if place < len(partition.sealed) else None
 

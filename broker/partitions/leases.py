@@ -40,7 +40,7 @@ class Leases:
         return self._lease.is_valid
 
     def lasts_until(self, until_s: float) -> None:
-        """Set when the node's session expires, on the lease's clock. A single node's session never does."""
+        """Set when the node's session expires, on the lease's clock. In a one-node cluster, it never expires."""
         self._lease.valid_until_s = until_s
         is_valid = self._lease.is_valid
         if is_valid == self._was_valid:

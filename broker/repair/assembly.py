@@ -1,4 +1,4 @@
-"""Builds the components that repair and move sealed segments. A single node imports them only when needed."""
+"""Builds the components that repair and move sealed segments. A one-node cluster imports them only when needed."""
 
 from __future__ import annotations
 

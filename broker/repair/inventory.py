@@ -374,7 +374,7 @@ class Inventory:
 
 
 def _was_sealed_empty(partition: PartitionImage, segment_id: int, first_offset: int) -> bool:
-    """Whether the segment was sealed empty: the next one in the chain begins at the same offset.
+    """Whether the segment was sealed empty: the partition's next segment begins at the same offset.
 
     A member that was down at the time may still have batches of it.
     """

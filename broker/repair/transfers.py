@@ -101,7 +101,7 @@ def name_of(held: LocalSegment) -> SegmentName:
 
 
 def find_sealed(image: ClusterImage, name: SegmentName) -> LocalSegment | None:
-    """The segment as the image has it now, if it is in the chain."""
+    """The segment's current metadata, if it is still part of its partition."""
     topic = image.topics.get(name.topic_id)
     if topic is None or not 0 <= name.partition < len(topic.partitions):
         return None

@@ -1,6 +1,6 @@
 """Builds the components for replication and failover, and passes each applied metadata command to them.
 
-A single node never imports this.
+A one-node cluster never imports this.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Signed bearer tokens (JWT) and their issuer's keys. Loaded for OAUTHBEARER, which needs the extra ``oauth``."""
+"""Signed bearer tokens (JWT) and their issuer's keys. Loaded for OAUTHBEARER, which needs the ``oauth`` extra."""
 
 from __future__ import annotations
 

@@ -82,7 +82,7 @@ class UnknownSetting(SettingError):
 
 
 class Source(Enum):
-    """Where a value came from; a later one wins over an earlier one."""
+    """Where a value came from. Later sources override earlier ones."""
 
     DEFAULT = "default"
     KAFKAS_VARIABLE = "Kafka's variable"
@@ -94,7 +94,7 @@ class Source(Enum):
 
 
 class TopicConfig(NamedTuple):
-    """A topic setting. If the topic doesn't set it, the node's ``node_config`` applies or, without one, ``default``."""
+    """A topic setting. It falls back to the node's setting ``node_config``, or to ``default`` if there is none."""
 
     name: str
     type: ValueType
@@ -188,7 +188,7 @@ def as_text(name: str, value: object, where: str) -> str:
 
 
 def as_texts(given: Mapping[str, object]) -> list[tuple[str, str]]:
-    """The names and values that a program or the command line gives; the values as text."""
+    """The settings from a program or the command line, with their values converted to text."""
     return [(name, as_text(name, value, origin_in_words(name, Source.FLAG, None))) for name, value in given.items()]
 
 

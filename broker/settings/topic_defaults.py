@@ -20,7 +20,7 @@ from walrusmq.broker.settings.value_types import (
 )
 
 #: The real defaults of these settings depend on the number of nodes. The help and the manual show these texts, since
-#: the declared default is only right for a single node.
+#: the declared default is only right for a one-node cluster.
 EFFECTIVE_DEFAULTS = {
     "default.replication.factor": "3, or the number of nodes if that is lower",
     "offsets.topic.replication.factor": "3, or the number of nodes if that is lower",

@@ -401,7 +401,7 @@ CODECS: dict[str, Codec | None] = {
     AS_PRODUCED: None,
 }
 COMPRESSION_TYPE = Choice(*CODECS)
-#: These need the library that the extra ``codecs`` installs.
+#: These need the library that the ``codecs`` extra installs.
 CODECS_OF_EXTRA = frozenset((Codec.ZSTD, Codec.SNAPPY))
 LIBRARY_OF_EXTRA = "cramjam"
 

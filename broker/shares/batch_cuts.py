@@ -40,7 +40,7 @@ class _Unpacked:
         """A batch with the records of these offsets. Raises InvalidRecord.
 
         Returns None if there are none, or if reaching them takes more than `RECORDS_PER_FETCH` steps. The next call
-        goes on from where this one stopped.
+        continues from where this one stopped.
         """
         header, deltas, starts = self._header, self._deltas, self._starts
         last_delta, looks_left = last_offset - header.base_offset, RECORDS_PER_FETCH

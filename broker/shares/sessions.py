@@ -45,7 +45,7 @@ class MemberSession(Generic[T]):
         self.own = own
         """Extra state for this session.
 
-        A node keeps the session's queues here, and a gateway its sessions with nodes.
+        A node keeps the session's queues here, and a gateway keeps its sessions with nodes here.
         """
         self.epoch = 1
         self.partitions: dict[PartitionKey, None] = {}

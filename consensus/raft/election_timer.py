@@ -35,7 +35,7 @@ class ElectionTimer:
     def stagger(self, place: int, count: int, now_s: float) -> None:
         """Begin staggered elections among ``count`` voters. ``place`` is this node's position, counted from 0."""
         turn_s = self._config.heartbeat_s / 2
-        # Two voters can both start at once: each needs the other's pre-vote, so only one of them goes on.
+        # Two voters can both start at once: each needs the other's pre-vote, so only one of them continues.
         self.due_s = now_s + (place * turn_s if count > 2 else 0.0)
         self._round_s = count * turn_s
         self._turns_end_s = now_s + self._config.election_min_s

@@ -92,7 +92,7 @@ class VoteResponse:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AppendRequest:
-    """Entries that follow the one at ``prev_index``, of ``prev_term``; without any it is a heartbeat.
+    """Entries that follow the one at ``prev_index``, of ``prev_term``. A heartbeat has no entries.
 
     ``round`` is the number of the leader's latest heartbeat. The response repeats it (see ``rounds``).
     """
@@ -177,7 +177,7 @@ class Mark(NamedTuple):
     """Identifies what a Ready persists. Pass it to `RaftNode.persisted`."""
 
     last_index: int
-    """The index of the last entry or the snapshot; 0 if there was neither."""
+    """The index of the last entry or the snapshot, or 0 if there was neither."""
     last_term: int
     hard_state: HardState | None
 

@@ -49,7 +49,7 @@ class FinalizedFeatureKey:
 
 @message(api_key=18, kind="response", versions="0-5", flexible="3+")
 class ApiVersionsResponse:
-    """What is offered; always sent with response header version 0, so that any client can read it (KIP-511)."""
+    """The supported APIs. The response header is always version 0, so that any client can read it (KIP-511)."""
 
     error_code: int = field(Int16, "0+")
     api_keys: list[ApiVersion] = field(Array(ApiVersion), "0+")

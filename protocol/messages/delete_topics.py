@@ -1,4 +1,4 @@
-"""DeleteTopics: delete topics by name or, from version 6, by id (KIP-4, KIP-516)."""
+"""DeleteTopics: delete topics by name (KIP-4). Version 6 also accepts ids (KIP-516)."""
 
 from __future__ import annotations
 

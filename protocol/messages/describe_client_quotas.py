@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message, struct
 
 @struct
 class ComponentData:
-    """A filter on one type of entity; ``match_type`` is 0 the exact name, 1 the default, 2 any named one."""
+    """A filter on one type of entity. ``match_type`` is 0 (this name), 1 (the default entity) or 2 (any name)."""
 
     entity_type: str = field(String, "0+")
     match_type: int = field(Int8, "0+")

@@ -18,7 +18,7 @@ UNKNOWN = -1
 
 @message(api_key=60, kind="request", versions="0-2", flexible="0+")
 class DescribeClusterRequest:
-    """Ask for brokers (endpoint type 1) or controllers (2, KIP-919); fenced ones too from version 2 on (KIP-1073)."""
+    """Ask for brokers (endpoint type 1) or controllers (2, KIP-919). Version 2 can list fenced brokers (KIP-1073)."""
 
     include_cluster_authorized_operations: bool = field(Bool, "0+")
     endpoint_type: int = field(Int8, "1+", default=1)

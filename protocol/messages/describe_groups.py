@@ -28,7 +28,7 @@ class DescribedGroupMember:
 
 @struct
 class DescribedGroup:
-    """A group; one that doesn't exist is Dead, and an error only from version 6 on (KIP-1043)."""
+    """A group. An unknown group has the state Dead. Since version 6, it also gets an error (KIP-1043)."""
 
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "6+", default=None, nullable="6+")

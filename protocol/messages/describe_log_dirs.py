@@ -41,7 +41,7 @@ class DescribeLogDirsTopic:
 
 @struct
 class DescribeLogDirsResult:
-    """A directory: what it holds, and the size and the free space of its disk, -1 if unknown."""
+    """A directory's contents, and the total and free bytes of its disk. An unknown size is -1."""
 
     error_code: int = field(Int16, "0+")
     log_dir: str = field(String, "0+")

@@ -23,14 +23,14 @@ class RequestedTopic:
 
 @message(api_key=55, kind="request", versions="0-2", flexible="0+")
 class DescribeQuorumRequest:
-    """Ask about the partitions of quorums; there is only ``__cluster_metadata`` 0."""
+    """Ask about Raft quorums by partition. The only quorum is partition 0 of ``__cluster_metadata``."""
 
     topics: list[RequestedTopic] = field(Array(RequestedTopic), "0+")
 
 
 @struct
 class ReplicaState:
-    """A voter or observer and its log position; timestamps in milliseconds, -1 if unknown."""
+    """A voter or observer and its log position. Timestamps are in milliseconds, or -1 if unknown."""
 
     replica_id: int = field(Int32, "0+")
     replica_directory_id: bytes = field(Uuid, "2+")

@@ -18,7 +18,7 @@ class EndTxnRequest:
 
 @message(api_key=26, kind="response", versions="0-5", flexible="3+")
 class EndTxnResponse:
-    """From version 5 on, it has the id and epoch for the next transaction; -1 in an error."""
+    """The result. Version 5 adds the producer id and epoch for the next transaction, which are -1 after an error."""
 
     throttle_time_ms: int = field(Int32, "0+")
     error_code: int = field(Int16, "0+")

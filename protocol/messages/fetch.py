@@ -10,7 +10,7 @@ from walrusmq.protocol.schema import field, message, struct
 
 @struct
 class ReplicaState:
-    """Who fetches, if it is a replica; -1 is a consumer (KIP-903)."""
+    """Identifies the replica that is fetching. A consumer has the id -1 (KIP-903)."""
 
     replica_id: int = field(Int32, "15+", default=-1)
     replica_epoch: int = field(Int64, "15+", default=-1)
@@ -32,7 +32,7 @@ class FetchPartition:
 
 @struct
 class FetchTopic:
-    """The partitions to read from one topic, named by its id from version 13 on (KIP-516)."""
+    """The partitions to read from one topic. Version 13 replaces the topic's name with its id (KIP-516)."""
 
     topic: str = field(String, "0-12", ignorable=True)
     topic_id: bytes = field(Uuid, "13+", ignorable=True)
@@ -50,7 +50,7 @@ class ForgottenTopic:
 
 @message(api_key=1, kind="request", versions="4-18", flexible="12+")
 class FetchRequest:
-    """Read, or change a session and read; waits up to ``max_wait_ms`` for ``min_bytes``."""
+    """Read records, and optionally update a fetch session. The broker waits up to ``max_wait_ms`` for ``min_bytes``."""
 
     cluster_id: str | None = field(String, "12+", nullable="12+", tag=0, default=None, ignorable=True)
     replica_id: int = field(Int32, "0-14", default=-1)
@@ -138,7 +138,7 @@ class NodeEndpoint:
 
 @message(api_key=1, kind="response", versions="4-18", flexible="12+")
 class FetchResponse:
-    """What was read; in an incremental session only the partitions that have changed (KIP-227)."""
+    """The fetched records. An incremental response lists only the partitions that have changed (KIP-227)."""
 
     throttle_time_ms: int = field(Int32, "1+", ignorable=True)
     error_code: int = field(Int16, "7+", ignorable=True)

@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message, struct
 
 @message(api_key=10, kind="request", versions="0-6", flexible="3+")
 class FindCoordinatorRequest:
-    """Ask for a coordinator; ``key_type`` is 0 group, 1 transaction, 2 share; a list from version 4 on (KIP-699)."""
+    """Ask for coordinators. ``key_type`` is 0 (group), 1 (transaction) or 2 (share). KIP-699 added the key list."""
 
     key: str = field(String, "0-3")
     key_type: int = field(Int8, "1+")

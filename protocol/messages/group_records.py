@@ -20,7 +20,7 @@ class OffsetCommitKey:
 
 @message(api_key=None, kind="coordinator-value", versions="0-4", flexible="4+")
 class OffsetCommitValue:
-    """A committed offset; from version 3 on it has a leader epoch (KIP-320). A null value deletes it."""
+    """A committed offset. Version 3 adds the leader epoch (KIP-320). A null value deletes the offset."""
 
     offset: int = field(Int64, "0+")
     leader_epoch: int = field(Int32, "3+", default=-1, ignorable=True)

@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message
 
 @message(api_key=None, kind="header", versions="1-2", flexible="2+")
 class RequestHeader:
-    """Which API in which version; ``client_id`` is never compact, so that a broker can read it in any version."""
+    """Names the API and its version. ``client_id`` is never compact, so that a broker can read it in any version."""
 
     api_key: int = field(Int16, "0+", kafka_name="RequestApiKey")
     api_version: int = field(Int16, "0+", kafka_name="RequestApiVersion")

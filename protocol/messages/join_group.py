@@ -39,7 +39,7 @@ class JoinGroupResponseMember:
 
 @message(api_key=11, kind="response", versions="0-9", flexible="6+")
 class JoinGroupResponse:
-    """The new generation; only the leader receives the members, and ``skip_assignment`` is for it (KIP-814)."""
+    """The new generation. Only the leader receives the member list and ``skip_assignment`` (KIP-814)."""
 
     throttle_time_ms: int = field(Int32, "2+", ignorable=True)
     error_code: int = field(Int16, "0+")

@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message, struct
 
 @struct
 class MemberIdentity:
-    """A member by its id or, with an empty id, by its instance id; with the reason from version 5 on (KIP-800)."""
+    """A member that leaves. If ``member_id`` is empty, its instance id identifies it. KIP-800 added ``reason``."""
 
     member_id: str = field(String, "3+")
     group_instance_id: str | None = field(String, "3+", default=None, nullable="3+")

@@ -18,7 +18,7 @@ class OffsetCommitRequestPartition:
 
 @struct
 class OffsetCommitRequestTopic:
-    """The partitions of one topic, by name up to version 9, by id from version 10 on (KIP-848)."""
+    """The partitions of one topic. Version 10 replaces the topic's name with its id (KIP-848)."""
 
     name: str = field(String, "0-9", ignorable=True)
     topic_id: bytes = field(Uuid, "10+", ignorable=True)

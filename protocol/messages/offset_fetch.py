@@ -1,4 +1,4 @@
-"""OffsetFetch: committed offsets, for one group up to version 7, for several from version 8 on (KIP-709)."""
+"""OffsetFetch: read a group's committed offsets. Since version 8, a request may name several groups (KIP-709)."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class OffsetFetchRequestTopic:
 
 @struct
 class OffsetFetchRequestTopics:
-    """The partitions of one topic, by name in versions 8 and 9, by id from version 10 on (KIP-848)."""
+    """The partitions of one topic, since version 8. Version 10 replaces the topic's name with its id (KIP-848)."""
 
     name: str = field(String, "8-9", ignorable=True)
     topic_id: bytes = field(Uuid, "10+", ignorable=True)
@@ -45,7 +45,7 @@ class OffsetFetchRequest:
 
 @struct
 class OffsetFetchResponsePartition:
-    """The offset of one partition, up to version 7; -1 if there is none."""
+    """The offset of one partition, or -1 if there is none. Used up to version 7."""
 
     partition_index: int = field(Int32, "0-7")
     committed_offset: int = field(Int64, "0-7")

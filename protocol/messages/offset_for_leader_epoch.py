@@ -25,7 +25,7 @@ class OffsetForLeaderTopic:
 
 @message(api_key=23, kind="request", versions="2-4", flexible="4+")
 class OffsetForLeaderEpochRequest:
-    """Ask where epochs ended; ``replica_id`` -2 is a debugging consumer, -1 an ordinary one."""
+    """Ask for the end offsets of leader epochs. ``replica_id`` is -1 for a consumer, and -2 for a debugging tool."""
 
     replica_id: int = field(Int32, "3+", default=-2, ignorable=True)
     topics: list[OffsetForLeaderTopic] = field(Array(OffsetForLeaderTopic), "0+")
@@ -33,7 +33,7 @@ class OffsetForLeaderEpochRequest:
 
 @struct
 class EpochEndOffset:
-    """The largest epoch up to the one asked for, and its end; -1 if it isn't known."""
+    """The largest epoch that doesn't exceed the requested epoch, and its end offset. -1 means unknown."""
 
     error_code: int = field(Int16, "0+")
     partition: int = field(Int32, "0+")

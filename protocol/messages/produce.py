@@ -10,7 +10,7 @@ from walrusmq.protocol.schema import field, message, struct
 
 @struct
 class PartitionProduceData:
-    """What goes to one partition: from version 3 on exactly one batch of magic 2."""
+    """The records for one partition. Since version 3, they must be exactly one batch of magic 2."""
 
     index: int = field(Int32, "0+")
     records: Any = field(Records, "0+", nullable="0+")
@@ -18,7 +18,7 @@ class PartitionProduceData:
 
 @struct
 class TopicProduceData:
-    """What goes to one topic, named by its id from version 13 on (KIP-516)."""
+    """The records for one topic. Version 13 replaces the topic's name with its id (KIP-516)."""
 
     name: str = field(String, "0-12", ignorable=True)
     topic_id: bytes = field(Uuid, "13+", ignorable=True)
@@ -53,7 +53,7 @@ class LeaderIdAndEpoch:
 
 @struct
 class PartitionProduceResponse:
-    """Where the batch went, or why not; ``log_append_time_ms`` is -1 unless the topic uses LogAppendTime."""
+    """A batch's offset or error. ``log_append_time_ms`` is -1 unless the topic uses LogAppendTime."""
 
     index: int = field(Int32, "0+")
     error_code: int = field(Int16, "0+")

@@ -11,7 +11,7 @@ from walrusmq.protocol.schema import field, message, struct
 
 @struct
 class AcknowledgementBatch:
-    """A range of offsets, with one type for all or one for each: 0 gap, 1 accept, 2 release, 3 reject, 4 renew."""
+    """A range of offsets, with a common type or a type per offset: 0 gap, 1 accept, 2 release, 3 reject, 4 renew."""
 
     first_offset: int = field(Int64, "0+")
     last_offset: int = field(Int64, "0+")

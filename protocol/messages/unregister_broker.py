@@ -13,7 +13,7 @@ class UnregisterBrokerRequest:
 
     broker_id: int = field(Int32, "0+")
     loses_records: bool = field(Bool, "0+", tag=FIRST_OWN_TAG)
-    """Only WalrusMQ knows this: give up the records that only a dead broker has."""
+    """WalrusMQ only: remove a dead broker even if it has the only replica of some records."""
 
 
 @message(api_key=64, kind="response", versions="0", flexible="0+")

@@ -1,6 +1,6 @@
 """The five codecs of a record batch. Each library is imported when its codec is first needed.
 
-gzip comes from the standard library, lz4 from a dependency; snappy and zstd need the extra `codecs`. Any bytes can be
+gzip comes from the standard library, lz4 from a dependency; snappy and zstd need the `codecs` extra. Any bytes can be
 decompressed safely: the result has at most `max_bytes`, or there is one of the errors that `decompress` names.
 """
 

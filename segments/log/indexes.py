@@ -19,7 +19,7 @@ from walrusmq.segments.segment import NO_TIMESTAMP
 INDEX_INTERVAL_BYTES = 4096
 """The minimum distance between two entries. A lookup then scans one page or one batch."""
 MAX_RELATIVE_OFFSET = 2**32 - 1
-"""Offsets are kept relative to the segment's first in 32 bits; a segment is rolled over before it has more."""
+"""Offsets are stored in 32 bits, relative to the segment's first. A segment rolls over before they overflow."""
 
 
 class SegmentIndexes:

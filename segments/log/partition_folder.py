@@ -259,7 +259,7 @@ class PartitionFolder:
         open_id: int,
         holds_alone: Callable[[SealedSegment], bool] = lambda segment: True,
     ) -> None:
-        """Remove files of segments that aren't in the chain any more, and unfinished files. Raises OSError.
+        """Remove files of segments that the partition no longer has, and unfinished files. Raises OSError.
 
         A log with records is removed only if it was replaced or dropped, and every file in the metadata exists.
         Otherwise it is set aside, as is a log after the open segment, whose rollover wasn't recorded. Segments that

@@ -133,7 +133,7 @@ class FoundSegments:
     def set_aside_given_up(self, sealed: Sequence[SealedSegment], opened: OpenSegment, log_start_offset: int) -> None:
         """Set aside logs that have reappeared after an earlier start dropped their segments as lost.
 
-        Don't call this for a compacted topic, where segments also leave the chain normally. Raises OSError.
+        Don't call this for a compacted topic, where it is normal for segments to disappear. Raises OSError.
         """
         for segment_id, generations in self._generations.items():
             if segment_id >= opened.id or place_of(sealed, segment_id) is not None:

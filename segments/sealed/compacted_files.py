@@ -178,8 +178,8 @@ class CompactedFiles:
     ) -> SealedSegment | None:
         """Write a segment's next generation and return its metadata. Size 0 means empty, and None means unchanged.
 
-        If the segment must stay in the chain, its last batch is kept, even without records. Call this for each
-        segment in turn, from the first of the chain.
+        If the segment must not be dropped, its last batch is kept, even without records. Call this for each
+        segment in turn, starting with the partition's oldest.
         """
         writer = _Writer(self._files, self._folder, segment, generation, self._enter(segment))
         unchanged_bytes = 0

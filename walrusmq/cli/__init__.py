@@ -72,7 +72,7 @@ SECTIONS = {
         "nodes": Entry("walrusmq.cli.nodes", "Show the nodes of a cluster, and what they hold."),
         "node": Entry("walrusmq.cli.node", "Change the settings of nodes, or drain, remove or recover one."),
         "users": Entry("walrusmq.cli.users", "List, add and delete users, and change their passwords."),
-        "state": Entry("walrusmq.cli.state", "Show the segments of a partition, with leaders and holders."),
+        "state": Entry("walrusmq.cli.state", "Show the segments of a partition, with leaders and replicas."),
         "rollover": Entry("walrusmq.cli.rollover", "Start a topic's next segments on other nodes."),
         "acls": Entry("walrusmq.cli.acls", "List, add and remove the rules that say who may do what."),
         "store": Entry("walrusmq.cli.store", "Verify an object store, and show what a restore would give."),

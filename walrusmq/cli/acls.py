@@ -146,7 +146,9 @@ async def add(as_json: bool, bootstrap: str, **given: Any) -> None:
 @json_option
 @bootstrap_option
 async def remove(yes: bool, as_json: bool, bootstrap: str, **given: Any) -> None:
-    """Remove the rules that `add` makes with these options. Without operations: all rules of a user or resource."""
+    """Remove the rules that `add` makes with these options. If you name no operations, all rules of the user or
+    resource are removed.
+    """
     is_exact = given["operations"] or given["producer"] or given["consumer"]
     filters = [AclFilter(*rule) for rule in _rules(**given)] if is_exact else _filters(**given)
     async with _admin(bootstrap) as admin:

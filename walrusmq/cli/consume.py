@@ -136,9 +136,9 @@ def _line(ctx: click.Context, _: click.Parameter, template: str | None) -> Line 
     cls=Option,
     section=OUTPUT,
     default=None,
-    help="Whether records that name a schema are decoded. Default: if the cluster has a registry, but not with --json.",
+    help="Decode records that name a schema. This is the default if the cluster has a registry and --json is off.",
 )
-@registry_options("the cluster's own; with --decode, first SCHEMA_REGISTRY_URL")
+@registry_options("the cluster's own, but --decode prefers SCHEMA_REGISTRY_URL")
 @bootstrap_option
 async def consume(
     topics: tuple[str, ...],
@@ -238,7 +238,7 @@ class Partitions:
         self._reported: set[tuple[TopicPartition, int]] = set()
         """The unreadable segments that have been reported, as pairs of partition and segment number."""
         self.counted_from: dict[TopicPartition, int] = {}
-        """With --last: the ends from which the records were counted back."""
+        """The end offsets from which --last counted back."""
 
     @property
     def is_incomplete(self) -> bool:

@@ -29,7 +29,7 @@ from walrusmq.runtime.system import system
 
 EXAMPLES = """
     walrusmq dev                                 # three nodes
-    walrusmq dev --demo                          # with traffic, and keys that kill nodes
+    walrusmq dev --demo                          # with traffic; a keypress kills a node
     WALRUS_MAX_SEGMENT_ENTRIES=5 walrusmq dev    # segments move on after 5 to 10 records
 """
 DEFAULT_NODES = 3

@@ -212,7 +212,7 @@ async def _places(admin: Admin, topics: Iterable[str], at: Moment) -> dict[Topic
 
 
 async def _near(admin: Admin, topics: Sequence[str], number: int) -> dict[TopicPartition, int]:
-    """The offset nearest to a number in each partition. A number beyond all their ends may be a timestamp."""
+    """Clamp ``number`` to each partition's offsets. If it exceeds every end offset, try it as a timestamp first."""
     first, end = await _places(admin, topics, "earliest"), await _places(admin, topics, "latest")
     if number > max(end.values(), default=0) and (timestamp_ms := _as_timestamp_ms(number)) is not None:
         moment = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(timestamp_ms / 1000))

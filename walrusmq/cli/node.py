@@ -156,7 +156,7 @@ def recover(
     """Recover a node after the majority of the voters was lost for good.
 
     The node continues without the lost ones. Stop it first: this changes its data folder. Without --lost it only shows
-    how far the node's metadata goes.
+    where the node's metadata log ends.
     """
     from walrusmq.cli.recover import recover
 

@@ -47,7 +47,7 @@ async def nodes(bootstrap: str, as_json: bool) -> None:
     RECORDS and DISK  the size of all its copies of segments
     COPIES            how many segments it has a copy of
 
-    A line after the table says what lacks copies.
+    Missing replicas are reported below the table.
     """
     from walrusmq.client.admin import Admin
 

@@ -58,7 +58,7 @@ def _headers(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> Hea
 )
 @click.option("--file", type=TypedFile("rb"), help="Send this file as one record.")
 @click.option("--tombstone", is_flag=True, help="Send no value. In a compacted topic this deletes the key.")
-@click.option("--json", "as_json", is_flag=True, help="Read a dump by `consume --json`, kcat or rpk, and print JSON.")
+@click.option("--json", "as_json", is_flag=True, help="Read a dump from `consume --json`, kcat or rpk. Print JSON.")
 @click.option("--content-only", is_flag=True, help="For --json: ignore all fields but the key, value and headers.")
 @click.option("--repartition", is_flag=True, help="Choose partitions by key, instead of keeping those of the dump.")
 @click.option(

@@ -35,7 +35,7 @@ class Syntax(NamedTuple):
     as_json: bool = False
     missing_value: str | None = None
     encode: Callable[[bytes], bytes] | None = None
-    """With a schema: turns a value's JSON into its bytes."""
+    """Encodes a value's JSON, if a schema was given."""
     content_only: bool = False
 
 

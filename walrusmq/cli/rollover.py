@@ -45,8 +45,8 @@ PARTITIONS_AT_ONCE = 100
 async def rollover(topic: str, partition: int | None, to: int | None, as_json: bool, bootstrap: str) -> int:
     """Start a topic's next segments on other nodes.
 
-    This seals the open segment of each partition. The next one opens on the next node, or on the same one if the topic
-    is compacted, is internal, or has walrus.rotation=off. It keeps its number of copies. Clients notice nothing.
+    This seals the open segment of each partition. The next node leads the new segment, unless the topic is compacted,
+    is internal, or has walrus.rotation=off. The replication factor stays the same. Clients notice nothing.
     """
     from walrusmq.client.admin import Admin
 

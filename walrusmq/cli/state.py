@@ -34,10 +34,10 @@ VERSION = 0
 @click.option("--json", is_flag=True, expose_value=False, help="Print JSON. This command always does.")
 @bootstrap_option
 async def state(topic: str, partition: int, all_partitions: bool, bootstrap: str) -> None:
-    """Show the segments of a partition, with leaders and holders.
+    """Show the segments of a partition, with leaders and replicas.
 
-    This prints JSON: the entries of each sealed segment, the leader and the holders of each segment, and the offset at
-    which the open one begins. It also lists the segments that have too few live copies, and those that can't be read.
+    This prints JSON: each segment's leader and replicas ("holders"), the entries of each sealed segment, and the open
+    segment's first offset. It also lists the segments that have too few live copies, and those that can't be read.
     """
     from walrusmq.client.admin import Admin
 

@@ -92,7 +92,7 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
 @json_option
 @bootstrap_option
 async def abort(name: str, yes: bool, as_json: bool, bootstrap: str) -> None:
-    """Abort an open transaction, so that readers can go on.
+    """Abort an open transaction, so that readers can continue.
 
     Its producer is fenced, and has to be started again.
     """

@@ -37,7 +37,7 @@ Offsets = Mapping[Position, int]
 
 
 def may_pass(error: ClientError) -> bool:
-    """Whether a member can go on after a commit has failed in this way."""
+    """Whether a member can continue after a commit has failed in this way."""
     return error.is_retriable or (isinstance(error, BrokerError) and error.code in NO_MEMBER)
 
 

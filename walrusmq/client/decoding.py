@@ -42,7 +42,7 @@ MAX_RUN_HEADERS_BYTES = 1024
 _NULL = varint(-1)
 _LONG_OR_NEGATIVE = 0x81
 _HIGHEST_BITS = bytes(each >> 7 for each in range(256))
-"""Translates each byte to 1 if its varint goes on, and to 0 if it ends there."""
+"""Translates each byte to 1 if its varint continues, and to 0 if it ends there."""
 _SHORT_LENGTHS = FIRST_BYTES[:ONE_BYTE_NUMBERS]
 _TWO_BYTE_LENGTHS = dict(zip(SHORT_VARINTS[ONE_BYTE_NUMBERS:], range(ONE_BYTE_NUMBERS, TWO_BYTE_NUMBERS), strict=True))
 

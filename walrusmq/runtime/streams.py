@@ -53,7 +53,7 @@ def _raw(descriptor: int, mode: str) -> contextlib.closing[io.RawIOBase]:
 
 
 class ThreadReader:
-    """Reads on Windows. A read that has timed out goes on, and the next call returns its bytes."""
+    """Reads on Windows. A read that has timed out continues, and the next call returns its bytes."""
 
     def __init__(self, descriptor: int, size_bytes: int) -> None:
         self._descriptor, self._size_bytes = descriptor, size_bytes

@@ -64,7 +64,7 @@ class Hosted:
         return self._with_references(getattr(self._objects[target.number], attribute))
 
     def release(self, number: int) -> None:
-        """Forget an object. A running broker goes on, because its clients may still need it."""
+        """Forget an object. A running broker keeps running, because its clients may still need it."""
         released = self._objects.pop(number, None)
         if isinstance(released, LocalControls) and not released.is_open:
             self._created.pop(number, None)

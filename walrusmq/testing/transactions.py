@@ -41,7 +41,7 @@ async def fence(node: Services, transactional_id: str) -> None:
 
 
 async def abort_transactions(node: Services, partition: Partition) -> None:
-    """Abort the open transactions in a partition. The ids stay, so that their producers can go on."""
+    """Abort the open transactions in a partition. The ids stay, so that their producers can continue."""
     for key, state in (await transactions_in(node, partition)).items():
         if state == State.ONGOING.value:
             await time_out(node, key)

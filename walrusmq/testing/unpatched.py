@@ -27,7 +27,7 @@ SIGNAL_CHECK_S = 0.2
 
 
 def start_thread(work: Callable[[], object]) -> None:
-    """Run a function in a real thread, which goes on while a client that is written in C blocks all greenlets."""
+    """Run a function in a real thread, which keeps running while a client written in C blocks all greenlets."""
     start = start_new_thread
     if (monkey := sys.modules.get("gevent.monkey")) is not None:
         start = monkey.get_original("_thread", "start_new_thread")

@@ -35,7 +35,7 @@ from walrusmq.protocol.errors import (
 )
 from walrusmq.runtime.time_slicer import Steps
 
-#: The heartbeat interval after a change. Once the group is stable, it doubles until it is the configured one.
+#: The heartbeat interval after a change. In a stable group, the interval keeps doubling up to the configured value.
 QUICK_INTERVAL_MS = 100
 #: In a large group the quick interval is longer, so that the group sends at most 500 heartbeats a second.
 INTERVAL_MS_PER_MEMBER = 2
@@ -200,7 +200,7 @@ class AssignedGroup(ABC):
         self.planner.raise_epoch()
 
     def catch_up(self) -> Steps[None]:
-        """Bring the target up to date, if that is quick. If not, the work goes on between the turns."""
+        """Bring the target up to date, if that is quick. If not, the work continues between the turns."""
         if self._update is not None or not self.planner.is_outdated:
             return
         update = self._update = self._updating()
@@ -234,7 +234,7 @@ class AssignedGroup(ABC):
     def set_rebalance_deadline(self, member: ConsumerMember) -> None:
         """Start a member's rebalance timeout, unless it is running.
 
-        Without a `release` in time, the member is removed.
+        The member is removed unless `release` is called before the timeout expires.
         """
         self._arm(self._duties.setdefault(member.member_id, self.now_ms + member.rebalance_timeout_ms))
 

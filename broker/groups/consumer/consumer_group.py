@@ -135,7 +135,7 @@ class ConsumerGroup(AssignedGroup):
         return set().union(*names, *filter(None, matches))
 
     def topics_in_use(self) -> set[str] | None:
-        """The topics whose offsets don't expire now; None for all."""
+        """The topics whose offsets must not expire at present. None means all topics."""
         return self.subscribed_topics()
 
     def upgrade(self) -> Steps[None]:

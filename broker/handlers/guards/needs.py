@@ -154,7 +154,7 @@ def topic_refusal(operation: Operation, topic: str | bytes, context: Context) ->
 
 
 def producer_refusal(request: Any, context: Context) -> KafkaError | None:
-    """A producer id needs WRITE on the transactional id. Without one: WRITE on any topic, or IDEMPOTENT_WRITE."""
+    """A transactional producer needs WRITE on its id. Other producers need IDEMPOTENT_WRITE or WRITE on a topic."""
     if request.transactional_id is not None:
         return context.access.refusal(WRITE, TRANSACTIONAL_ID, request.transactional_id)
     return None if context.access.allows_any(WRITE, TOPIC) else context.access.refusal(IDEMPOTENT_WRITE, CLUSTER)

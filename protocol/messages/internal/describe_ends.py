@@ -18,7 +18,7 @@ class DescribeEndsRequest:
 
 @message(api_key=10082, kind="response", versions="0", flexible="0+")
 class DescribeEndsResponse:
-    """In the order of the request; -1 for a partition that the node doesn't lead."""
+    """One value per requested partition, in order. It is -1 if the node doesn't lead the partition."""
 
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)

@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message
 
 @message(api_key=10021, kind="request", versions="0", flexible="0+")
 class ReadCopyRequest:
-    """``file`` is the suffix of one of the segment's files. A part ends at ``end``, or sooner; -1: no limit."""
+    """``file`` is the suffix of one of the segment's files. Nothing past ``end`` is read, unless it is -1."""
 
     topic_id: bytes = field(Uuid, "0+")
     partition: int = field(Int32, "0+")

@@ -63,8 +63,8 @@ async def copy(
 ) -> int:
     """Copy topics and their groups from one cluster to another.
 
-    Either may be any Kafka cluster. Records keep their partitions, order, timestamps and headers, topics their
-    settings, and each consumer group goes on at the same record. After an interruption, run the same command again: no
+    Either may be any Kafka cluster. Records keep their partitions, order, timestamps and headers. Topics keep their
+    settings. Each consumer group resumes at the same record. After an interruption, run the same command again: no
     record is lost or doubled. It exits with 0 only if the target equals the source.
     """
     from walrusmq.cli.transfer.passes import Transfer

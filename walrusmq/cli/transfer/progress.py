@@ -1,4 +1,4 @@
-"""Tells the user how far the copy is: with a bar on a terminal, and elsewhere with a line now and then."""
+"""Shows the copy's progress. A terminal gets a bar, and any other output gets an occasional line."""
 
 from __future__ import annotations
 
@@ -84,7 +84,7 @@ class CopyProgress:
         self.notify(line)
 
     def say(self, line: str) -> None:
-        """Print a line. The copy goes on if nobody reads it."""
+        """Print a line. The copy continues if nobody reads it."""
         with contextlib.suppress(OSError):
             if self._bar is None:
                 tell(line, err=True)

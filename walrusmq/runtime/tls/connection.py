@@ -84,7 +84,7 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
         """How much the peer has sent during the handshake."""
         self.has_failed = False
         self.expected_bytes = 0
-        """How much the protocol needs before it can go on. The event loop isn't woken at once for less."""
+        """How much the protocol needs before it can continue. The event loop isn't woken at once for less."""
         # the wrapper in Python would add a third to the time for a small record
         self._read: Callable[[int, memoryview], int] = cast(Any, getattr(self.session, "_sslobj", self.session)).read
         self._loop = asyncio.get_running_loop()

@@ -51,7 +51,7 @@ class Positions:
     def readings(self, indexes: list[int]) -> list[str | None]:
         """The message at this position for each way of counting, or None where that way finds no message."""
         names = [self._name_at(indexes, each) for each in self._uncounted]
-        # A record never holds an entry. If no way finds a message, the writer must have skipped declared entries too.
+        # A record is never a map entry. So if nothing was found, the producer didn't count even the declared entries.
         return names if any(names) else [self._name_at(indexes, self._entries)]
 
     def has_message_after_map(self) -> bool:
