@@ -143,7 +143,9 @@ class Fetch:
         try:
             while (answer := await self._context.slicer.run(attempt)) is None:
                 assert self._reader is not None, "a waiting fetch is attached"
-                if not (self._is_woken or self._reader.has_enough_arrived):  # records may arrive between two slices
+                # Between two slices, records may have arrived, or the waiting may have been ended.
+                has_ended = self._is_over or self._context.node.is_ending_waits
+                if not (has_ended or self._is_woken or self._reader.has_enough_arrived):
                     woken = asyncio.Event()
                     self._resume = woken.set
                     await woken.wait()
@@ -206,7 +208,8 @@ class Fetch:
         elif reader.is_enough or self._is_over or context.node.is_ending_waits or not reader.plan.subscription:
             answer = yield from build_response(reader, context)
         else:
-            reader.release()
+            if reader.found:
+                yield from reader.release_in_steps()
             self._wait(reader.errors)
             return None
         self._finish()

@@ -6,9 +6,6 @@ one *slice* of `SLICE_S` on the queue. So a hundred large requests delay each ot
 Coroutines use `each` or `run`, and callbacks use `schedule` or `work_off`. If both kinds are waiting, they get
 alternate slices. Callbacks finish work that a client already waits for, such as a sync, so they must not queue behind
 large requests.
-
-Coroutines use `each` or `run`, and callbacks use `schedule` or `work_off`. If both wait, they get alternate slices:
-callbacks finish what a client is already waiting for, such as a sync, and mustn't queue behind those hundred requests.
 """
 
 from __future__ import annotations

@@ -16,6 +16,7 @@ from walrusmq.broker.handlers.records.stale_clients import (
     read_refusal_here,
 )
 from walrusmq.broker.handlers.records.subscription import (
+    PARTITIONS_PER_STEP,
     WantedPartition,
 )
 from walrusmq.broker.server.response_writer import release
@@ -107,6 +108,13 @@ class FetchReader:
             release(data.records for _, data in self.found)
             self.found = []
 
+    def release_in_steps(self) -> Steps[None]:
+        """Like `release`, but with pauses if there are thousands of results."""
+        while len(self.found) > PARTITIONS_PER_STEP:
+            release([self.found.pop()[1].records])
+            yield
+        self.release()
+
     def may_have_enough(self, wanted: WantedPartition, partition: Partition) -> bool:
         """Count a partition's change, and return whether another read is worthwhile. This touches no file."""
         if partition.is_gone or partition.log.segment.id != wanted.segment_id:
@@ -154,9 +162,7 @@ class FetchReader:
         assert not data.records, "there are no records at the end of a partition"
         self.plan.subscription.set_idle(wanted)
         if self.plan.session is None:
-            parts: list[bytes] = []
-            _partition_encoder(self._context.api_version)(data, parts)
-            wanted.answer = EncodedElement(b"".join(parts))
+            wanted.answer = encode_partition(data, self._context.api_version)
 
     def _read_partition(self, wanted: WantedPartition) -> PartitionData:
         """Check the client's right, find the partition, watch it, and read it. An error becomes part of the result."""
@@ -250,6 +256,13 @@ class FetchReader:
             return False
         refusal = read_refusal_here(context, wanted.topic, wanted.index, epoch)
         return refusal is None and context.node.reads().has_room(context)
+
+
+def encode_partition(data: PartitionData, version: int) -> EncodedElement:
+    """Encode the result of a read that found no records."""
+    parts: list[bytes] = []
+    _partition_encoder(version)(data, parts)
+    return EncodedElement(b"".join(parts))
 
 
 @cache

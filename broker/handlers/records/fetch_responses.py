@@ -8,12 +8,13 @@ from walrusmq.broker.handlers.cluster_view.addresses import addresses_of, leader
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.records.fetch_errors import FetchErrors
 from walrusmq.broker.handlers.records.fetch_progress import FetchProgress
-from walrusmq.broker.handlers.records.fetch_reads import FetchReader
-from walrusmq.broker.handlers.records.fetch_sessions import NO_SESSION
+from walrusmq.broker.handlers.records.fetch_reads import FetchReader, encode_partition
+from walrusmq.broker.handlers.records.fetch_sessions import MAX_KEPT_PARTITIONS, NO_SESSION
 from walrusmq.broker.handlers.records.stale_clients import (
     has_only_rotated,
 )
 from walrusmq.broker.handlers.records.subscription import (
+    PARTITIONS_PER_STEP,
     WantedPartition,
 )
 from walrusmq.broker.server.handling import FETCH_KEY
@@ -45,6 +46,8 @@ def build_response(reader: FetchReader, context: Context) -> Steps[FetchResponse
         wanted.answer = data
         if data.records:
             _track_progress(wanted, context)
+        elif len(reader.found) > PARTITIONS_PER_STEP:  # a response is freed in one go, and bytes are quick to free
+            wanted.answer = encode_partition(data, context.api_version)
         if session is not None and session.must_report(wanted, data, is_full):
             reported.setdefault(wanted.topic, []).append(wanted)
         yield
@@ -59,6 +62,8 @@ def build_response(reader: FetchReader, context: Context) -> Steps[FetchResponse
         wanted, _ = reader.found.pop()
         wanted.answer = None  # a subscription keeps no records
         yield
+    if session is None and len(subscription.partitions) > MAX_KEPT_PARTITIONS:
+        yield from subscription.clear()
     return response
 
 

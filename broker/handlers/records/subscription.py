@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.metadata.topics import MAX_NAME_LENGTH
 from walrusmq.protocol.packed import PackedArray
-from walrusmq.runtime.time_slicer import Steps, TimeSlicer
+from walrusmq.runtime.time_slicer import Steps, TimeSlicer, batches
 
 if TYPE_CHECKING:
     from walrusmq.protocol.messages.fetch import FetchPartition, FetchTopic
@@ -28,6 +28,8 @@ if TYPE_CHECKING:
 
 #: The first version of Fetch that names topics by id (KIP-516).
 FIRST_VERSION_WITH_IDS = 13
+#: How many partitions one step may handle in bulk.
+PARTITIONS_PER_STEP = 2000
 
 TopicKey = str | bytes
 """A topic's name (Fetch up to 12) or id (from 13)."""
@@ -99,7 +101,8 @@ class Subscription:
         """All partitions, by rising rank. That is the order in which they share a response's bytes."""
         self._next_rank = count()
         self._by_row: dict[TopicKey, dict[bytes, WantedPartition]] = {}
-        self._due: dict[WantedPartition, None] = {}
+        self._due: dict[WantedPartition, Any] = {}
+        """Only the keys matter."""
         self._watched: dict[Partition, WantedPartition] = {}
         self._conditions: object = None
         self._on_change: Callable[[WantedPartition, Partition], None] | None = None
@@ -123,16 +126,16 @@ class Subscription:
                 by_topic.setdefault(key, []).extend(matched)
                 named += matched
             yield
-        ranks = dict(zip(named, count()))
+        ranks = dict(zip(named, count())) if len(named) <= PARTITIONS_PER_STEP else (yield from _ranked(named))
         yield
         if len(ranks) < len(named):  # as in Kafka, a duplicate has the place of its first entry, and the last one wins
-            ranks = dict(zip(ranks, count()))
+            ranks = yield from _ranked(list(ranks))
             for topic in topics:
                 for entry in topic.partitions:
                     self.update(self._key_of(topic), entry)
                     yield
             for key, matched in by_topic.items():
-                by_topic[key] = list(dict.fromkeys(matched))
+                by_topic[key] = list((yield from _ranked(matched)))
                 yield
         if len(ranks) < len(self._ranks):
             for wanted in list(filterfalse(ranks.__contains__, self._ranks)):
@@ -191,6 +194,14 @@ class Subscription:
             self._set_row(wanted, None)
             self.watch(wanted, None)
 
+    def clear(self) -> Steps[None]:
+        """Drop the partitions of a full request one by one. Freeing very many at once would hold up the event loop."""
+        while self.by_topic:
+            topic, partitions = self.by_topic.popitem()
+            while partitions:
+                self.remove((topic, partitions.pop().index))
+                yield
+
     def move_to_end(self, wanted: WantedPartition) -> None:
         """Serve this partition last from now on, so that it can't starve the others."""
         if self._ranks.pop(wanted, None) is not None:
@@ -200,9 +211,12 @@ class Subscription:
         """The partitions to read, in order. That is all of them if ``conditions`` changed after the last call."""
         if conditions != self._conditions:
             self._conditions = conditions
-            self._due = dict.fromkeys(self._ranks)
+            if len(self._due) < len(self._ranks):
+                self._due = self._ranks.copy()  # several times faster than inserting each key
         if len(self._due) == len(self._ranks):
             return self.in_order()
+        if len(self._due) > PARTITIONS_PER_STEP:  # sorting so many would hold up the event loop
+            return list(filter(self._due.__contains__, self._ranks))
         due = sorted(self._due, key=self._ranks.__getitem__)
         self._due = dict.fromkeys(due)  # a dict that once was large stays slow to iterate
         return due
@@ -265,3 +279,13 @@ class Subscription:
             partition.unwatch(self._changed)
             wanted.watched = None
         return bool(self._watched)
+
+
+def _ranked(partitions: list[WantedPartition]) -> Steps[dict[WantedPartition, int]]:
+    """Number the partitions from 0. A duplicate has the place of its first entry, and the number of its last."""
+    ranks: dict[WantedPartition, int] = {}
+    numbers = count()
+    for batch in batches(partitions, PARTITIONS_PER_STEP):
+        ranks.update(zip(batch, numbers, strict=False))
+        yield
+    return ranks

@@ -7,10 +7,10 @@ from support.embedded import Wire, batch_of, create_topic, fetch, produce, runni
 from support.subscriptions import subscription_of, wanted
 from support.waiting import until
 
-from walrusmq.broker.handlers.records import fetch_sessions
+from walrusmq.broker.handlers.records import fetch_reads, fetch_responses, fetch_sessions, subscription
 from walrusmq.broker.handlers.records.fetch_sessions import FetchSessions
 from walrusmq.broker.server.response_writer import REFILL_BYTES
-from walrusmq.protocol.errors import FetchSessionIdNotFound
+from walrusmq.protocol.errors import ErrorCode, FetchSessionIdNotFound
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from walrusmq.runtime.time_slicer import run_to_end
 
@@ -73,3 +73,54 @@ def test_a_session_rejects_overlong_topic_names() -> None:
     with pytest.raises(FetchSessionIdNotFound):
         run_to_end(sessions.advance(session.id, 1, [wanted(0, topic="y" * 250)], [], False, 1.0))
     assert not len(sessions)
+
+
+@pytest.fixture
+def wide_fetch(monkeypatch: pytest.MonkeyPatch) -> FetchRequest:
+    """A fetch of 500 partitions of ``t``, under limits that make it count as very large."""
+    for module in (subscription, fetch_reads, fetch_responses):
+        monkeypatch.setattr(module, "PARTITIONS_PER_STEP", 10)
+    monkeypatch.setattr(fetch_responses, "MAX_KEPT_PARTITIONS", 100)
+    request = fetch("t", 0)
+    request.topics[0].partitions = [FetchPartition(partition=n, partition_max_bytes=1000) for n in range(500)]
+    return request
+
+
+def test_no_step_ranks_all_partitions_of_a_large_fetch(wide_fetch, monkeypatch):
+    touched = set()
+    monkeypatch.setattr(subscription.WantedPartition, "__hash__", lambda self: touched.add(self.index) or self.index)
+    wide_fetch.topics *= 2
+    kept = subscription_of()
+    for _ in kept.replace(wide_fetch.topics):
+        assert len(touched) <= 11
+        touched.clear()
+    assert [each.index for each in kept.due_under("new conditions")] == list(range(500))
+
+
+@pytest.mark.parametrize("session_epoch", [-1, 0])
+async def test_a_large_fetch_gets_its_records_and_errors_in_order(tmp_path, wide_fetch, session_epoch):
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", 2)
+        await wire.ask(produce("t", batch_of(b"x")), 9)
+        wide_fetch.session_epoch = session_epoch
+        parts = (await wire.ask(wide_fetch, 12)).responses[0].partitions
+        unknown = [(n, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, False) for n in range(2, 500)]
+        found = [(part.partition_index, part.error_code, bool(part.records)) for part in parts]
+        assert found == [(0, 0, True), (1, 0, False), *unknown]
+        assert not node.services.kept_subscriptions
+
+
+async def test_a_large_fetch_that_is_ended_just_before_its_wait_is_answered(tmp_path, wide_fetch, monkeypatch):
+    async with running_node(tmp_path) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        (connection,) = node.listener.connections
+        release = fetch_reads.FetchReader.release_in_steps
+
+        def ended_meanwhile(reader):
+            yield from release(reader)
+            connection.when_lost()
+
+        monkeypatch.setattr(fetch_reads.FetchReader, "release_in_steps", ended_meanwhile)
+        monkeypatch.setattr(fetch_reads.FetchErrors, "hold_ms", 300_000)
+        wide_fetch.max_wait_ms = 300_000
+        assert len((await wire.ask(wide_fetch, 12)).responses[0].partitions) == 500
