@@ -204,7 +204,7 @@ class MultiNode:
         log = self._proposer.log
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
-                commit_index = (await self.status.describe_members()).log_end - 1
+                commit_index = (await self.status.describe_members(is_fresh=True)).log_end - 1
                 await log.wait_until(lambda: log.applied_index >= commit_index, None)
 
     async def _admit(self, request: JoinClusterRequest, peer: Peer) -> JoinClusterResponse:

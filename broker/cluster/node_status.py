@@ -127,8 +127,11 @@ class NodeStatus:
             state.heard_ms_ago = NEVER if ago_s == float("inf") else int(ago_s * 1000)
         return state
 
-    async def describe_members(self) -> DescribeMembersResponse:
-        """Each member's position in the metadata log, from the controller or, failing that, from this node."""
+    async def describe_members(self, *, is_fresh: bool = False) -> DescribeMembersResponse:
+        """Each member's position in the metadata log, from the controller or, failing that, from this node.
+
+        Concurrent callers share one request. With ``is_fresh``, that is never a request sent before this call.
+        """
         own = self.own_view()
         if not own.error_code or own.controller_id == NOBODY:
             return own
@@ -139,8 +142,9 @@ class NodeStatus:
             )
             return reported
 
+        outcome = self._shared_work.fresh_outcome if is_fresh else self._shared_work.outcome
         try:
-            reported = await self._shared_work.outcome(DescribeMembersRequest, ask)
+            reported = await outcome(DescribeMembersRequest, ask)
         except TransportError:
             return own
         return own if reported.error_code else reported

@@ -89,6 +89,12 @@ class SharedWork:
         """Join the run in progress, or start one, and return its result. Cancelling a caller doesn't cancel the run."""
         return await asyncio.shield(self.task(of, work))
 
+    async def fresh_outcome(self, of: Hashable, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        """Like `outcome`, but from a run that begins after this call. A run in progress is waited for first."""
+        if (earlier := self._in_flight.get(of)) is not None:
+            await asyncio.wait([earlier])
+        return await self.outcome(of, work)
+
     def task(self, of: Hashable, work: Callable[[], Coroutine[Any, Any, T]]) -> asyncio.Task[T]:
         """The run in progress, or a new one. The caller must not cancel it."""
         task = self._in_flight.get(of)

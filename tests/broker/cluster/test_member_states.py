@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
@@ -11,7 +12,7 @@ from walrusmq.broker.cluster.node_status import UNKNOWN
 from walrusmq.broker.metadata.commands import ResourceType, SetConfigs
 from walrusmq.consensus.transport.errors import PeerUnreachable
 from walrusmq.protocol.errors import ErrorCode
-from walrusmq.protocol.messages.internal.describe_members import NEVER, DescribeMembersResponse
+from walrusmq.protocol.messages.internal.describe_members import NEVER, DescribeMembersRequest, DescribeMembersResponse
 
 pytestmark = pytest.mark.slow
 
@@ -54,3 +55,27 @@ async def test_a_lagging_member_is_reported_as_lagging(tmp_path: Path) -> None:
         assert by_id[2].has_committed
         assert not by_id[3].has_committed
         assert by_id[3].log_end <= one.log.core.commit
+
+
+async def test_catching_up_does_not_rely_on_a_commit_index_that_was_read_before_it_began(tmp_path, monkeypatch):
+    async with three_nodes(tmp_path) as (one, two, _):
+        send, log_ends = others(two).peers.request, []
+        is_answered, may_arrive = asyncio.Event(), asyncio.Event()
+
+        async def delayed(node_id, request, *more):
+            response = await send(node_id, request, *more)
+            if isinstance(request, DescribeMembersRequest):
+                log_ends.append(response.log_end)
+                is_answered.set()
+                await may_arrive.wait()
+            return response
+
+        monkeypatch.setattr(others(two).peers, "request", delayed)
+        earlier = asyncio.create_task(two.cluster.describe_members())
+        await is_answered.wait()
+        await one.proposer.propose(SetConfigs(resource_type=ResourceType.BROKER, name="1", configs=[]))
+        committed = one.log.core.commit
+        asyncio.get_running_loop().call_soon(may_arrive.set)
+        await two.cluster.catch_up()
+        await earlier
+        assert log_ends[-1] > committed
