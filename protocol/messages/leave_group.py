@@ -35,7 +35,7 @@ class MemberResponse:
 
 @message(api_key=13, kind="response", versions="0-5", flexible="4+")
 class LeaveGroupResponse:
-    """The result, for each member in version 3 and later."""
+    """The overall result. Version 3 adds a result for each member."""
 
     throttle_time_ms: int = field(Int32, "1+", ignorable=True)
     error_code: int = field(Int16, "0+")
