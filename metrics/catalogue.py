@@ -278,7 +278,7 @@ SEALED_UNREADABLE = Metric(
     "walrus_sealed_segments_unreadable", Kind.GAUGE, "Sealed segments in the cluster that have no live copy."
 )
 REPAIR_BACKLOG = Metric(
-    "walrus_repair_backlog_bytes", Kind.GAUGE, "The size of the copies that under-replicated sealed segments lack."
+    "walrus_repair_backlog_bytes", Kind.GAUGE, "The total size of the missing replicas of sealed segments."
 )
 REPLICATED_BYTES = Metric(
     "walrus_replicated_bytes_total", Kind.COUNTER, "Bytes of batches that this node has sent to followers."
@@ -325,7 +325,7 @@ STORE_DELETED_OBJECTS = Metric(
 )
 STORE_FAILURES = Metric("walrus_store_failures_total", Kind.COUNTER, "Times that this node's use of the store failed.")
 STORE_FAILING = Metric("walrus_store_failing", Kind.GAUGE, "Whether this node's use of the object store fails: 1 or 0.")
-STORE_CACHE = Metric("walrus_store_cache_bytes", Kind.GAUGE, "The size of this node's cache of stored segments.")
+STORE_CACHE = Metric("walrus_store_cache_bytes", Kind.GAUGE, "The size of this node's cache of downloaded segments.")
 STORED_SEGMENTS = Metric("walrus_stored_segments", Kind.GAUGE, "The cluster's segments that are in the object store.")
 STORED_BYTES = Metric("walrus_stored_bytes", Kind.GAUGE, "The size of the cluster's segments in the object store.")
 STORE_BACKLOG = Metric(
@@ -339,7 +339,7 @@ STORE_UNSTORED_AGE = Metric(
 STORE_UNSTORED_LATE = Metric(
     "walrus_store_unstored_late",
     Kind.GAUGE,
-    "Whether a record has waited for upload 10 minutes longer than remote.storage.seal.ms (1 or 0).",
+    "Whether a record still isn't uploaded after remote.storage.seal.ms plus 10 minutes (1 or 0).",
 )
 STORE_SNAPSHOT_AGE = Metric(
     "walrus_store_snapshot_age_seconds",
@@ -371,7 +371,7 @@ HELD_BACK = Metric(
 HANGING_TRANSACTIONS = Metric(
     "walrus_hanging_transactions_total",
     Kind.COUNTER,
-    "Open transactions that this node aborted because no coordinator knew them. Data was lost or restored.",
+    "Open transactions that this node aborted because no coordinator knew them. This follows data loss or a restore.",
 )
 
 SHARE_BACKLOG = Metric(
@@ -409,7 +409,7 @@ SHARE_DEAD_LETTERS = Metric("walrus_share_dead_letters_total", Kind.COUNTER, "De
 SHARE_FAILURES = Metric(
     "walrus_share_failures_total",
     Kind.COUNTER,
-    "Failed tries to load or store a share group's state, or to write dead letters. The queue stalls meanwhile.",
+    "Failed attempts to load or store a share group's state, or to write dead letters. The queue stalls meanwhile.",
 )
 
 GROUPS = Metric("walrus_groups", Kind.GAUGE, "Consumer groups that this node coordinates.")

@@ -100,7 +100,7 @@ GROUP_GENERATION = Metric(
 TRANSACTION_OPEN_SECONDS = Metric(
     "walrus_transaction_open_seconds",
     Kind.GAUGE,
-    "How long a transaction has been open. Only for those over a second, and the 100 oldest of each node.",
+    "How long a transaction has been open. Each node reports its 100 oldest, once they are a second old.",
     ("transactional_id",),
 )
 TOPIC_HELD_BACK = Metric(

@@ -59,7 +59,7 @@ MAX_RESPONSE_BYTES = (1 << 31) - 1
 MAX_UNCOUNTED_BYTES = 1 << 15
 #: How much is read at a time, except for the rest of a long answer. One turn handles all answers in a read.
 RECEIVE_BYTES = 1 << 15
-#: Log lines per second about one node.
+#: The rate limit for log lines about one node.
 LINES_PER_S = 1
 #: How much is read at a time while memory is short, since a link has to buffer these bytes while it waits for memory.
 SHORT_RECEIVE_BYTES = 1 << 12

@@ -3,7 +3,7 @@
 A request has one batch for each partition, and each batch has an outcome of its own:
 
 - If this node leads the partition, the batch is appended at once, or queued, for example during a rollover. It is
-  acknowledged once it is synced as its topic asks, and all followers have it.
+  acknowledged once all followers have it and it is synced as its topic requires.
 - If another node leads it, the batch is forwarded there or refused. ``records/stale_clients.py`` decides which.
 
 The response goes out when every batch has its outcome, or when the request times out (`PendingProduce`). With acks=0

@@ -40,7 +40,7 @@ TURNS_LEVEL = 5
 SHARED_HAND_OVERS_LEVEL = 5
 """From this level on, a request that forwards batches to a new leader may cover several partitions."""
 SNAPSHOTS_LEVEL = 5
-"""From this level on, the coordinators' topics have snapshots, and the deadlines of silent members."""
+"""From this level on, coordinators store snapshots, and session deadlines for group members with late heartbeats."""
 IDLE_LEVEL = 5
 """From this level on, all nodes know that an idle controller sends fewer heartbeats."""
 REGISTRY_LEVEL = 5
@@ -83,7 +83,7 @@ class RolloverReason(IntEnum):
     MANUAL = 9
     RECOVERY = 10
     LEAVING = 11
-    """The leader is leaving the cluster. Its sealed segments move too, so this works for any partition."""
+    """The leader is leaving the cluster. Any partition may then change leader, since sealed segments move too."""
     REASSIGNED = 12
     """The partition should be on other nodes, or its members should sync differently."""
 
@@ -258,7 +258,10 @@ class RolloverSegment:
     """Used only if the leader stays the same. The epoch never decreases."""
     confirmed_by: list[Confirmation] = field(Array(Confirmation), "2+", ignorable=True)
     next_assigned: list[int] | None = field(Array(Int32), "2+", nullable="2+", default=None, ignorable=True)
-    """The new assigned nodes. Empty keeps the assignment. Null assigns ``next_members``, if any of them is new."""
+    """The new assigned nodes. If empty, the current nodes stay assigned.
+
+    If null, ``next_members`` replace the assigned nodes, unless all of them are assigned already.
+    """
     next_is_synced: bool = field(Bool, "2+", ignorable=True)
     next_first_offset: int = field(Int64, "2+", ignorable=True)
     """If this is past ``end_offset``, the offsets in between are skipped, because lost records may have used them."""
@@ -320,7 +323,7 @@ class CompactSegment:
 class MoveSegment:
     """The node ``target`` has a whole copy of a sealed segment, and holds it in place of the node ``source``.
 
-    It is refused unless the source still holds this generation, and the target hasn't restarted since it got the copy.
+    It is refused if the source no longer holds this generation, or if the target has restarted since it got the copy.
     So a repeat has no effect.
     """
 
@@ -342,7 +345,7 @@ class SetFeatureLevel:
 
 @message(api_key=None, kind="data", versions="0-1", flexible="0+")
 class RaiseFloors:
-    """Set minimums (*floors*) after a restore, so that no number is reused that clients have seen since the backup.
+    """Set minimums (*floors*) after a restore, to avoid reusing numbers that clients have seen since the backup.
 
     They apply to producer ids, to new leader epochs, and to the offsets of partitions that are added to existing
     topics.
@@ -361,7 +364,7 @@ class SetHolders:
 
     It is refused unless the segment has this ``version``, which every change increases. So a repeat has no effect.
     Each holder that is new, or has a new generation, must be in ``confirmed_by``. Without holders, the segment leaves
-    the chain, unless it is stored.
+    the chain, unless it is in the object store.
     """
 
     topic_id: bytes = field(Uuid, "0+")

@@ -58,7 +58,7 @@ def is_gathered(config: LogConfig) -> bool:
 
 
 def is_left_to_store(segment: SealedSegment, config: LogConfig) -> bool:
-    """Whether local retention has dropped a stored segment's replicas. In a compacted topic, the leader's stays."""
+    """Whether local retention has dropped an uploaded segment's replicas. A compacted topic's leader keeps one."""
     left = int(config.compaction is not None and config.has_local_retention)
     return bool(segment.stored_key) and config.relies_on_store and len(segment.holders) <= left
 

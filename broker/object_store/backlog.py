@@ -56,7 +56,7 @@ class Backlog:
 
     @property
     def age_s(self) -> float:
-        """The age of the oldest unstored record, as of the last `measure`. 0 if there is none."""
+        """The age of the oldest record that isn't uploaded yet, as of the last `measure`. 0 if there is none."""
         return 0 if self._oldest_ms is None else max(0, self._parts.clock.now_ms() - self._oldest_ms) / 1000
 
     def catch_up(self) -> None:

@@ -30,7 +30,7 @@ COPIED_BYTES = 4 << 20
 
 
 class Downloads:
-    """Reads stored segments from the store, and keeps the tables that were used last.
+    """Reads segments from the object store, and keeps the tables that were used last.
 
     Tables and blocks are checked against their checksums, but the bytes from `read_log` aren't. An object that turns
     out to be missing or damaged is reported to `on_fault`.

@@ -39,7 +39,7 @@ Due = tuple[SegmentName, str]
 
 
 class LocalRetention:
-    """Drops the nodes' copies of old stored segments, for the partitions that this node leads.
+    """Drops the nodes' copies of old uploaded segments, for the partitions that this node leads.
 
     A copy is only dropped after its object was read whole, from the cluster's own folder.
     """

@@ -1,4 +1,4 @@
-"""A stored segment is one object: the bytes of its log, and then a table.
+"""An uploaded segment is one object: the bytes of its log, and then a table.
 
 The table divides the log into *blocks* of whole batches. Each has a checksum and a sparse index, so it can be
 downloaded, verified and read by itself. The table also has the segment's aborted transactions.
@@ -55,7 +55,7 @@ class Block(NamedTuple):
 
 
 class Table:
-    """The end of a stored segment: its blocks, their sparse index, and the aborted transactions.
+    """The end of an uploaded segment: its blocks, their sparse index, and the aborted transactions.
 
     Index entries are relative to their block.
     """

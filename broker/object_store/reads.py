@@ -48,7 +48,7 @@ Place = tuple[str, int]
 
 
 class StoredReads:
-    """The `RemoteReader` for stored segments. Consumers only get bytes from the cache, whose blocks were verified."""
+    """The `RemoteReader` for uploaded segments. Consumers only get bytes from the cache, whose blocks were verified."""
 
     def __init__(self, shared: StoreResources, downloads: Downloads, cache: BlockCache, health: Health) -> None:
         self._shared = shared
@@ -153,7 +153,7 @@ class StoredReads:
         self, region: FileRegion, segment: SealedSegment, table: Table, block: Block, cached: CachedBlock, offset: int
     ) -> bytes:
         files, offsets = self._shared.files, range(offset, block.end_offset)
-        region.handle.pin()  # the cut may release the region
+        region.handle.pin()  # the next call may unpin the file, which we still need
         try:
             cut = cut_committed(
                 files, region, cached.indexes.offsets, table.aborts, offsets, block.end_offset, segment.leader_epoch

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 PATIENCE_S = 20.0
 SLOW_BYTES_PER_S = 4 << 20
-"""Each holder ahead of this one gets `PATIENCE_S`, plus the time for an upload at this speed."""
+"""Each holder ahead of this node gets `PATIENCE_S`, plus the time for an upload at this speed."""
 CHECKS_PER_PATIENCE = 4
 
 

@@ -61,7 +61,7 @@ WHAT = "take segments"  # in reports, this follows "the object store can't"
 
 
 class Uploads:
-    """Uploads the segments for which this node is responsible, and retries until each is stored or deleted.
+    """Uploads the segments for which this node is responsible, and retries until each is uploaded or deleted.
 
     A key is only recorded after its object was read back whole.
     """

@@ -66,7 +66,7 @@ class Followers:
         self, parts: NodeParts, store: SegmentStore, log_config: Callable[[TopicImage], LogConfig],
         has_opened: asyncio.Event,
     ) -> None:  # fmt: skip
-        """``has_opened`` is set once the node has registered, and has checked its files."""
+        """``has_opened`` is set once the node has registered and checked its files."""
         self._me = parts.me
         self._awake = parts.awake
         self._image = parts.image

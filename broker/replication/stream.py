@@ -2,7 +2,7 @@
 
 The batches from one turn of the event loop go to a follower in one request, called a *frame*. A follower is *lost* for
 a segment if it refuses batches, is disconnected, or lags by ``replica.lag.time.max.ms``. A lost follower still counts
-for the high watermark. So nothing more is acknowledged until the segment is sealed, and the next opens without it.
+for the high watermark. So nothing more is acknowledged until a new segment opens without that follower.
 """
 
 from __future__ import annotations

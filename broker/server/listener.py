@@ -1,4 +1,4 @@
-"""The ports for clients: accepts connections within limits, closes idle ones, and closes all when the node stops."""
+"""Runs the client ports: accepts connections within limits, closes idle ones, and closes all when the node stops."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ HANG_UP_AFTER_S = 2.0
 ALONE_FOR_S = 50e-6
 #: How often connections are searched for idle ones that could make room for new ones.
 IDLE_SEARCH_S = 0.1
-#: Log lines per second about connections beyond a limit, and about connections closed for another reason.
+#: The rate limit for log lines about connections that exceed a limit or are closed for another reason.
 REFUSAL_LINES_PER_S = 1
 CLOSING_LINES_PER_S = 20
 

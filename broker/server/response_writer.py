@@ -196,7 +196,7 @@ class ResponseWriter:
         self._client.answered()
 
     def close_in_turn(self, slot: Slot | None) -> None:
-        """Close the connection once all earlier answers have been sent, in place of the answer in this slot."""
+        """Instead of sending this slot's response, close the connection. Earlier responses are sent first."""
         slot = slot or self._append_slot(0)
         slot.closes = True
         self.set_ready(slot)

@@ -85,7 +85,7 @@ class AddressSettings:
     advertised_listeners: tuple[NamedAddress, ...] | None = kafkas(
         ListenersText(AddressText(min_port=1)),
         None,
-        "Like advertised.listener, for each name in listeners. Unset: advertised.listener applies to listen or, if "
+        "The address to advertise for each name in listeners. Unset: advertised.listener applies to listen or, if "
         "that isn't open, to the first listener.",
     )
     listener_security_protocol_map: str = kafkas(
@@ -142,8 +142,7 @@ class ClusterSettings:
     join: tuple[Address, ...] | None = ours(
         AddressesText(min_port=1),
         None,
-        "The internal.listen of one or more nodes of the cluster to join. Unset: a new data folder starts a new "
-        "cluster.",
+        "The internal.listen addresses of nodes in the cluster to join. Unset: a new data folder starts a new cluster.",
     )
     join_or_found: bool = ours(
         Boolean(),

@@ -153,7 +153,7 @@ class Settings(
 
     @property
     def client_listeners(self) -> tuple[listening.ClientListener, ...]:
-        """The ports for clients besides the gateway, the main one first."""
+        """The client ports other than the gateway, the main one first."""
         return listening.client_listeners(self)
 
     @property

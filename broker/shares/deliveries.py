@@ -27,7 +27,7 @@ from walrusmq.runtime.time_slicer import Steps
 
 logger = logging.getLogger("walrusmq.shares")
 
-#: Log lines per second about queues that can't be loaded or stored, or give up records.
+#: The rate limit for warnings about queues, such as failed writes or records that run out of delivery attempts.
 LINES_PER_S = 1
 #: The limit on a node's queues. Each takes about 2 KB, and more for scattered acknowledgements.
 MAX_QUEUES = 50_000

@@ -79,7 +79,7 @@ class LedQueue:
         self.key = ShareKey(group_id, partition.topic_id, partition.index)
         self.partition = partition
         self.state: SharePartition | None = None
-        """None until the state is loaded, and its start offset is stored."""
+        """None until the state has been loaded and the coordinator has stored a start offset."""
         self.state_epoch = -1
         self.members: set[str] = set()
         """The members whose sessions use the queue."""

@@ -130,7 +130,7 @@ class Acceptor:
         return AcceptorHello(self.identity, self._secret, secrets.token_bytes(NONCE_BYTES), admit)
 
     def is_connected(self, node_id: int) -> bool:
-        """Whether the node has a connection to this one."""
+        """Whether the given peer has a connection to this node."""
         return node_id in self._by_peer
 
     def announced_by(self, node_id: int) -> list[Address | None]:
@@ -149,8 +149,8 @@ class Acceptor:
         self.connections.add(connection)
         self._unproven[connection] = None
         if len(self._unproven) > self._limits.unproven_connections:
-            # Drop the oldest: a real node's hello takes milliseconds, and a flood mustn't lock it out. It closes in the
-            # next loop iteration, so another arrival in this one must evict a different connection.
+            # Drop the oldest: a real node's hello takes milliseconds, and a flood mustn't lock it out. Closing takes a
+            # turn of the event loop, so forget the connection now, or the next arrival would evict it again.
             oldest = next(iter(self._unproven))
             del self._unproven[oldest]
             self._turn_away(oldest, "unproven_connections", self._limits.unproven_connections)

@@ -28,7 +28,7 @@ class LogPlace(NamedTuple):
     size_bytes: int = 0
     """A scan that ends sooner may read this far, to compare its last batch with the next."""
     gaps: Gaps | None = None
-    """The legal gaps between batches. If None, any gap is accepted that doesn't make two batches overlap."""
+    """The legal gaps between batches. If None, any gap is accepted as long as no two batches overlap."""
     max_other_epoch: int = -1
     """The highest epoch that the log's first batches may have instead of `leader_epoch`, or -1.
 

@@ -85,11 +85,15 @@ class LocalSegments:
     async def _read_region(
         self, log: SealedLog, region: FileRegion, index: OffsetIndex, place: LogPlace, offset: int
     ) -> BatchRange:
-        """Read a region and its aborts. The whole region is verified, because its headers decide how much is sent."""
+        """Read a region and its aborts.
+
+        All of the region is verified even if less is sent, because a damaged header could put the cut-off in the
+        wrong place.
+        """
         end, cut = region.position + region.size, None
         try:
             if log.segment.abort_count:
-                region.handle.pin()  # the cut may release the region
+                region.handle.pin()  # the next call may unpin the file, which we still need
                 cut = cut_sealed_committed(self._files, region, log, offset, log.segment.end_offset)
                 if cut.records is region:
                     region.handle.unpin()

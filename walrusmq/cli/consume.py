@@ -159,7 +159,7 @@ async def consume(
 ) -> int:
     """Print the records of topics.
 
-    A terminal gets partition, offset, key, value and headers. A pipe gets the values.
+    On a terminal, it prints each record's partition, offset, key, value and headers. In a pipe, it prints only values.
     """
     from walrusmq.client import Admin
     from walrusmq.client.assignors import ASSIGNORS

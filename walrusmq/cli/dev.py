@@ -39,7 +39,7 @@ MAX_PORT_CHANGES = 5
 DEFAULT_FOLDER = "./walrus-dev"
 NODES_HELP = f"The number of nodes. Default: {DEFAULT_NODES}."
 PORT_HELP = (
-    f"The first node's port for clients, in a new cluster. The others are {STEP} apart. Default: {FIRST_PORT}, and "
+    f"The client port of a new cluster's first node. The nodes' ports are {STEP} apart. Default: {FIRST_PORT}, and "
     "ports in use are skipped."
 )
 READY_HELP = "A file that exists while all nodes are ready, with their addresses as JSON."

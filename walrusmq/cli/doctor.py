@@ -86,9 +86,9 @@ class Finding:
 async def doctor(as_json: bool, bootstrap: str) -> int:
     """Check this machine and a cluster, and say what to fix.
 
-    This looks at the addresses of all nodes, their versions, clocks, disks, racks, ports and certificates, the copies
-    of segments, the object store, open transactions, whether all nodes enforce ACLs, and how many files a broker may
-    open here. The exit code is 1 if there is a problem.
+    It checks each node's address, version, clock, disk, rack, ports and certificates, and whether it enforces ACLs.
+    It also checks replicas, the object store, open transactions, and this machine's limit on open files.
+    The exit code is 1 if there is a problem.
     """
     findings = []
     async for finding in _findings(bootstrap):

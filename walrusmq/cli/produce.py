@@ -51,7 +51,7 @@ def _headers(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> Hea
 @click.argument("topic")
 @click.argument("values", metavar="[VALUE]...", nargs=-1)
 @click.option("-k", "--key", help="The key for every record.")
-@click.option("-K", "--key-separator", metavar="TEXT", help=r"Split each line into key and value here. \t is a tab.")
+@click.option("-K", "--key-separator", metavar="TEXT", help=r"The text between a line's key and value. \t is a tab.")
 @click.option("-H", "--header", "headers", multiple=True, callback=_headers, metavar="NAME=VALUE", help="A header.")
 @click.option(
     "-p", "--partition", type=click.IntRange(0), metavar="N", help="The partition to send to. Default: chosen by key."

@@ -108,7 +108,7 @@ async def register(file: Path, subject: str | None, kind: str | None, as_json: b
 async def check(file: Path, subject: str | None, kind: str | None, as_json: bool) -> int:
     """Exit with 0 only if a file is compatible with its subject.
 
-    Nothing is registered. A subject that doesn't exist is an error, unless you name it with --subject.
+    Nothing is registered. An unknown subject passes if you name it with --subject, and is otherwise an error.
     """
     from walrusmq.cli.schema_check import Check
     from walrusmq.client.schema_files import read_schema

@@ -28,7 +28,7 @@ def _password_options(function: Callable[..., Any]) -> Callable[..., Any]:
         type=click.IntRange(MIN_ITERATIONS, MAX_ITERATIONS),
         default=MIN_ITERATIONS,
         metavar="N",
-        help=f"How often the password is hashed. Default: {MIN_ITERATIONS}.",
+        help=f"The number of hash iterations. Default: {MIN_ITERATIONS}.",
     )(function)
     function = click.option("--generate", is_flag=True, help="Make up a strong password, and print it.")(function)
     return click.option(
@@ -91,7 +91,7 @@ async def add(name: str, if_missing: bool, as_json: bool, bootstrap: str, **pass
 @json_option
 @bootstrap_option
 async def change_password(name: str, as_json: bool, bootstrap: str, **password: Any) -> None:
-    """Change a user's password. Connections that have logged in stay open."""
+    """Change a user's password. This closes the user's other connections."""
     if not await _exists(name, bootstrap):
         raise Failed(f"there is no user {name}: `walrusmq users list` shows them")
     await _set_password(name, as_json, bootstrap, f"changed the password of {name}", **password)

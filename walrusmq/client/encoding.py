@@ -182,5 +182,5 @@ def _encode_run(values: list[bytes], first: int, time: bytes) -> bytes | bytearr
     stride = len(run) // len(values)
     run[len(before) + 1 :: stride] = FIRST_BYTES[first:end]
     run[len(before) + len(number) :: stride] = LAST_BYTES[first:end]
-    run.append(run.pop(0))  # the separator begins with the end of the record before
+    run.append(run.pop(0))  # the join put NO_HEADERS before each record, but it belongs after
     return run

@@ -201,7 +201,7 @@ class Group:
             self._reconciliation = Reconciliation(self.member, self._assignor, round(release_s * 1000))
 
     async def _reconcile(self, reconciliation: Reconciliation) -> None:
-        """Revoke and add partitions until the member has its target assignment, and has told the coordinator."""
+        """Revoke and add partitions until the member has its target assignment and has told the coordinator."""
         member, topics, backoff = self.member, self._reader.topics, Backoff(FIRST_CHECK_S, LAST_CHECK_S)
         began = asyncio.get_running_loop().time()
         while True:

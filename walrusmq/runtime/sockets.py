@@ -194,7 +194,7 @@ def close_soon(server: asyncio.Server) -> None:
 
 
 async def has_closed() -> None:
-    """Wait until a server from ``close_soon`` is closed, and all accepted sockets are connections."""
+    """Wait until a server from ``close_soon`` is closed and each socket that it accepted has become a connection."""
     for _ in range(ACCEPT_TURNS + 1):
         await asyncio.sleep(0)
 

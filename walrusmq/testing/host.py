@@ -42,8 +42,6 @@ DEFAULTS = {
 }
 """The settings of a test node. Ports are free ones, nothing is synced, and a replication factor may exceed the number
 of nodes. Groups send heartbeats often, and accept very short timeouts.
-
-Groups notice changes soon, and a test may give them any short timeout.
 """
 
 

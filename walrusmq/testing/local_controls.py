@@ -87,7 +87,7 @@ class LocalControls(Contents):
     @property
     @abstractmethod
     def chosen_ports(self) -> set[int]:
-        """The ports for clients that the test has asked for."""
+        """The client ports that the test has asked for."""
 
     @abstractmethod
     def _open_hosts(self) -> Sequence[Host]:

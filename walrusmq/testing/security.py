@@ -46,7 +46,7 @@ class Security:
         self._lock = threading.Lock()
 
     def open(self) -> None:
-        """Count one more host that uses the certificates."""
+        """Count one more `Host` (a test node's simulated machine) that uses the certificates."""
         with self._lock:
             self._open_hosts += 1
 

@@ -167,7 +167,7 @@ class KafkaSetup:
 
     @property
     def has_unknown(self) -> bool:
-        """Whether an entry was ignored that may be a spelling mistake."""
+        """Whether an ignored entry may be a spelling mistake."""
         return Fate.UNKNOWN in self._fates.values()
 
     def report(self) -> str:

@@ -146,7 +146,7 @@ def with_present_cas(options: TlsOptions, loaded: Loaded) -> Loaded:
 def _contexts(options: TlsOptions, trusted: Iterable[bytes], own: bytes) -> tuple[ssl.SSLContext, ssl.SSLContext]:
     """Build the server context and the client context.
 
-    A port for clients also trusts the node's own certificate, because the gateway and the overview page connect with
+    A client port also trusts the node's own certificate, because the gateway and the overview page connect with
     it.
     """
     with_own = b"".join(dict.fromkeys((*trusted, own)))
