@@ -1,9 +1,9 @@
 """All metrics of a node, with their names, kinds, meanings and labels.
 
 Names follow Prometheus' page "Metric and label naming": one prefix, base units (seconds, bytes), ``_total`` on
-counters, ``_info`` on text. Labels have few values, and their sum makes sense. No label holds the name of a client or
-a connection, since there is no limit on those. Two names must differ by more than ``_total``, because OpenMetrics
-removes it.
+counters, ``_info`` on text. Each label has few values, and summing a metric over a label makes sense. No label holds
+the name of a client or a connection, since there is no limit on those. Two names must differ by more than ``_total``,
+because OpenMetrics removes it.
 """
 
 from __future__ import annotations

@@ -177,7 +177,7 @@ class Metrics:
         """Set the callable that gives the value of a metric. It runs at each scrape, on the event loop's thread.
 
         It returns a number or, for a metric with labels, a mapping from the labels' values to numbers. Raises
-        ValueError if the metric already has one.
+        ValueError if the metric already has a callable.
         """
         if metric in self._readers:
             raise ValueError(f"{metric.name} already has a source")
@@ -210,5 +210,5 @@ class Metrics:
 
 
 def by_one_label(counts: Mapping[str, float]) -> dict[LabelValues, float]:
-    """Convert counts by the value of a single label into the form that ``Metrics.provide`` expects."""
+    """Convert counts keyed by a single label's value into the form that ``Metrics.provide`` expects."""
     return {(value,): count for value, count in counts.items()}

@@ -30,7 +30,10 @@ END_OF_OPENMETRICS = b"# EOF\n"
 
 
 class Exporter:
-    """Renders the metrics of one node. It uses no registry, so several nodes in a process don't mix."""
+    """Renders the metrics of one node.
+
+    It uses no registry, so the metrics of several nodes in one process don't mix.
+    """
 
     def __init__(self, metrics: Metrics) -> None:
         self._metrics = metrics
@@ -42,8 +45,8 @@ class Exporter:
     ) -> tuple[Iterator[bytes], str]:
         """The page and its content type, in the format that the ``Accept`` header asks for ('' if there is none).
 
-        Each metric is one piece, so the caller can let the event loop run in between. ``is_shown`` selects series by
-        their labels.
+        The page is yielded one metric at a time, so the caller can let the event loop run in between. ``is_shown``
+        selects series by their labels.
         """
         encode, content_type = choose_encoder(accept)
 

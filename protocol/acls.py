@@ -5,7 +5,7 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import NamedTuple
 
-#: As a literal name, every resource of its type. As a host, every host.
+#: As a literal resource name, this matches every resource of the rule's type. As a host, it matches every host.
 WILDCARD = "*"
 USER_PREFIX = "User:"
 ALL_USERS = USER_PREFIX + WILDCARD
@@ -76,8 +76,9 @@ class Acl(NamedTuple):
     """An access rule. Make one with `allow` or `deny`, or the usual sets with `producer` and `consumer`.
 
     These take a principal, such as ``User:alice`` or just ``alice``, and one resource: ``topic``, ``group``,
-    ``transactional_id`` or ``cluster=True``. The name ``*`` stands for all. With ``prefixed``, a name stands for all
-    that begin with it. They raise ValueError for an unknown operation, and unless there is exactly one resource.
+    ``transactional_id`` or ``cluster=True``. The name ``*`` matches all resources of that type. With ``prefixed``, the
+    rule matches all names that begin with the given name. An unknown operation raises ValueError, and so does passing
+    `allow` or `deny` no resource or several.
 
     Args:
         resource_type: The kind of resource, such as a topic or a group.

@@ -96,7 +96,10 @@ def skip_tagged_field(buffer: Any, position: int, limit: int) -> int:
 
 
 def tagged_field_count(buffer: Any, position: int, limit: int, count: int, left: int) -> tuple[int, int, int]:
-    """Read the rest of the number of tagged fields. Check it against the remaining bytes and elements."""
+    """Finish reading the varint that counts the tagged fields.
+
+    Check the count against the remaining bytes and elements.
+    """
     if count > 0x7F:
         count, position = read_uvarint(buffer, position - 1)
     if count * MIN_TAGGED_FIELD_BYTES > limit - position:
@@ -238,7 +241,7 @@ class _DecoderWriter:
                     self._check_count(construct)
 
     def _with_null(self, construct: Prefixed, target: str, write: Callable[[Any, str], None]) -> None:
-        """Write code for null if that is allowed, and ``write`` for everything else."""
+        """Write code that handles null, if null is allowed. ``write`` generates the code for all other values."""
         if not construct.nullable:
             write(construct, target)
             return
@@ -314,7 +317,8 @@ class _DecoderWriter:
 
     def _check_count(self, construct: Array) -> None:
         # Like Kafka, refuse a count above the bytes left, even if the elements take no bytes. A compact count
-        # of one byte needs no check: each element has at least its tagged fields, and they run out soon enough.
+        # of one byte needs no check: it is small, and each element takes at least a byte, so a false count soon runs
+        # into the end of the buffer.
         minimum = min_bytes(construct.element)
         assert minimum or not construct.compact, f"{self._label()}: elements of no bytes"
         if construct.compact:

@@ -205,7 +205,10 @@ class _EncoderWriter:
         return f"{expression} is not None" if field.default is None else f"{expression} != {default}"
 
     def _length(self, construct: Prefixed) -> None:
-        """Write ``n``, which is one more than the length in the compact form; flushes the run."""
+        """Write code that encodes the pending fields and the length ``n``.
+
+        In the compact form, ``n`` is the length plus one.
+        """
         if construct.compact:
             self._flush_with("n < 128", "B", "n", f"long_length(n, {construct.max_length})")
         else:

@@ -1,6 +1,6 @@
 """The exceptions that stand for Kafka's error codes, and those of the codecs.
 
-An error is raised where it is found, as a type with its code, and turned into a response in one place.
+The code that finds an error raises the exception for its error code. One central place turns it into a response.
 """
 
 from __future__ import annotations

@@ -42,7 +42,7 @@ _PLAIN_RESPONSE_HEADER = struct.Struct(">i")
 _FLEXIBLE_RESPONSE_HEADER = struct.Struct(">ix")
 
 _header_codecs: dict[tuple[int, ...], Codec[RequestHeader]] = {}
-"""The codecs of request headers, by API key and version. Unknown versions aren't cached, which bounds its size."""
+"""The codecs of request headers, by API key and version. Unknown versions aren't cached, which bounds the cache."""
 
 
 class FileHandle(Protocol):
@@ -89,7 +89,10 @@ class FrameReader:
     def __init__(self, receive_buffer: memoryview, max_bytes: int, allocate: Callable[[int], Any] = bytearray) -> None:
         self.max_bytes = max_bytes
         self.start: bytes | memoryview = b""
-        """The bytes received of the current frame, including its size field. Empty once it has its own buffer."""
+        """The part of the current frame received so far, including its size field.
+
+        It is empty once the frame has its own buffer.
+        """
         self.announced_bytes = 0
         """How much the next call of `buffer` will allocate."""
         self._receive_buffer = receive_buffer
@@ -154,7 +157,7 @@ def encode_request(request: Any, version: int, correlation_id: int = 0, client_i
 def decode_response(frame: Any, api_key: int, version: int, correlation_id: int | None = None) -> tuple[Any, int]:
     """Read a frame without its size. Returns the response and where it ends.
 
-    Raises MalformedMessage, also if ``correlation_id`` is given and the frame has another.
+    Raises MalformedMessage if the frame is invalid, or doesn't have the given ``correlation_id``.
     """
     header, body_at = codec(ResponseHeader, response_header_version(api_key, version)).decode(frame, 0)
     if correlation_id not in (None, header.correlation_id):
@@ -185,7 +188,7 @@ def request_header_version(api_key: int, api_version: int) -> int:
 
 
 def response_header_version(api_key: int, api_version: int) -> int:
-    """The version of the header before this response: 0 for ApiVersions always, so that any client can read it."""
+    """The version of a response's header. It is always 0 for ApiVersions, so that any client can read it."""
     if api_key == API_VERSIONS_KEY:
         return 0
     return 1 if api_version in schema_of(API_BY_KEY[api_key].response).flexible else 0

@@ -158,7 +158,7 @@ def parse(construct: StructAdapter, data: bytes) -> tuple[Any, int]:
 
 
 def max_elements(construct: StructAdapter) -> int:
-    """How many elements and tagged fields a message may have. Only requests are untrusted."""
+    """How many elements and tagged fields a message may have. Only requests, which are untrusted, get a low limit."""
     return MAX_REQUEST_ELEMENTS if schema_of(construct.cls).kind == "request" else MAX_LENGTH
 
 

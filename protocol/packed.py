@@ -17,7 +17,7 @@ T = TypeVar("T")
 #: This many packed elements count as one towards the limit on elements that are handled without a pause. With a higher
 #: number, large requests would count as short, and so escape the listener's memory accounting.
 PACKED_PER_ELEMENT = 2
-#: The limit on cached splitters. Each takes 32 bytes for an element.
+#: The limit on cached splitters. A splitter is a `Struct` that cuts an array into rows, and takes 32 bytes per row.
 MAX_SPLITTERS = 64
 
 
@@ -53,7 +53,10 @@ class PackedArray(Generic[T]):
 
 
 def split_rows(buffer: memoryview, start: int, count: int, row_bytes: int, is_flexible: bool) -> tuple[bytes, ...]:
-    """Split ``count`` elements of fixed width. Returns none if the buffer is too short, or any has tagged fields."""
+    """Split ``count`` elements of fixed width.
+
+    Returns an empty tuple if the buffer is too short, or if any element has tagged fields.
+    """
     data = buffer[start : start + count * row_bytes].tobytes()
     if len(data) != count * row_bytes or (is_flexible and data[row_bytes - 1 :: row_bytes] != bytes(count)):
         return ()

@@ -52,7 +52,8 @@ Float64 = Float64b
 def read_uvarint(buffer: Any, position: int, max_bytes: int = UVARINT_BYTES) -> tuple[int, int]:
     """Read an unsigned varint (seven bits per byte, lowest first). Returns the value and its end position.
 
-    Raises MalformedMessage for more than 32 bits in five bytes (64 in ten), IndexError if the buffer ends.
+    Raises MalformedMessage if the value exceeds 32 bits (64 if ``max_bytes`` is ten), and IndexError if the buffer
+    ends.
     """
     value = shift = 0
     for _ in range(max_bytes):
@@ -286,7 +287,7 @@ class Array(Prefixed):
         return form
 
     def _parse_content(self, length: int, stream: BytesIO, context: Any, path: str) -> list[Any]:
-        # Like Kafka, refuse a count above the bytes left, even if the elements take no bytes.
+        # Like Kafka, `_parse` has already refused a count above the bytes left, even if the elements take no bytes.
         spend(context, length, path)
         return [self.element._parse(stream, context, f"{path}[{index}]") for index in range(length)]
 
@@ -299,7 +300,11 @@ class Array(Prefixed):
 
 
 class OrNull(Subconstruct):  # type: ignore[misc]
-    """A nullable struct. Its marker is an int8, 1 or -1 for null. In a tagged field it is a uvarint, 1 or 0."""
+    """A nullable struct.
+
+    It begins with an int8 marker: 1 if the struct is present, and -1 for null. In a tagged field the marker is a
+    uvarint, and null is 0.
+    """
 
     def __init__(self, subcon: Any, *, is_tagged: bool) -> None:
         super().__init__(subcon)

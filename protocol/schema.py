@@ -49,8 +49,8 @@ class Field:
     """One field of a declaration.
 
     ``type`` is a construct object or a struct's class; ``nullable``, ``tagged`` and ``versions`` are ranges of
-    versions; ``flexible`` overrides the message's. In a version that lacks the field, an ``ignorable`` field is
-    dropped, and any other must hold its default.
+    versions; ``flexible`` overrides the message's flexible versions. In a version that lacks the field, an
+    ``ignorable`` field is dropped, and any other must hold its default.
     """
 
     __slots__ = (
@@ -114,8 +114,8 @@ def field(type: Any, versions: str, *, nullable: str = "none", tag: int | None =
           kafka_name: str | None = None) -> Any:  # fmt: skip
     """Declare a field. If it has a tag, ``tagged`` defaults to ``versions``.
 
-    Without ``default``, Kafka's applies, even where null is allowed: 0, false, "", an empty list, the zero UUID, or a
-    struct of defaults. Only records default to null.
+    Without ``default``, Kafka's default applies, even where null is allowed: 0, false, "", an empty list, the zero
+    UUID, or a struct of defaults. Only records default to null.
     """
     assert not isinstance(default, list), "arrays already default to a new empty list for each message"
     present = parse_versions(versions)
@@ -205,8 +205,8 @@ def message(*, api_key: int | None, kind: str, versions: str, flexible: str = "n
             unstable: str = "none") -> Callable[[type[T]], type[T]]:  # fmt: skip
     """Declare a message: ``kind`` is "request", "response", "header", "data", "coordinator-key" or "-value".
 
-    ``versions`` are those that can be read and written, ``flexible`` those with compact types and tagged fields,
-    ``unstable`` those of them that aren't offered to clients.
+    ``versions`` are the versions that can be read and written. The ``flexible`` versions have compact types and tagged
+    fields. The ``unstable`` versions aren't offered to clients.
     """
     schema = Schema(kind, api_key, parse_versions(versions), parse_versions(flexible), parse_versions(unstable))
     return lambda cls: _declare(cls, schema)

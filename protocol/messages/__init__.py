@@ -1,4 +1,4 @@
-"""The APIs that WalrusMQ can read and write, by their keys. The messages of each are in a module with its name.
+"""The APIs that WalrusMQ can read and write, by their keys. Each API's messages are in a module named after it.
 
 Each module is imported on first use, to keep startup fast.
 """

@@ -31,7 +31,10 @@ class ReassignableTopic:
 
 @message(api_key=45, kind="request", versions="0-1", flexible="0+")
 class AlterPartitionReassignmentsRequest:
-    """Move partitions. With ``to_next_node`` each rolls over to the next node, whatever its ``replicas``."""
+    """Move partitions.
+
+    With ``to_next_node``, each partition opens a new segment on the next node, and its ``replicas`` field is ignored.
+    """
 
     timeout_ms: int = field(Int32, "0+", default=60000)
     allow_replication_factor_change: bool = field(Bool, "1+", default=True)

@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message, struct
 
 @message(api_key=69, kind="request", versions="0-1", flexible="0+")
 class ConsumerGroupDescribeRequest:
-    """Ask about groups, with what the principal may do to them if wanted."""
+    """Ask about groups, and optionally which operations the client may perform on them."""
 
     group_ids: list[str] = field(Array(String), "0+")
     include_authorized_operations: bool = field(Bool, "0+")

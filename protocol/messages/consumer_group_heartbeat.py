@@ -39,7 +39,7 @@ class Assignment:
 
 @message(api_key=68, kind="response", versions="0-1", flexible="0+")
 class ConsumerGroupHeartbeatResponse:
-    """The member's id and epoch, and its assignment where that has changed."""
+    """The member's id and epoch, and its assignment if the assignment has changed."""
 
     throttle_time_ms: int = field(Int32, "0+")
     error_code: int = field(Int16, "0+")

@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message, struct
 
 @struct
 class DeleteAclsFilter:
-    """Which rules to remove: null, or the type 1 (any), matches everything."""
+    """Which rules to remove. A field that is null or 1 (ANY) matches everything."""
 
     resource_type_filter: int = field(Int8, "0+")
     resource_name_filter: str | None = field(String, "0+", nullable="0+")

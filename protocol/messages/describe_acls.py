@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message, struct
 
 @message(api_key=29, kind="request", versions="1-3", flexible="2+")
 class DescribeAclsRequest:
-    """Ask for the rules that match: null, or the type 1 (any), matches everything."""
+    """Ask for the rules that match a filter. A field that is null or 1 (ANY) matches everything."""
 
     resource_type_filter: int = field(Int8, "0+")
     resource_name_filter: str | None = field(String, "0+", nullable="0+")

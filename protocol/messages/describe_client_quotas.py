@@ -49,7 +49,7 @@ class EntryData:
 
 @message(api_key=48, kind="response", versions="0-1", flexible="1+")
 class DescribeClientQuotasResponse:
-    """The quotas that match, null with an error."""
+    """The quotas that match. ``entries`` is null after an error."""
 
     throttle_time_ms: int = field(Int32, "0+")
     error_code: int = field(Int16, "0+")

@@ -72,7 +72,7 @@ class NodeDetails:
 class CopyDetails:
     """Counts of the cluster's under-replicated and unavailable data. The lists of topics are truncated.
 
-    ``feature_level`` is -1 if the broker doesn't report all this.
+    ``feature_level`` is -1 if the broker doesn't report these details.
     """
 
     feature_level: int = field(Int32, "0+", default=UNKNOWN)

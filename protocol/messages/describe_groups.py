@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message, struct
 
 @message(api_key=15, kind="request", versions="0-6", flexible="5+")
 class DescribeGroupsRequest:
-    """Ask about groups, with what the principal may do to them if wanted (KIP-430)."""
+    """Ask about groups, and optionally which operations the client may perform on them (KIP-430)."""
 
     groups: list[str] = field(Array(String), "0+")
     include_authorized_operations: bool = field(Bool, "3+")

@@ -24,7 +24,7 @@ class DescribeShareGroupOffsetsRequestGroup:
         Array(DescribeShareGroupOffsetsRequestTopic), "0+", nullable="0+"
     )
     include_in_flight: bool = field(Bool, "0+", tag=FIRST_OWN_TAG)
-    """Our own field, which Kafka ignores."""
+    """WalrusMQ only: ask for each partition's ``in_flight`` count."""
 
 
 @message(api_key=90, kind="request", versions="0-1", flexible="0+")

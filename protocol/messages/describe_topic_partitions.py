@@ -27,7 +27,7 @@ class Cursor:
 
 @message(api_key=75, kind="request", versions="0", flexible="0+")
 class DescribeTopicPartitionsRequest:
-    """Ask for topics, all if none is named, starting at a cursor."""
+    """Ask for topics, starting at a cursor. An empty list means all topics."""
 
     topics: list[TopicRequest] = field(Array(TopicRequest), "0+")
     response_partition_limit: int = field(Int32, "0+", default=2000)

@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message
 
 @message(api_key=26, kind="request", versions="0-5", flexible="3+")
 class EndTxnRequest:
-    """End the producer's transaction. From version 5 on, that raises its epoch."""
+    """End the producer's transaction. From version 5 on, this also bumps the producer's epoch."""
 
     transactional_id: str = field(String, "0+")
     producer_id: int = field(Int64, "0+")

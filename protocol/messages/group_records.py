@@ -79,7 +79,7 @@ class SilentMember:
 
 @message(api_key=None, kind="coordinator-value", versions="0", flexible="0+")
 class SilentMembersValue:
-    """The members that the coordinator hasn't heard of lately."""
+    """The members that the coordinator hasn't heard from lately."""
 
     members: list[SilentMember] = field(Array(SilentMember), "0+")
 

@@ -20,7 +20,7 @@ class InitProducerIdRequest:
 
 @message(api_key=22, kind="response", versions="0-6", flexible="2+", unstable="6")
 class InitProducerIdResponse:
-    """The producer's id and epoch, -1 in an error."""
+    """The producer's id and epoch. The id is -1 after an error."""
 
     throttle_time_ms: int = field(Int32, "0+", ignorable=True)
     error_code: int = field(Int16, "0+")

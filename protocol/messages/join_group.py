@@ -16,7 +16,7 @@ class JoinGroupRequestProtocol:
 
 @message(api_key=11, kind="request", versions="0-9", flexible="6+")
 class JoinGroupRequest:
-    """Join a group; ``protocols`` are in order of preference, and the id is empty at first (KIP-394)."""
+    """Join a group; ``protocols`` are in order of preference, and ``member_id`` is empty at first (KIP-394)."""
 
     group_id: str = field(String, "0+")
     session_timeout_ms: int = field(Int32, "0+")
@@ -30,7 +30,7 @@ class JoinGroupRequest:
 
 @struct
 class JoinGroupResponseMember:
-    """A member, for the leader."""
+    """An entry in the member list that the group's leader receives."""
 
     member_id: str = field(String, "0+")
     group_instance_id: str | None = field(String, "5+", default=None, nullable="5+", ignorable=True)

@@ -17,7 +17,7 @@ class MemberIdentity:
 
 @message(api_key=13, kind="request", versions="0-5", flexible="4+")
 class LeaveGroupRequest:
-    """One member up to version 2, a list in version 3 and later."""
+    """Name the members that leave: a single member up to version 2, and a list in later versions."""
 
     group_id: str = field(String, "0+")
     member_id: str = field(String, "0-2")

@@ -8,7 +8,11 @@ from walrusmq.protocol.schema import field, message, struct
 
 @struct
 class ListOffsetsPartition:
-    """One partition and its timestamp in ms, or -1 latest, -2 earliest, -3 maximum timestamp (KIP-734), and others."""
+    """One partition, and the timestamp to look up in ms.
+
+    Negative values are special. For example, -1 asks for the latest offset, -2 for the earliest, and -3 for the record
+    with the largest timestamp (KIP-734).
+    """
 
     partition_index: int = field(Int32, "0+")
     current_leader_epoch: int = field(Int32, "4+", default=-1, ignorable=True)

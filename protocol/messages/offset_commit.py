@@ -27,7 +27,7 @@ class OffsetCommitRequestTopic:
 
 @message(api_key=8, kind="request", versions="2-10", flexible="8+")
 class OffsetCommitRequest:
-    """Commit offsets, as a member in its generation, or with -1 and no member id from outside the group."""
+    """Commit offsets. A member sends its generation. A client outside the group sends -1 and no member id."""
 
     group_id: str = field(String, "0+")
     generation_id_or_member_epoch: int = field(Int32, "1+", default=-1, ignorable=True)

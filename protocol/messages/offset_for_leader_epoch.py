@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message, struct
 
 @struct
 class OffsetForLeaderPartition:
-    """The epoch that the client knows of a partition, and the one to look up."""
+    """A partition, its current leader epoch as the client knows it, and the epoch to look up."""
 
     partition: int = field(Int32, "0+")
     current_leader_epoch: int = field(Int32, "2+", default=-1, ignorable=True)

@@ -11,7 +11,10 @@ from walrusmq.protocol.schema import field, message, struct
 
 @struct
 class AcknowledgementBatch:
-    """A range of offsets, with a common type or a type per offset: 0 gap, 1 accept, 2 release, 3 reject, 4 renew."""
+    """A range of offsets, with one acknowledgement type for all of them or one per offset.
+
+    The types are 0 gap, 1 accept, 2 release, 3 reject, 4 renew.
+    """
 
     first_offset: int = field(Int64, "0+")
     last_offset: int = field(Int64, "0+")
@@ -75,7 +78,7 @@ class LeaderIdAndEpoch:
 
 @struct
 class AcquiredRecords:
-    """A range of offsets that the member now holds. Other records in the batches aren't its own."""
+    """A range of offsets that the member now holds. The batches may also contain records that it doesn't hold."""
 
     first_offset: int = field(Int64, "0+")
     last_offset: int = field(Int64, "0+")

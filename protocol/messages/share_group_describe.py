@@ -8,7 +8,7 @@ from walrusmq.protocol.schema import field, message, struct
 
 @message(api_key=77, kind="request", versions="1", flexible="0+")
 class ShareGroupDescribeRequest:
-    """Ask about groups, with what the principal may do to them if wanted."""
+    """Ask about groups, and optionally which operations the client may perform on them."""
 
     group_ids: list[str] = field(Array(String), "0+")
     include_authorized_operations: bool = field(Bool, "0+")

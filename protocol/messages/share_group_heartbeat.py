@@ -34,7 +34,7 @@ class Assignment:
 
 @message(api_key=76, kind="response", versions="1", flexible="0+")
 class ShareGroupHeartbeatResponse:
-    """The member's id and epoch, and its assignment where that has changed."""
+    """The member's id and epoch, and its assignment if the assignment has changed."""
 
     throttle_time_ms: int = field(Int32, "0+")
     error_code: int = field(Int16, "0+")

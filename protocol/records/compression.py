@@ -131,7 +131,10 @@ def _decompress_gzip(data: Packed, max_bytes: int) -> bytes:
 
 
 def _compress_lz4(data: Packed) -> bytes:
-    """One standard frame as the Java client writes it. Its blocks are independent: Kafka refuses those that aren't."""
+    """Write one standard frame, as the Java client does.
+
+    Its blocks are independent, since Kafka refuses linked blocks.
+    """
     import lz4.frame
 
     packed: bytes = lz4.frame.compress(
@@ -171,7 +174,7 @@ def _compress_snappy(data: Packed) -> bytes:
 
 
 def _decompress_snappy(data: memoryview, max_bytes: int) -> bytes:
-    """snappy-java's blocks, or one raw block without a frame as librdkafka writes it."""
+    """Decompress snappy-java's blocks, or one raw block without a frame as librdkafka writes it."""
     cramjam = _cramjam(Codec.SNAPPY)
     unpacked = bytearray()
     try:

@@ -46,7 +46,10 @@ MAX_SEQUENCE = 2**31 - 1
 MAX_RECORDS = 1_000_000
 """The limit on records per batch: the maximum of librdkafka's `batch.num.messages`."""
 MAX_RECORDS_PER_PACKED_BYTE = 8
-"""A bound on records per compressed byte, since each has a distinct offset delta. zstd reaches about 1.3."""
+"""A bound on records per compressed byte.
+
+Records can't compress to nothing, since each has a distinct offset delta. zstd reaches about 1.3 records per byte.
+"""
 MAX_REREAD_BYTES = 1 << 21
 """Above this size, updating a batch's checksum after a header change is cheaper than recomputing it."""
 
@@ -90,7 +93,7 @@ class BatchHeader(NamedTuple):
 
     @property
     def last_sequence(self) -> int:
-        """The last sequence number, or -1 without any. It wraps to 0 after 2^31 - 1."""
+        """The last sequence number, or -1 if the batch has none. It wraps to 0 after 2^31 - 1."""
         if self.base_sequence < 0:
             return -1
         return (self.base_sequence + self.last_offset_delta) & MAX_SEQUENCE
@@ -120,7 +123,10 @@ class BatchHeader(NamedTuple):
 
     @property
     def delete_horizon_ms(self) -> int | None:
-        """When a compacted log may drop the batch's tombstones (KIP-534); it is then stored in base_timestamp."""
+        """When compaction may drop the batch's tombstones (KIP-534).
+
+        If this time is set, it is stored in base_timestamp.
+        """
         return self.base_timestamp if self.attributes & DELETE_HORIZON else None
 
 
@@ -144,10 +150,10 @@ def check_batch(batch: memoryview) -> BatchHeader:
 def check_fields(batch: memoryview) -> tuple[int, ...]:
     """Check that a producer sent exactly one valid batch for a partition, without unpacking its records.
 
-    The order and the codes are Kafka's (4.4, Produce 3 to 13): CorruptMessage for a wrong checksum, magic or length;
-    UnsupportedCompressionType; InvalidRecord for everything else, such as a control batch, a base offset other than 0,
-    a count that doesn't fit the offsets or the bytes. Only the MessageTooLarge for more than MAX_RECORDS is ours.
-    The caller must refuse zstd before Produce 7.
+    The order of the checks and the error codes are Kafka's (4.4, Produce 3 to 13): CorruptMessage for a wrong checksum,
+    magic or length; UnsupportedCompressionType; InvalidRecord for everything else, such as a control batch, a base
+    offset other than 0, a count that doesn't fit the offsets or the bytes. Only the MessageTooLarge for more than
+    MAX_RECORDS is ours. The caller must refuse zstd before Produce 7.
     """
     size = len(batch)
     if size < HEADER_BYTES:

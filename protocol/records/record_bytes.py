@@ -4,7 +4,8 @@ The broker uses this for all records from clients: a batch of 3 KB may expand to
 objects would need far too much memory. `MAX_UNPACKED_BYTES`, `MAX_RECORDS` and `MAX_HEADERS` bound the work, whatever
 the batch's header claims.
 
-Offsets and timestamps in records are relative to the batch's header, so records can be moved between batches.
+Offsets and timestamps in records are relative to the batch's header, so a record's bytes can be copied unchanged into a
+batch with the same base offset and base timestamp.
 """
 
 from __future__ import annotations
@@ -156,7 +157,7 @@ def batch_keys(
 def first_since(
     records: bytes, header: BatchHeader, timestamp: int, start_offset: int, pause: Pause = no_pause
 ) -> tuple[int, int] | None:
-    """(timestamp, offset) of the first record from `start_offset` on with `timestamp` (ms) or later.
+    """Find the first record at or after both `start_offset` and `timestamp` (ms). Returns (timestamp, offset).
 
     Later records aren't read. Raises what `walk` does.
     """

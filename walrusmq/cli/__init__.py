@@ -20,8 +20,9 @@ from walrusmq.cli.terminal import Interrupted, drop_output
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
-#: The exit codes besides 0, and click's 2 for wrong usage. `REMOVED` means that the cluster has removed the node, so it
-#: shouldn't be restarted. `INTERRUPTED` is 128 + SIGINT. `UNREAD` is 128 + SIGPIPE: the output was closed.
+#: The exit codes other than 0 (success) and 2 (click's code for wrong usage). `REMOVED` means that the cluster has
+#: removed the node, so it shouldn't be restarted. `INTERRUPTED` is 128 + SIGINT. `UNREAD` is 128 + SIGPIPE: the output
+#: was closed.
 FAILED = 1
 REMOVED = 3
 INTERRUPTED = 130
@@ -150,7 +151,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             if arguments is None:
                 gc.freeze()  # skip the garbage collection at exit, which takes a fifth of the run time
             if sys.stdout is not None:  # None if it was closed before the start
-                sys.stdout.flush()  # here, so that errors are handled below
+                sys.stdout.flush()  # flush now and not at exit, so that errors are handled below
     except (Exit, Interrupted) as end:
         return end.exit_code
     except click.ClickException as error:

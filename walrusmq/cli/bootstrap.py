@@ -13,7 +13,7 @@ from walrusmq.cli.commands import Failed, Option
 from walrusmq.runtime.saved_text import UnreadableText, expand_path, unquoted
 
 BOOTSTRAP_VARIABLE = "WALRUS_BOOTSTRAP"
-"""Duplicated from the broker's settings. Importing them would take a fifth of the time of a short command."""
+"""Duplicated from the broker's settings. Importing the settings would take a fifth of a short command's time."""
 SECURITY = "walrusmq.security"
 """The key in the context's ``meta`` for the values of `SECURITY_OPTIONS`."""
 SECURITY_OPTIONS: dict[str, dict[str, Any]] = {
@@ -98,7 +98,7 @@ def named_cluster_options(name: str, role: str) -> Callable[[Callable[..., Any]]
 
 
 def named_cluster(name: str, other: str) -> str:
-    """The addresses of one of two clusters, with its login and TLS. Only one of them may be left to the default."""
+    """The addresses of one of two clusters, with its login and TLS. The user must name at least one of the two."""
     given: dict[str, str] = click.get_current_context().meta.get(SECURITY, {})
     options = {key.removeprefix(f"{name}_"): value for key, value in given.items() if key.startswith(f"{name}_")}
     properties = _properties(options["command_config"]) if "command_config" in options else {}

@@ -34,7 +34,7 @@ JAAS_OPTIONS = {
 }
 JAAS_MECHANISMS = {"PlainLoginModule": "PLAIN", "ScramLoginModule": None, "OAuthBearerLoginModule": "OAUTHBEARER"}
 JAAS = "sasl.jaas.config"
-#: Only librdkafka has these properties. It has no escape sequences, so their backslashes are literal.
+#: Only librdkafka has these properties. librdkafka has no escape sequences, so backslashes in their values are literal.
 VERBATIM = frozenset({"sasl.username", "sasl.password", "sasl.oauthbearer.client.secret"})
 SECRETS = VERBATIM | {"ssl.key.password", JAAS}
 KNOWN = frozenset(
@@ -50,8 +50,8 @@ KNOWN = frozenset(
         "ssl.key.password",
     }
 )
-#: Unknown properties are ignored, since the file may also configure a producer or a consumer. But a name this similar
-#: (0 to 1) to a known name is reported as a typo.
+#: Unknown properties are ignored, since the file may also configure a producer or a consumer. But a name is reported as
+#: a typo if its similarity to a known name, from 0 to 1, reaches this value.
 TYPO_LIKENESS = 0.93
 
 _JAAS_START = re.compile(r"\s*+([\w.$]++)\s++(?i:required|requisite|sufficient|optional)\b")

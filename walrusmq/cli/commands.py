@@ -20,7 +20,10 @@ HELP_COLUMNS = 100
 ECHO_S = 1.0
 """A SIGTERM or SIGHUP this soon after a stop signal is the same request: ``timeout`` sends its signal twice."""
 CANCEL_AGAIN_S = 0.25
-"""How long the cancellation for a second signal is delayed. Two cancellations merge if the task hasn't run between."""
+"""How long the cancellation for a second signal is delayed.
+
+Without a delay the task might not run between the two cancellations, and asyncio would merge them into one.
+"""
 OPTIONS = "Options"
 SHOWS_ALL = "walrusmq.shows_all"
 """The key in the context's ``meta`` that ``--help-all`` sets."""
@@ -83,7 +86,7 @@ class Command(click.Command):
         try:
             return super().parse_args(ctx, args)
         except click.UsageError as error:
-            error.ctx = error.ctx or ctx  # click leaves it out for some errors
+            error.ctx = error.ctx or ctx  # click omits the context for some errors
             raise
 
     def invoke(self, ctx: click.Context) -> Any:
@@ -170,7 +173,7 @@ def count(number: int, thing: str) -> str:
 
 
 def report(error: click.ClickException) -> None:
-    """Print an error on standard error: one line, or the help if nothing was asked for."""
+    """Print an error on standard error: one line, or the help if the command got no arguments."""
     if isinstance(error, NoArgsIsHelpError):
         error.show()
         return

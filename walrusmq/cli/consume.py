@@ -246,7 +246,10 @@ class Partitions:
         return bool(self.offline or self._reported)
 
     async def refresh(self) -> None:
-        """Look up the leaders, and report those that are down. Raises Failed for an unknown topic or partition."""
+        """Look up the leaders, and report the partitions whose leader is down.
+
+        Raises Failed for an unknown topic or partition.
+        """
         from walrusmq.client import TopicPartition
 
         topics = [await existing(self._admin, name) for name in self._topics]
@@ -351,7 +354,7 @@ class Reading:
         self._consumer, self._printer, self._partitions = consumer, printer, partitions
         self._follows, self._is_in_group = follows, is_in_group
         self._ends: dict[TopicPartition, int] = {}
-        """Without --follow: where each unfinished partition ends."""
+        """Without --follow: the offset at which reading stops in each partition."""
         self._positions: dict[TopicPartition, int] = {}
         """The positions at the last check for partitions that are stuck."""
 
@@ -418,7 +421,10 @@ class Reading:
             await self._partitions.check_not_deleted()
 
     def _has_more(self) -> bool:
-        """Whether a partition may have records left. One that isn't assigned may come back after a rebalance."""
+        """Whether a partition may have records left.
+
+        An unassigned partition counts, since a rebalance may give it back to this consumer.
+        """
         assigned = self._consumer.assignment()
         return any(
             where not in assigned or (position := self._consumer.position(where)) is None or position < end

@@ -76,7 +76,7 @@ def ask_password(question: str, *, twice: bool = False) -> str:
 
 
 def secret_in(path: str, flag: str) -> str:
-    """The one line of a file; ``-`` is standard input."""
+    """Read a secret from a file that has one line. The path ``-`` means standard input."""
     try:
         if path != "-":
             return read_password(expand_path(path))

@@ -79,7 +79,8 @@ class Deliveries:
 
         while True:
             if len(self._pending) < MAX_PENDING_RECORDS:
-                try:  # `enqueue` can be cancelled after it has accepted the record, which would go uncounted
+                # Don't use `enqueue`: if it were cancelled after accepting the record, the record would go uncounted.
+                try:
                     delivery = self._producer.send_nowait(
                         self._topic, sent.value, sent.key, sent.partition, sent.timestamp_ms, sent.headers
                     )

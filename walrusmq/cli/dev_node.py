@@ -35,8 +35,8 @@ class DevNode:
         self.folder = folder
         self.node_id = node_id
         self.addresses = addresses
-        #: Defaults that a WALRUS_* variable can override. This one lets programs ask for their production replication
-        #: factor on a smaller cluster.
+        #: Defaults that a WALRUS_* variable can override. allow.fewer.replicas lets programs ask for their production
+        #: replication factor on a smaller cluster.
         self.defaults = {"allow.fewer.replicas": "true"}
         self.log = folder / "node.log"
         self._ready_file = folder / "ready.json"

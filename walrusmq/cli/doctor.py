@@ -165,7 +165,7 @@ def _health(cluster: DescribeClusterResponse) -> list[Finding]:
 
 
 def majority(cluster: DescribeClusterResponse) -> list[Finding]:
-    """Whether the cluster has a controller, and would have one after any one node has failed."""
+    """Report a lost majority, a missing controller, or a cluster of several nodes with only one voter."""
     voters = [node for node in cluster.details if node.is_voter]
     if _lacks_majority(cluster):
         down = ", ".join(str(node.node_id) for node in voters if node.state not in UP)
@@ -376,7 +376,7 @@ async def _authorizers(admin: Admin, nodes: Sequence[Node]) -> list[Finding]:
 
 
 async def _transactions(admin: Admin) -> list[Finding]:
-    """The oldest transaction, if it has been open for long."""
+    """Warn about the oldest transaction if it has been open for at least `LONG_OPEN_MS`."""
     try:
         found = await oldest_first(admin, await admin.list_transactions())
     except ClientError as error:
@@ -388,7 +388,7 @@ async def _transactions(admin: Admin) -> list[Finding]:
 
 
 async def _ask_if_offered(admin: Admin, node: Node, request: Any) -> Any:
-    """A node's response, or None if it doesn't offer the request, as some other brokers don't."""
+    """A node's response, or None if the node is another kind of broker that doesn't support the request."""
     try:
         return await admin.ask(request, node=node.node_id)
     except ConnectError as error:

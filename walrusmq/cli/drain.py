@@ -132,7 +132,10 @@ async def change_settings(node_id: int | None, values: dict[str, str | None], ad
 
 
 async def _led_by(node_id: int, admin: Admin) -> set[Partition]:
-    """The partitions that a node leads. A gateway only reveals the real leaders if the request asks for segments."""
+    """The partitions that a node leads.
+
+    The request asks for segments, because only then does a gateway reveal the real leaders.
+    """
     return {
         (topic.name or "", each.partition_index)
         async for topic in pages(DescribeTopicPartitionsRequest(topics=[], include_segments=True), admin)

@@ -32,7 +32,10 @@ TICKS_PER_SECOND = (1, 10**3, 10**6, 10**9)
 """Timestamps come in seconds, milliseconds, microseconds and nanoseconds."""
 MAX_OFFSET_DIGITS = 19
 GROUPS_AT_ONCE = 16
-"""How many groups' lags are computed at once. Excluding transaction markers from a lag requires reading the log."""
+"""How many groups' lags are computed at once.
+
+The number is limited because each lag may need a read of the log, to exclude transaction markers.
+"""
 SHARE = "share"
 
 T = TypeVar("T")
@@ -212,7 +215,10 @@ async def _places(admin: Admin, topics: Iterable[str], at: Moment) -> dict[Topic
 
 
 async def _near(admin: Admin, topics: Sequence[str], number: int) -> dict[TopicPartition, int]:
-    """Clamp ``number`` to each partition's offsets. If it exceeds every end offset, try it as a timestamp first."""
+    """Clamp ``number`` to each partition's offsets.
+
+    If the number exceeds every end offset and looks like a timestamp, return the offsets at that time instead.
+    """
     first, end = await _places(admin, topics, "earliest"), await _places(admin, topics, "latest")
     if number > max(end.values(), default=0) and (timestamp_ms := _as_timestamp_ms(number)) is not None:
         moment = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(timestamp_ms / 1000))
@@ -252,7 +258,10 @@ async def delete(names: tuple[str, ...], yes: bool, as_json: bool, bootstrap: st
 
 
 async def _group(admin: Admin, name: str) -> tuple[str, GroupDescription | None]:
-    """A group's state and description. Kafka's streams groups are listed, but not described."""
+    """A group's state and description.
+
+    The description is None for a group that is listed but can't be described, such as Kafka's streams groups.
+    """
     try:
         group = await admin.describe_group(name)
     except BrokerError as error:

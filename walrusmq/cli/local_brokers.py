@@ -45,8 +45,8 @@ def forget(listen: str) -> None:
 def find() -> str:
     """The addresses of the cluster that the user means.
 
-    Prefers one started in this folder, then one on Kafka's usual port, then the only one running. Raises Failed if
-    there are several.
+    The first choice is a cluster started in this folder, then a broker on Kafka's usual port, then any running cluster.
+    Raises Failed if several clusters fit equally well.
     """
     running = list(_running())
     here = [note for note in running if note.get("started_in") == os.getcwd()]

@@ -14,7 +14,7 @@ from walrusmq.cli.commands import colors_wanted
 from walrusmq.cli.terminal import printable
 from walrusmq.runtime.system import system
 
-#: The attributes of every record. Others were given with ``extra=``, and are shown.
+#: The attributes of every record. Any other attribute came from ``extra=``, and is shown in the line.
 _STANDARD = frozenset(vars(logging.LogRecord("", 0, "", 0, "", None, None))) | {"message", "asctime", "taskName"}
 STDERR = 2
 _PLAIN = re.compile(r"[^\s\"=\\]+")
@@ -49,7 +49,7 @@ class JsonFormatter(KeyValueFormatter):
 
 
 class TerminalFormatter(logging.Formatter):
-    """Short lines for people: the time, the message, and in colour what needs attention."""
+    """Short lines for people: the time and the message, with a coloured label for warnings and errors."""
 
     def format(self, record: logging.LogRecord) -> str:
         parts = [click.style(time.strftime("%H:%M:%S", time.localtime(record.created)), dim=True)]

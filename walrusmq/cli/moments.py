@@ -12,7 +12,11 @@ MAX_CHARACTERS = 100
 """No valid input is longer. This bounds the work of the regular expressions."""
 DAYS_AGO = {"today": 0, "yesterday": 1}
 MS_PER_UNIT_BY_DIGITS = {10: 1000, 12: 1, 13: 1}
-"""Since 2001, a timestamp has 10 digits in seconds, and 13 in ms. Eight digits are a date: 20260131."""
+"""The number of digits tells a timestamp's unit.
+
+Since 2001, timestamps have 10 digits in seconds, and 13 in ms. A number with eight digits is read as a date, such as
+20260131.
+"""
 
 _CLOCK = re.compile(r"(?:(today|yesterday) ?)?(?:([0-9]{1,2})(:[0-9]{2}(?::[0-9]{2})?))?", re.IGNORECASE)
 _DAY_AND_MONTH = re.compile(r"[0-9]{1,2}[./-][0-9]{1,2}[./-][0-9]{2}")

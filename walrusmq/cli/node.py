@@ -38,7 +38,7 @@ def _node_ids(_: click.Context, __: click.Parameter, text: str | None) -> list[i
 
 
 def _no_option(ctx: click.Context, _: click.Parameter, text: str | None) -> str | None:
-    """Let negative numbers pass as arguments, but no misspelt options."""
+    """Let negative numbers pass as arguments, but reject misspelt options."""
     if text is not None and text.startswith("-") and not text[1:2].isdecimal():
         raise click.NoSuchOption(text, ctx=ctx)
     return text

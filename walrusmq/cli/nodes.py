@@ -79,7 +79,9 @@ async def described(admin: Admin) -> DescribeClusterResponse:
 
 
 async def walrusmq_nodes(admin: Admin, asked: int | None = None) -> dict[int, NodeDetails]:
-    """The nodes by id, as the node ``asked`` or any node knows them. Raises Failed unless the cluster is WalrusMQ.
+    """The nodes by id, as reported by node ``asked``, or by any node if that is None.
+
+    Raises Failed unless the cluster is WalrusMQ.
 
     Each command that needs WalrusMQ calls this first, because its requests mean something else to Kafka. There,
     removing a node unregisters a live broker, and a rollover cancels a reassignment.

@@ -1,4 +1,4 @@
-"""Paths in flags and arguments. A shell leaves the ``~`` in ``--file=~/x`` and in quotes, so these types expand it."""
+"""Paths in flags and arguments. A shell doesn't expand ``~`` in ``--file=~/x`` or in quotes, so these types do."""
 
 from __future__ import annotations
 

@@ -226,7 +226,10 @@ class Target:
             )
 
     def placed(self, sent: Sent) -> Sent:
-        """The record with the options applied, and with a partition that exists or None."""
+        """Apply the options to a record.
+
+        In the result, the partition either exists or is None (the producer chooses).
+        """
         key = self._defaults.key if sent.key is None else sent.key
         partition = sent.partition
         if partition is None or not self._keeps_partitions:

@@ -29,7 +29,10 @@ KCAT_FIELDS = PLACE | {"tstype", "ts", "broker", "key", "payload", "headers"}
 HEADER_FIELDS = frozenset({"name", "name" + BASE64, "key", "value", "value" + BASE64})
 NUMBERS = frozenset({"partition", "timestamp", "ts"})
 RPK_LAST_FIELDS = ["timestamp", "partition", "offset"]
-"""The last fields of rpk's records. Its field names are the same as ours, so only their order identifies its dumps."""
+"""The last fields of rpk's records.
+
+rpk uses the same field names as we do, so only their order identifies a dump from rpk.
+"""
 INCOMPLETE = {
     "value_size": "is from `rpk --meta-only`, which leaves out the values: dump the topic without that flag",
     **dict.fromkeys(
@@ -44,7 +47,9 @@ Fields = dict[str, Any]
 
 _BLANKS = re.compile(r"[ \t\r\n]*")
 _NUMBER = re.compile(r"-?[0-9]{1,20}")
-_decode = json.JSONDecoder(parse_int=float).raw_decode  # only the text of numbers matters, and int() refuses long ones
+# Integers are parsed as floats because int() refuses very long ones. No precision is lost, since only their original
+# text is used.
+_decode = json.JSONDecoder(parse_int=float).raw_decode
 
 
 class Sent(NamedTuple):
@@ -147,7 +152,8 @@ class DumpReader:
             if unknown in INCOMPLETE and fields.keys() >= PLACE:
                 raise BadRecord(INCOMPLETE[unknown])
             raise OtherJson(f"has the field {_quoted(unknown)}, which records don't have")
-        # Go writes this escape only in place of bytes that aren't UTF-8. It writes the real character unescaped.
+        # rpk's JSON encoder writes this escape only in place of bytes that aren't UTF-8. It writes a real U+FFFD
+        # unescaped.
         if is_rpks and "\\ufffd" in text.replace("\\\\", ""):
             raise BadRecord("held binary data, which rpk replaced with \\ufffd: dump with `walrusmq consume --json`")
         errors = "surrogateescape" if is_kcats else "strict"
@@ -192,7 +198,7 @@ def _quickly(text: str) -> Fields:
 
 
 def _as_written(text: str) -> Fields:
-    """A record's fields. A key or value that isn't a string or null becomes the text that it was written as."""
+    """A record's fields. A key or value that isn't a string or null is returned as its original JSON text."""
     fields: Fields = _object(text)
     for name, each in fields.items():
         if name in NUMBERS:

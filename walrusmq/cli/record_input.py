@@ -40,7 +40,7 @@ class Syntax(NamedTuple):
 
 
 class LineReader:
-    """Makes records of lines. Blank lines are skipped where they can't be records."""
+    """Parses lines into records. Blank lines are skipped if the input has keys, has a schema, or is a dump."""
 
     def __init__(self, syntax: Syntax) -> None:
         self._syntax = syntax

@@ -84,7 +84,7 @@ def json_text(value: object) -> bytes:
 
 
 def formatted(template: str, *, is_for_terminal: bool = False) -> Line:
-    r"""Lines in a format such as ``{offset}\t{key}``, or kcat's ``%o\t%k``. Raises ValueError, as each line may."""
+    r"""Make a `Line` from ``{offset}\t{key}`` or kcat's ``%o\t%k``. This call and the `Line` may raise ValueError."""
     from walrusmq.client.records import Record
 
     if template == "json":

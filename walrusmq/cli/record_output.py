@@ -53,7 +53,7 @@ class Output:
         self._wanted_bytes = self._consumed_bytes = 0
         try:
             self._descriptor: int | None = sys.stdout.fileno()
-        except io.UnsupportedOperation:  # a program that calls `main` has replaced it
+        except io.UnsupportedOperation:  # a program that calls `main` has replaced sys.stdout
             self._descriptor = None
         mode = stat.S_IFREG if self._descriptor is None else os.fstat(self._descriptor).st_mode
         self._pipe = self._descriptor if stat.S_ISFIFO(mode) else None

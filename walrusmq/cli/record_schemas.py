@@ -90,7 +90,7 @@ class DecodingLine:
 
 
 def _framed(record: Record) -> Iterator[tuple[str, bytes, object]]:
-    """The key and the value, if they seem to name a schema, each with its id or GUID."""
+    """Yield ("key" or "value", its bytes, the schema's id or GUID) for each part that seems to name a schema."""
     for part, data in (("key", record.key), ("value", record.value)):
         may_name = data is not None and (record.headers or data[:1] == b"\0")
         if data is not None and may_name and (framed := unframe(data, record.headers, is_key=part == "key")):

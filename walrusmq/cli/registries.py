@@ -59,12 +59,15 @@ def has_registry_options() -> bool:
 
 
 def named_url() -> str | None:
-    """The URL in the option or the variable."""
+    """The URL from ``--schema-registry``, or else from SCHEMA_REGISTRY_URL."""
     return _given().get("schema_registry", unquoted(os.environ.get(URL_VARIABLE, "")) or None)
 
 
 def named_registry(urls: str) -> SchemaRegistry:
-    """The client for these URLs. The brokers' credentials are never sent to it, since it may be a third party."""
+    """The client for these URLs.
+
+    The brokers' credentials are never sent to these URLs, which may belong to a third party.
+    """
     return _client(urls, _security(urls))
 
 
@@ -78,7 +81,7 @@ def _client(urls: str, arguments: dict[str, Any]) -> SchemaRegistry:
 
 
 def _security(urls: str) -> dict[str, Any]:
-    """The client's arguments for the options."""
+    """Convert the registry's login and TLS options into arguments for `SchemaRegistry`."""
     from walrusmq.cli.credentials import login_of, secret_in, tls_context_of
 
     given = _given()

@@ -60,7 +60,7 @@ class Copies:
 
     @property
     def is_worth_telling(self) -> bool:
-        """Whether there is more to say than that a topic has one copy."""
+        """Whether to show this: the topic has or requests several replicas, or some replicas are missing."""
         return max(self.count, self.requested) > 1 or self.lacking_segments > 0
 
     def __str__(self) -> str:

@@ -65,7 +65,7 @@ class NotFound(Failed):
 def _repeatable(
     *names: str, form: str, pattern: re.Pattern[str], meaning: str
 ) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """An option whose values must match a pattern. The command receives the pattern's groups for each."""
+    """An option whose values must match a pattern. The command receives the pattern's groups for each value."""
 
     def groups(value: str) -> tuple[str, ...]:
         if (found := pattern.match(value)) is None:
@@ -126,7 +126,7 @@ def run(
 
 
 def _settings(given: Sequence[tuple[str, str]]) -> dict[str, str]:
-    """The settings of ``WALRUS_*`` variables and of ``--set``, which wins, as arguments for a test broker."""
+    """Merge ``WALRUS_*`` variables and ``--set`` into arguments for a test broker. ``--set`` takes precedence."""
     try:
         from_variables = [
             (name, text) for name, text in named(os.environ, SETTINGS) if text and not OF_A_DEPLOYMENT.fullmatch(name)

@@ -135,7 +135,7 @@ async def _until_stopped(node: Node, ready_file: JsonFile | None, as_json: bool)
     try:
         with published(str(Address(*node.listen_address)), node.cluster_id):
             try:
-                # Write it after publishing the address: a script may run a command as soon as this file exists.
+                # Write the file after publishing the address: a script may run a command as soon as this file exists.
                 if ready_file:
                     ready_file.write(_readiness(node))
             except OSError as error:

@@ -63,7 +63,7 @@ PRESET = "walrusmq.preset"
 """The key in the context's ``meta`` for settings that another option implies. Flags override them."""
 SWITCH = "--schema-registry"
 FILE_ENDINGS = (".toml", ".properties")
-#: Placeholders for values in the help, by what is allowed.
+#: Placeholders for values in the help, keyed by a setting's description of its allowed values.
 PLACEHOLDERS = {"a folder": "FOLDER", "a file": "FILE"}
 
 
@@ -176,7 +176,7 @@ def _with_switch_value(words: list[str]) -> Iterator[str]:
 
 
 def _kafkas_other_options() -> Iterator[SettingOption]:
-    """Flags for Kafka's other names, and for its settings without effect. The help doesn't show them."""
+    """Hidden flags for Kafka's alternative names of our settings, and for Kafka settings that have no effect here."""
     from walrusmq.broker.settings.without_effect import SETTINGS_WITHOUT_EFFECT
 
     for name in (*KAFKAS_NAMES, *SETTINGS_WITHOUT_EFFECT):

@@ -46,7 +46,7 @@ def _draw(lines: Sequence[Sequence[str]], key_columns: int) -> None:
 
 
 def _fitted(widths: Sequence[int], key_columns: int, room: int) -> list[list[int]]:
-    """The columns of each table. A table has at least one column besides the keys, even if that must be folded."""
+    """The columns of each table. A table has at least one column besides the keys, even if its text must wrap."""
     tables = [list(range(key_columns))]
     for column in range(key_columns, len(widths)):
         needed = sum(widths[each] + GAP for each in tables[-1]) + widths[column]

@@ -112,7 +112,7 @@ async def abort(name: str, yes: bool, as_json: bool, bootstrap: str) -> None:
 async def oldest_first(
     admin: Admin, states: dict[str, str], *, shows_all: bool = False
 ) -> list[TransactionDescription]:
-    """Describe the open transactions among those that the cluster has listed, or all of them."""
+    """Describe the transactions in ``states``, oldest first. Without ``shows_all``, only open ones are included."""
     from walrusmq.client.descriptions import OPEN_STATES
 
     found: list[TransactionDescription] = []

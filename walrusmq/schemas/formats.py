@@ -7,7 +7,7 @@ from importlib.util import find_spec
 
 from walrusmq.schemas.schema import InvalidSchema, Schema
 
-# The module, the class, and the libraries that it imports.
+# For each format: its module, its class, and the libraries that the module imports.
 _FORMATS = {
     "AVRO": ("walrusmq.schemas.avro", "AvroSchema", ("avro",)),
     "JSON": ("walrusmq.schemas.json_schema", "JsonSchema", ("jsonschema",)),
@@ -21,7 +21,10 @@ class MissingExtra(ImportError):
 
 
 def require(*schema_types: str) -> None:
-    """Raise ``MissingExtra`` unless the libraries for these formats (by default all) are installed. It imports none."""
+    """Raise ``MissingExtra`` unless the libraries for these formats (by default all) are installed.
+
+    The libraries are only located, not imported.
+    """
     for schema_type in schema_types or SCHEMA_TYPES:
         if schema_type not in _FORMATS:
             raise InvalidSchema(f"{schema_type!r} is no schema type. Use one of {', '.join(SCHEMA_TYPES)}.")

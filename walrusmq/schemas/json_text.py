@@ -106,7 +106,7 @@ def _fraction(spelling: str) -> Fraction:
 
 
 def printed(value: Any) -> str:
-    """JSON without white space. A ``Fraction`` looks like Java's BigDecimal, any other float like its double."""
+    """JSON without white space. A ``Fraction`` looks like Java's BigDecimal, and any other float like Java's double."""
     if isinstance(value, dict):
         return "{" + ",".join([f"{printed(key)}:{printed(item)}" for key, item in value.items()]) + "}"
     if isinstance(value, list):

@@ -12,7 +12,7 @@ from walrusmq.schemas.formats import schema_class
 from walrusmq.schemas.schema import Problem, Schema
 
 MAX_CACHED_BYTES = 4 << 20
-"""The limit on the texts whose parsed schemas are kept."""
+"""The limit on the cache, measured as the total size of the cached schemas' texts."""
 MIN_CHARGED_BYTES = 4 << 10
 FORMS = {"AVRO": "resolved", "PROTOBUF": "serialized"}
 """Each format's alternative output. The name is both a value of the API's ``format``, and a method of the schema."""
@@ -25,7 +25,7 @@ class Source(NamedTuple):
     text: str
     references: dict[str, Source]
     size_bytes: int
-    """Roughly the size of all these texts."""
+    """Roughly the total size of this text and the referenced texts."""
     is_new: bool = False
     """Whether the text is being registered now. A text that a registry has already accepted gets fewer checks."""
 

@@ -12,7 +12,10 @@ from walrusmq.protocol.schema import field, message, struct
 
 @struct
 class ShareStateChange:
-    """A claim or a write. A claim sets ``leader_epoch``, and a write sets the fields after that one instead."""
+    """A claim or a write.
+
+    A claim sets ``leader_epoch``, and a write sets ``state_epoch``, ``sequence``, ``start_offset`` and ``runs``.
+    """
 
     group_id: str = field(String, "0+")
     topic_id: bytes = field(Uuid, "0+")

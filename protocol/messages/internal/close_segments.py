@@ -37,7 +37,11 @@ class Question:
 
 @struct
 class Answer:
-    """``size_bytes`` answers DESCRIBE. For an OFFER, the node says whether it may lead, and whether it would sync."""
+    """The answer to one question.
+
+    For DESCRIBE, ``size_bytes`` is where the replica ends. For OFFER, the node says whether it may lead the next
+    segment, and whether it would sync each batch to disk.
+    """
 
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)
@@ -48,7 +52,7 @@ class Answer:
 
 @message(api_key=10023, kind="request", versions="0", flexible="0+")
 class CloseSegmentsRequest:
-    """The receiver first applies the metadata log up to ``applied_index``. It always answers in ``timeout_ms``."""
+    """The receiver first applies the metadata log up to ``applied_index``. It always answers within ``timeout_ms``."""
 
     applied_index: int = field(Int64, "0+")
     timeout_ms: int = field(Int32, "0+")

@@ -81,7 +81,7 @@ class GroupActivity:
 
 @struct
 class Repair:
-    """A sealed segment that the node is copying. ``source`` is the node that it reads, or -1."""
+    """A sealed segment that the node is copying. ``source`` is the node that it copies from, or -1."""
 
     topic_id: bytes = field(Uuid, "0+")
     partition: int = field(Int32, "0+")
@@ -132,7 +132,7 @@ class SickNode:
 
 @message(api_key=10019, kind="response", versions="0", flexible="0+")
 class DescribeActivityResponse:
-    """``problems`` say why the node can't serve clients, ``warnings`` what a person should look at.
+    """A node's report. ``problems`` say why it can't serve clients, and ``warnings`` need an operator's attention.
 
     Byte counts are those of client connections since the node started.
     """
@@ -156,7 +156,7 @@ class DescribeActivityResponse:
     repairs: list[Repair] = field(Array(Repair), "0+", tag=1)
     repaired_bytes: int = field(Int64, "0+", tag=2)
     repair_problems: list[str] = field(Array(ErrorText), "0+", tag=3)
-    """Why repairs of the partitions that it leads keep failing."""
+    """Why repairs of the partitions that the node leads keep failing."""
     transactional: list[TransactionalPartition] = field(Array(TransactionalPartition), "0+", tag=4)
     transactions: list[LongTransaction] = field(Array(LongTransaction), "0+", tag=5)
     in_flight: list[InFlight] = field(Array(InFlight), "0+", tag=6)

@@ -17,7 +17,7 @@ class DescribeMembersRequest:
 class MemberState:
     """A member: the index after its last entry, when it was last heard from, and whether it has caught up.
 
-    ``heard_ms_ago`` is -1 for one that this controller hasn't heard from.
+    ``heard_ms_ago`` is -1 for a member that this controller hasn't heard from.
     """
 
     node_id: int = field(Int32, "0+")

@@ -23,7 +23,7 @@ class BatchOrigin:
 
 @struct
 class HandedOverBatch:
-    """A marker, or a batch as its producer sent it; ``sender`` names the connection that it came on."""
+    """A transaction marker, or a batch as its producer sent it. ``sender`` names the connection that it came on."""
 
     sender: int = field(Int64, "0+")
     records: bytes = field(Bytes, "0+")

@@ -8,14 +8,14 @@ from walrusmq.protocol.schema import field, message
 
 @message(api_key=10001, kind="request", versions="0", flexible="0+")
 class HelloProofRequest:
-    """The dialer's HMAC-SHA256 over both hellos."""
+    """The connecting node's HMAC-SHA256 over both hellos."""
 
     proof: bytes = field(Bytes, "0+")
 
 
 @message(api_key=10001, kind="response", versions="0", flexible="0+")
 class HelloProofResponse:
-    """The acceptor's proof. ``error_code`` is a HelloError, and ``proof`` is empty after an error."""
+    """The accepting node's proof. ``error_code`` is a HelloError, and ``proof`` is empty after an error."""
 
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)

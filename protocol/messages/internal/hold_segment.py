@@ -8,10 +8,10 @@ from walrusmq.protocol.schema import field, message
 
 @message(api_key=10030, kind="request", versions="0", flexible="0+")
 class HoldSegmentRequest:
-    """The receiver applies the metadata log up to ``applied_index``, and then requires the segment's ``version``.
+    """After the receiver has applied the metadata log up to ``applied_index``, the segment must have ``version``.
 
     A generation (a rewrite of the segment, as by compaction) that isn't in the metadata yet is fetched from the sender.
-    A node that already has the log checks its size, and with ``must_verify`` also every batch.
+    A node that already has the segment's log file checks its size. With ``must_verify``, it also checks every batch.
     """
 
     topic_id: bytes = field(Uuid, "0+")

@@ -1,4 +1,4 @@
-"""IssueTickets: a partition's leader asks a coordinator whether transactions include its partitions.
+"""IssueTickets: a partition's leader asks a coordinator whether transactions include the leader's partitions.
 
 A positive answer is a *ticket*, which permits the leader to append that transaction's batches.
 """

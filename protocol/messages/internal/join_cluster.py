@@ -1,4 +1,4 @@
-"""JoinCluster: a node asks any member to admit it, initially as a learner."""
+"""JoinCluster: a node asks any member to admit it, initially as a learner (a member without a vote)."""
 
 from __future__ import annotations
 

@@ -17,7 +17,10 @@ class NodeHeartbeatRequest:
     incarnation: int = field(Int64, "0+")
     applied_index: int = field(Int64, "0+")
     disk_problem: str = field(ErrorText, "0+", tag=0)
-    """A description of the node's disk failure, or empty. Such a node sends heartbeats even without a session."""
+    """A description of the node's disk failure, or empty.
+
+    A node with a failing disk sends heartbeats even without a session.
+    """
     is_aside: bool = field(Bool, "0+", tag=1)
 
 
@@ -25,8 +28,8 @@ class NodeHeartbeatRequest:
 class NodeHeartbeatResponse:
     """Without an error the session is renewed, counted from when the request was sent.
 
-    NOT_CONTROLLER comes with the controller's id where it is known (else -1), STALE_BROKER_EPOCH for an incarnation
-    that has ended, BROKER_ID_NOT_REGISTERED for a node that the image doesn't know.
+    NOT_CONTROLLER comes with the controller's id, or -1 if that is unknown. STALE_BROKER_EPOCH means that the
+    incarnation has ended. BROKER_ID_NOT_REGISTERED means that the node isn't in the cluster's metadata.
     """
 
     error_code: int = field(Int16, "0+")

@@ -20,7 +20,7 @@ class OfferSegmentRequest:
 
 @message(api_key=10012, kind="response", versions="0", flexible="0+")
 class OfferSegmentResponse:
-    """Without an error the node has stored the producers, and will lead the segment once the metadata log says so."""
+    """On success, the node has stored the producer state, and will lead the segment once the metadata log says so."""
 
     error_code: int = field(Int16, "0+")
     error_message: str | None = field(ErrorText, "0+", nullable="0+", default=None)

@@ -8,7 +8,10 @@ from walrusmq.protocol.schema import field, message, struct
 
 @message(api_key=10014, kind="request", versions="0", flexible="0+")
 class ReadSegmentRequest:
-    """Asks for whole batches from the one that holds ``offset``, up to ``max_bytes``, but at least one."""
+    """Ask for whole batches, starting with the batch that holds ``offset``.
+
+    The response has up to ``max_bytes``, but the first batch is returned even if it is larger.
+    """
 
     topic_id: bytes = field(Uuid, "0+")
     partition: int = field(Int32, "0+")

@@ -1,4 +1,4 @@
-"""StreamBatches: a leader sends a follower what it has appended to their open segments."""
+"""StreamBatches: a leader sends a follower the new batches of the open segments that the follower replicates."""
 
 from __future__ import annotations
 

@@ -32,7 +32,7 @@ REQUEST_TIMEOUT_MS = 2_000
 START_TIMEOUT_S = 60.0
 CLOSE_TIMEOUT_S = 1.0
 BACK_AFTER_S = 10.0
-"""A node that was killed from outside is restarted this much later: there may be no keyboard."""
+"""A node that was killed from outside is restarted this much later, since the demo may have no keyboard."""
 MAX_LOG_BYTES = 1 << 20
 """A node's log is emptied at this size."""
 

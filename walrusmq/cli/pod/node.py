@@ -31,8 +31,9 @@ def pod_settings(name: str, namespace: str, pods: int, certified: list[str] | No
     """The variables that differ between pods.
 
     ``pods`` is the number of pods that have their own Service. A Service's address never changes, so DNS caches can't
-    go stale, and the pod advertises that name. It falls back to its name in the headless Service if it has no Service
-    of its own, or if the host names in its TLS certificate (``certified``) don't cover that Service.
+    go stale, which is why the pod advertises its Service's name. The pod falls back to its name in the headless Service
+    if it has no Service of its own, or if the host names in its TLS certificate (``certified``) don't cover that
+    Service.
     """
     stateful_set, _, ordinal = name.rpartition("-")
 

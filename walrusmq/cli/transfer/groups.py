@@ -16,7 +16,7 @@ Offsets = dict[TopicPartition, int]
 
 
 class Groups:
-    """Copies the offsets of the groups that read the copied topics. ``names`` limits them; None means all.
+    """Copies the offsets of the groups that read the copied topics. ``names`` selects the groups; None means all.
 
     A group that has read further on the target is never moved back.
     """
@@ -74,7 +74,10 @@ class Groups:
         return found
 
     async def name_active(self, partitions: Collection[TopicPartition], copied: Mapping[str, Offsets]) -> None:
-        """Report groups as out of date if they still have members on the source, or have committed since ``copied``."""
+        """Report groups as out of date if they still have members on the source, or if their offsets have changed.
+
+        ``copied`` has the source offsets that the last pass read.
+        """
 
         async def check_group(name: str) -> None:
             try:

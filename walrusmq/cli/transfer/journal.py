@@ -86,8 +86,8 @@ class _Search:
 class Journal:
     """Writes marks to the journal, reads them back, and uses them to translate offsets.
 
-    A mark is valid only if it has the next number of its partition when it is read back. Duplicate and late marks are
-    therefore ignored.
+    A mark is valid only if its number directly follows that of the partition's last valid mark. Duplicate and late
+    marks are therefore ignored.
 
     The journal also fences concurrent runs. A partition belongs to the run that wrote its last mark, and a run stops
     when it sees another run's mark for one of its partitions.

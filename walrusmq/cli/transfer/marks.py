@@ -18,7 +18,9 @@ Key = tuple[str, str, int]
 
 @dataclass(slots=True, frozen=True)
 class Mark:
-    """A plan for the records that are written to a partition starting at ``target_offset``, until the next mark.
+    """A plan that says which source records are written to a target partition, starting at ``target_offset``.
+
+    The plan applies until the partition's next mark.
 
     A mark is stored before its records are written. Only the target partition itself shows how many have arrived.
     """

@@ -113,7 +113,7 @@ class PartitionCopy:
     async def take_over(self) -> bool:
         """Fence an unfinished earlier run, and return whether there was one.
 
-        The caller must then wait out its lease.
+        The caller must then wait for the earlier run's lease to expire.
 
         The new mark repeats that run's plan, so a batch that is still in flight remains valid.
         """
@@ -124,7 +124,10 @@ class PartitionCopy:
         return True
 
     async def _add_mark(self, offsets: list[int], **changes: Any) -> None:
-        """Store a mark that plans these source offsets. A delayed earlier mark may win, so callers must recheck."""
+        """Store a mark that plans these source offsets.
+
+        The journal ignores it if a delayed mark with the same number arrives first, so callers must recheck `_mark`.
+        """
         mark = replace(self._mark.after(self._written, offsets), has_unchecked_keys=self.has_unchecked_keys)
         await self._journal.add(replace(mark, **changes))
 
@@ -198,7 +201,10 @@ class PartitionCopy:
         self._has_missed_offsets = False
 
     async def _delete(self, keys: list[bytes]) -> None:
-        """Write tombstones. If a batch's outcome is unknown, it is sent again whole: a second one does no harm."""
+        """Write tombstones.
+
+        If a batch's outcome is unknown, the whole batch is sent again, since a duplicate tombstone does no harm.
+        """
         largest_bytes = RECORD_OVERHEAD_BYTES + max(map(len, keys), default=0)
         per_batch = max(1, min(MAX_BATCH_RECORDS, MAX_BATCH_BYTES // largest_bytes))
         self._is_repairing = True
@@ -270,7 +276,7 @@ class PartitionCopy:
         await self._write_rest(offsets[half:], records[half * FIELDS :], codec)
 
     async def _send(self, offsets: list[int], records: Unsent, codec: Codec) -> bool:
-        """Try once. Returns whether the batch is where its mark expects it."""
+        """Send a batch once. Returns whether the batch is where its mark expects it."""
         while self._is_repairing and not (self._mark.is_repair and self._written + len(offsets) <= self._mark.room):
             await self._add_mark([], source_offset=self.position, is_repair=True, room=len(offsets))
         while not self._is_repairing and (
@@ -323,7 +329,10 @@ class PartitionCopy:
         self._reached = header.last_offset + 1
 
     async def _jump_to(self, offset: int, index: int | None) -> None:
-        """Go on after a gap in the target's offsets, such as after a restore. ``index`` is that of the next record."""
+        """Go on after a gap in the target's offsets, such as after a restore.
+
+        ``index`` is the next record's position in the current mark's plan, or None if that is unknown.
+        """
         gaps = (await self._target.call(find_gaps(self._target.describe_segments, [self.where.topic]))).get(self.where)
         gap_start = next((first for first, after in gaps or () if first < offset <= after), None)
         if gap_start is None or gap_start - self._mark.target_offset > self._mark.room:

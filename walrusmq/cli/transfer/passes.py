@@ -29,7 +29,10 @@ FULL_PASS_EVERY_S = 3.0
 FAR_BEHIND = 1_000_000
 """A partition this far behind is checked for gaps in its offsets, which would distort the progress bar."""
 LAST_PASSES = 3
-"""How many times the final pass runs while the source keeps growing, as when a transaction marker is in flight."""
+"""The most times that the final pass runs.
+
+It is repeated if the source has grown, for example by a late transaction marker.
+"""
 
 
 class Transfer:
@@ -186,7 +189,7 @@ class Transfer:
             self._progress.end()
         unchecked = [copy for copy in copies.values() if copy.has_unchecked_keys]
         keeping = await self._keeping({copy.where.topic for copy in unchecked})
-        for copy in unchecked:  # one at a time, since it takes memory
+        for copy in unchecked:  # one at a time, since a check holds a partition's keys in memory
             await copy.check_keys(is_compacted=any(each.is_compacted for each in keeping[copy.where.topic]))
 
     async def _keeping(self, topics: Collection[str]) -> dict[str, tuple[Keeping, Keeping]]:

@@ -248,8 +248,8 @@ class SchemaCopy:
 def _missing(order: list[Place], theirs: Listing, ours: Listing) -> list[Place]:
     """The versions that the target lacks.
 
-    A soft-deleted version doesn't count if the target has its id in that subject, since registries may drop such a
-    version when its schema is registered again.
+    A soft-deleted version isn't considered missing if the target's subject has another version with the same schema id.
+    Registries may drop a soft-deleted version when its schema is registered again.
     """
     ids = {(place.subject, entry.id) for place, entry in ours.items()}
     return [at for at in order if at not in ours and not (theirs[at].is_deleted and (at.subject, theirs[at].id) in ids)]

@@ -46,7 +46,7 @@ R = TypeVar("R")
 
 
 class SideFailed(Failed):
-    """A client's error, with the name of the cluster. ``code`` is that of a broker's refusal."""
+    """A client's error, with the name of the cluster. ``code`` is the broker's error code, if there is one."""
 
     def __init__(self, side: Side, error: ClientError) -> None:
         message = with_flags_of(side.option, explained(error))
@@ -62,7 +62,11 @@ def with_flags_of(option: str, message: str) -> str:
 
 
 class Side(Admin):
-    """The source or the target. Its own methods raise SideFailed. Wrap inherited methods in `call` to get the same."""
+    """The source or the target.
+
+    The methods defined here raise SideFailed, except for `connect` and `produce`. Wrap a method of `Admin` in `call` to
+    make it raise SideFailed too.
+    """
 
     def __init__(self, name: str, option: str, servers: str) -> None:
         super().__init__(servers, request_timeout_ms=TIMEOUT_MS, client_id="walrusmq-copy")
@@ -136,7 +140,10 @@ class Side(Admin):
     async def batches(
         self, where: TopicPartition, topic_id: bytes, start: int, end: int, isolation: int
     ) -> AsyncIterator[tuple[BatchHeader, memoryview | None]]:
-        """The batches that have offsets in a range. Markers and aborted batches have only their header."""
+        """Yield (header, batch) for each batch in a range of offsets.
+
+        The batch is None for transaction markers and aborted batches.
+        """
         while start < end:
             batches, aborts = await self._fetch(where, topic_id, start, isolation)
             for batch in batches:

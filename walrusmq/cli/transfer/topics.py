@@ -68,7 +68,7 @@ class Keeping(NamedTuple):
         return cls("compact" in policy, *limits)
 
     def expires_before(self, other: Keeping) -> bool:
-        """Whether retention may delete a record that the other keeps."""
+        """Whether this policy may delete a record that the policy ``other`` keeps."""
         limits = (self.retention_ms, other.retention_ms), (self.retention_bytes, other.retention_bytes)
         return any(own >= 0 and not 0 <= others <= own for own, others in limits)
 

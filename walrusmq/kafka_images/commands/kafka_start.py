@@ -31,10 +31,12 @@ if TYPE_CHECKING:
     from walrusmq.protocol.scram import Credential
 
 STAND_IN = "/opt/kafka/bin/stand-in"
-#: Limits on how many of the user's scripts, and how much of each, are searched for the patterns in `_LOST`.
+#: The user's scripts are searched for the patterns in `_LOST`. These limit the number of scripts, and the bytes read
+#: from each.
 MAX_SCRIPTS = 100
 MAX_SCRIPT_BYTES = 1 << 20
-#: This variable preserves the service's command. A shell execs its last program, so the process list may not show it.
+#: This variable preserves the service's command. A shell execs its last program, so the process list may no longer show
+#: the original command.
 COMMAND_VARIABLE = "_WALRUS_SERVICE_COMMAND"
 TEMPLATE = "/etc/confluent/docker/kafka.properties.template"
 #: Script lines that would secure Kafka but have no effect here, each with advice. A line must match all its patterns.
@@ -71,7 +73,8 @@ BITNAMIS_VARIABLES = {"KAFKA_CONF_FILE": BITNAMIS_FILE, "KAFKA_CONF_DIR": os.pat
 OTHER_FOLDERS = ("/etc/kafka/secrets", "/opt/bitnami/kafka/config/certs")
 _START = "exec /opt/kafka/bin/kafka-server-start.sh --with-variables"
 _NOTHING = ": WalrusMQ needs nothing here"
-#: The text of each stand-in, by path. ``configure`` is sourced, so variables that a user's command adds to it apply.
+#: The text of each stand-in, by path. ``configure`` is sourced, so if a user's command appends variables to that
+#: script, they take effect.
 SCRIPTS = {
     f"{CONFLUENT}/run": f"set -e\n. {CONFLUENT}/configure\n{CONFLUENT}/ensure\nexec {CONFLUENT}/launch",
     f"{CONFLUENT}/launch": f". {CONFLUENT}/bash-config\n{_START} {CONFLUENTS_FILE}",

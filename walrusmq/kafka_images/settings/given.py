@@ -18,7 +18,7 @@ MAX_ENTRIES = 2000
 MAX_NAMED = 60
 #: Variables of the images that aren't named after their setting.
 OTHER_NAMES = {"CLUSTER_ID": "cluster.id", "KAFKA_KRAFT_CLUSTER_ID": "cluster.id"}
-#: Bitnami's image reads these from the file that NAME_FILE names.
+#: Bitnami's image can read each of these from a file, whose path is in the same variable with the suffix _FILE.
 FROM_FILES = (
     "certificate.password",
     "client.passwords",
@@ -44,7 +44,7 @@ class Fate(Enum):
 
 
 class Entry(NamedTuple):
-    """A value. ``label`` is its name as the user wrote it, and ``where`` its origin in words."""
+    """One of Kafka's settings. ``label`` is its name as the user wrote it, and ``where`` describes its origin."""
 
     text: str
     label: str
@@ -75,12 +75,15 @@ class KafkaSetup:
         self._fates: dict[str, Fate] = {}
 
     def read_file(self, path: str) -> None:
-        """Add the entries of a properties file. As in Java, the last of two lines wins. Raises SettingError."""
+        """Add the entries of a properties file.
+
+        As in Java, a repeated name keeps its last value. Raises SettingError.
+        """
         named = path if path.isprintable() and len(path) <= MAX_SHOWN_CHARACTERS else shown(path)
         try:
             for number, name, text in entries(read_text(path)):
                 value = unescaped(text if _VERBATIM.search(name) else re.split(r"\s#", text)[0])
-                # Anything else may be a password on a line of its own, which must not be logged.
+                # A line that doesn't look like a setting may be a stray password, so only its number is logged.
                 is_name = self.is_known(dotted(name)) or (value and "." in name)
                 if is_name and not _VERBATIM.search(name) and (advice := backslash_advice(name, text)):
                     self.warnings.append(advice)

@@ -60,7 +60,8 @@ def default_addresses(setup: KafkaSetup, *, is_cluster: bool, is_protected: bool
     """The image's default addresses, except where they would conflict with Kafka's listeners."""
     ports = ports_in(setup)
     taken = {each.address.port for each in ports}
-    # Our overview page shows records, which a user of Kafka doesn't expect. So a secured node keeps it on loopback.
+    # Our overview page shows records, which a user of Kafka doesn't expect. So a secured node serves the page only on
+    # loopback.
     host = LOOPBACK if is_protected else ALL_INTERFACES
     defaults = {"http.listen": f"{host}:{SPARE_HTTP_PORT if HTTP_PORT in taken else HTTP_PORT}"}
     if "listeners" not in setup.entries and not (is_protected and ports):
@@ -108,7 +109,7 @@ def fitting_addresses(
 def data_folder(asked: str | None, warnings: list[str]) -> str:
     """The folder for the data. ``asked`` is what ``log.dirs`` names."""
     mounts = _mounts()
-    # A mount at /tmp is scratch space for a read-only container, and no volume for data.
+    # A mount at /tmp is scratch space for a read-only container, not a volume for data.
     volumes = [each for each in KAFKAS_FOLDERS if _is_below(each, mounts - {"/tmp"})]
     chosen = asked or next(iter(volumes), DATA_FOLDER)
     if asked is not None and not _has(asked, IDENTITY_NAME) and not _has(asked, KAFKAS_IDENTITY_NAME):

@@ -14,7 +14,7 @@ _TOPIC = re.compile(r"([\w.-]{1,249})(?::([0-9]{1,9})(?::([0-9]{1,4})(?::([a-z,]
 
 
 class ListedTopic(NamedTuple):
-    """A topic that each start creates, unless it exists. A count of -1 is the node's default."""
+    """A topic that each start creates, unless it exists. For either count, -1 means the node's default."""
 
     name: str
     partitions: int

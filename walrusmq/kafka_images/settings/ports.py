@@ -46,7 +46,7 @@ def protocols_in(setup: KafkaSetup) -> dict[str, str]:
 
 
 def imply_controller_listener(setup: KafkaSetup) -> None:
-    """Treat a listener named CONTROLLER on a port of the quorum as the controller's listener.
+    """Treat a listener named CONTROLLER as the controller's listener, if the quorum's addresses use its port.
 
     Some images set ``controller.listener.names`` in their built-in file, so users leave it out.
     """

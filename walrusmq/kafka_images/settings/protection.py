@@ -44,7 +44,7 @@ _ABOUT_LISTENERS = re.compile(r"listener|ssl\.|sasl\.|tls\.|client\.(?:users|pas
 _HARMLESS = re.compile(
     r"(?:(?!ssl\.|sasl\.|reauth|principal).)*|ssl\.(?:endpoint\..*|(?:key|trust)store\.(?:password|type))"
 )
-#: Kafka's own class for signed tokens. A node checks them in the same way.
+#: Kafka's own class for validating signed tokens. Naming it is harmless, since a node validates tokens the same way.
 _VALIDATOR = re.compile(
     r"org\.apache\.kafka\.common\.security\.oauthbearer\.(?:secured\.)?OAuthBearerValidatorCallbackHandler"
 )
@@ -75,7 +75,8 @@ RESTRICTING = {
     "http.security.protocol": _CLOSED,
     "gateway.security.protocol": _CLOSED,
 }
-#: An unknown name this similar (0 to 1) to a name in `RESTRICTING` counts as a typo. Clients' settings score lower.
+#: An unknown name counts as a typo if its similarity (0 to 1) to a name in `RESTRICTING` reaches this value. The names
+#: of client settings score lower.
 MISSPELT_LIKENESS = 0.85
 
 
@@ -87,7 +88,7 @@ class Section(NamedTuple):
 
 
 def asks_for_security(setup: KafkaSetup) -> bool:
-    """Whether the set-up has an authorizer, or has settings for listeners while one of them has TLS or logins.
+    """Whether the set-up has an authorizer, or has settings for listeners while a listener has TLS or logins.
 
     The result is only used to choose safe defaults. `protection_of` decides whether the node is protected.
     """
@@ -184,7 +185,7 @@ def _translate_tls(setup: KafkaSetup, ports: list[Port], *, is_tls_between_nodes
     for prefix in prefixes:
         _translate_store(setup, prefix, "keystore", is_needed=True)
         _translate_store(setup, prefix, "truststore", is_needed=needs_ca)
-    if "ssl.certificate.location" in setup.own:  # the password belongs to the keystore that this replaces
+    if "ssl.certificate.location" in setup.own:  # the password is for the keystore, which this certificate replaces
         setup.drop("ssl.key.password", "ssl.key.credentials")
     elif entry := setup.consume("ssl.key.credentials"):
         setup.imply("ssl.key.password", secret_in(os.path.join(SECRETS_FOLDER, unquoted(entry.text)), entry), entry)

@@ -116,7 +116,7 @@ def _imply_secret(setup: KafkaSetup, cause: Entry, members: list[str], *, is_pro
     """Derive ``cluster.secret`` from the quorum's settings, for a cluster without security.
 
     Anybody can compute this secret, just as anybody can reach Kafka's plaintext controllers. A secured cluster must set
-    its own.
+    its own secret.
     """
     if is_protected or "authorizer" in setup.own or "listeners" in setup.own:
         raise setup.refusal(

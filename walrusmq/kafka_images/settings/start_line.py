@@ -63,8 +63,9 @@ class StartLine(NamedTuple):
 def read_file(setup: KafkaSetup, path: str) -> bool:
     """Add a file's entries, and return whether it is one of the image's placeholders. Raises SettingError.
 
-    Appending with ``>>`` keeps the link, and is allowed. ``sed -i`` replaces the link, and is refused: it expected the
-    lines of Kafka's own file, so it changed nothing, and it may have been meant to secure a port.
+    A placeholder is reached through a symlink. Appending with ``>>`` keeps the link, and is allowed. ``sed -i``
+    replaces the link with a file, and is refused. Such an edit may have been meant to secure a port, but it had no
+    effect, since the placeholder lacks the lines of Kafka's own file.
     """
     setup.read_file(path)
     is_sample = setup.entries.pop(SAMPLE_NAME, None) is not None

@@ -40,7 +40,7 @@ _FOREIGN = re.compile(
 
 
 class Translation(NamedTuple):
-    """The settings by name, the users with their passwords, topics to create, and lines to log with their levels."""
+    """The result of `translate`. ``users`` maps names to passwords, and ``notes`` has (level, line) pairs to log."""
 
     settings: dict[str, Entry]
     users: dict[str, str]
@@ -151,7 +151,7 @@ def _choose_among_synonyms(setup: KafkaSetup) -> None:
 
 
 def _place_data(setup: KafkaSetup, wished_folder: str | None) -> dict[str, str]:
-    """Choose the data folder in the container. Returns no setting if the requested folder can be used."""
+    """Choose the data folder in the container. Returns it as ``data.dir``, or {} if the user's choice stands."""
     name = next((each for each in ("log.dirs", "log.dir") if each in setup.entries), None)
     if "data.dir" in setup.entries or ("data.dir" in setup.own and wished_folder is None):
         return {}

@@ -5,7 +5,7 @@ We traverse records, collections and unions ourselves, to limit the work and to 
 - ``schema`` is the format's class.
 - ``model`` has the types that a schema consists of.
 - ``parser`` checks a schema's text and builds its types.
-- ``printer`` prints them as Java does.
+- ``printer`` prints those types as Avro's Java library does.
 - ``compatibility`` says why one type can't read another's data.
 - ``encoder`` and ``decoder`` turn values into bytes and back.
 - ``logical`` converts dates, times, decimals and UUIDs.

@@ -1,4 +1,4 @@
-"""Avro's rules of schema resolution. As in Confluent's registry, namespaces and logical types don't count.
+"""Avro's rules of schema resolution. As in Confluent's registry, namespaces and logical types are ignored.
 
 The *writer* is the schema that encoded the data, and the *reader* is the schema that must decode it.
 """

@@ -163,7 +163,7 @@ class Parser:
 
 
 def _definition(type_: Type) -> list[Any]:
-    """What two definitions of one name must agree on. As in Java, docs and aliases don't count."""
+    """The parts of a type that must match if its name is defined twice. As in Java, docs and aliases may differ."""
 
     def used(other: Type) -> Any:
         return other.full_name or _definition(other)

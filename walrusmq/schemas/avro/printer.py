@@ -1,4 +1,4 @@
-"""Prints Avro types as Java does. Look-ups compare this text, and a schema's GUID is its hash."""
+"""Prints Avro types as Java does. Look-ups compare this text, and a schema's GUID is a hash of the text."""
 
 from __future__ import annotations
 

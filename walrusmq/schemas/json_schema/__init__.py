@@ -1,11 +1,11 @@
 """JSON Schema, from draft 4 to 2020-12. The ``jsonschema`` library has the meta-schemas, and validates.
 
 - ``schema`` is the format's class.
-- ``node`` is a subschema in the one dialect that the other modules know.
+- ``node`` represents a subschema in a normalized dialect, which validation and comparison work on.
 - ``linker`` translates every draft into that dialect, and resolves ``$ref`` without fetching anything.
 - ``validation`` runs the library's validator within a budget.
 - ``patterns`` compiles and runs regular expressions within limits.
-- ``compatibility`` says why one schema doesn't accept all that another does.
+- ``compatibility`` says why one schema rejects some values that another schema accepts.
 """
 
 from walrusmq.schemas.json_schema.schema import JsonSchema

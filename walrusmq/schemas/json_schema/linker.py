@@ -131,7 +131,7 @@ class _Linker:
         self._dynamic: deque[tuple[Node, str, str, _Place]] = deque()
         """Dynamic references. They are resolved last, because they depend on ``_entered_from``."""
         self._entered_from: dict[str, _Place] = {}
-        """For each base address, where the first reference to it stands."""
+        """For each base address, the context of the first reference that led to that address."""
 
     def link(self, document: Document) -> Node:
         root = self._load(document, "")
@@ -165,7 +165,10 @@ class _Linker:
         return place
 
     def _name(self, address: str, content: Any, place: _Place) -> None:
-        """Register ``content`` as an address's target. ``place`` is its parent's context, without its own ``$id``."""
+        """Register ``content`` as an address's target.
+
+        ``place`` is the context of the enclosing schema, before any ``$id`` in ``content`` is applied.
+        """
         self._targets.setdefault((place.document, address), (content, place))
         self._anywhere.setdefault(address, place)
 
@@ -187,7 +190,7 @@ class _Linker:
         for key in ("definitions", "$defs") if place.draft >= 2019 else ("definitions",):
             for definition in content.get(key, {}).values():
                 self._node(definition, place)
-        if "$ref" not in content or place.draft >= 2019:  # Older drafts ignore what stands beside a $ref.
+        if "$ref" not in content or place.draft >= 2019:  # Older drafts ignore the keywords next to a $ref.
             self._translate(content, node, place)
         elif "default" in content:
             node["default"] = content["default"]

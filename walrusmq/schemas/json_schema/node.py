@@ -11,7 +11,8 @@ from walrusmq.schemas.limits import Budget
 class Node(dict[str, Any]):
     """The keywords of draft 2020-12 that constrain a value, and ``default``. Nodes may be shared, and form cycles.
 
-    - A ``$ref``, an ``anyOf`` and a ``oneOf`` are members of ``allOf``. The last two stand alone in their nodes.
+    - ``$ref``, ``anyOf`` and ``oneOf`` become members of ``allOf``. A node with ``anyOf`` or ``oneOf`` has no other
+      key.
     - ``type`` is always a list. The schema ``false`` has an empty one.
     - ``enum`` maps the ``identity`` of each value to that value. ``const`` is an ``enum``.
     - ``unresolved`` has a ``$ref`` that leads nowhere, which only a stored schema may have.

@@ -25,7 +25,7 @@ class JsonSchema(Schema):
         self._document: Document = Document(content, {name: other._document for name, other in references.items()})
         self._size_bytes: int = len(text) + sum(other._size_bytes for other in references.values())
         self._flaw = ""
-        """Why ``parse`` would refuse this stored schema. Its records can be read, but no new ones written."""
+        """Why ``parse`` would refuse this stored schema. With a flaw, records can be decoded but not encoded."""
         try:
             self._root = link(self._document, self._size_bytes, is_strict=True)
         except InvalidSchema as error:

@@ -45,7 +45,7 @@ class Validation:
         return f"{''.join(map(step_to, error.absolute_path))}: {_reason(error)}"
 
     def property_schemas(self, node: Node, name: str) -> list[Node]:
-        """What ``properties`` and ``patternProperties`` say about a name."""
+        """The subschemas in ``properties`` and ``patternProperties`` that apply to the property ``name``."""
         patterns = node.get("patternProperties", {})
         self.budget.spend(len(patterns))
         found = [schema for pattern, schema in patterns.items() if self.matcher.matches(pattern, name)]

@@ -95,7 +95,8 @@ def _oneofs(message: str, reader: Any, writer: Any) -> Iterator[Problem]:
     """A whole oneof may be removed, but one that stays must keep its fields."""
     read, written = ({field.number: field for field in each.field} for each in (reader, writer))
     staying = {oneof.name for oneof in reader.oneof_decl}
-    origins: dict[int, tuple[str, int]] = {}  # for each of the reader's oneofs, where the writer has its first field
+    # For each oneof of the reader: the writer's oneof or plain field that its first shared field comes from.
+    origins: dict[int, tuple[str, int]] = {}
     for number, old in written.items():
         where, theirs = f"{message}.{old.name}", _oneof(old)
         if number not in read:

@@ -34,7 +34,7 @@ _CONFLUENT = {
 
 
 def add_built_in(name: str, files: dict[str, Any]) -> None:
-    """If ``name`` is one of Google's or Confluent's well-known files, add its imports and then itself to ``files``."""
+    """If ``name`` is one of Google's or Confluent's well-known files, add it to ``files``, after its imports."""
     if name in files:
         return
     if name in _CONFLUENT:
@@ -104,7 +104,11 @@ class Names:
         return full
 
     def short(self, full: str, scope: str) -> str:
-        """A type's name as people write it: as short as may be within the package, and otherwise with its package."""
+        """The name to print for a type.
+
+        Within the file's package, that is the shortest name that resolves to the type. A type from another package
+        keeps its package.
+        """
         parts = full.split(".")
         shortest = len(parts) - 1 if full.startswith(f"{self._root}.") else 1
         for start in range(shortest, 0, -1):

@@ -29,10 +29,13 @@ class Positions:
         self._implied = {f"{self._root}.{name}" for name in implied_entries}
         self._entries = {name for name, message in messages_of(file) if message.options.map_entry}
         self._uncounted: list[Collection[str]] = [(), self._implied]
-        """For each way of counting, the messages that it skips. We write records in the first way."""
+        """For each way of counting positions, the names of the messages that aren't counted.
+
+        Encoding uses the first way, and decoding tries each way.
+        """
 
     def settle(self, count_map_entries: bool) -> None:
-        """From now on, assume that all clients count the implied entries, or that none does."""
+        """From now on, assume that all clients count the implied entries, or, if the flag is false, that none does."""
         self._uncounted = [() if count_map_entries else self._implied]
 
     def indexes_of(self, name: str) -> list[int]:
@@ -51,7 +54,8 @@ class Positions:
     def readings(self, indexes: list[int]) -> list[str | None]:
         """The message at this position for each way of counting, or None where that way finds no message."""
         names = [self._name_at(indexes, each) for each in self._uncounted]
-        # A record is never a map entry. So if nothing was found, the producer didn't count even the declared entries.
+        # A record is never a map entry. If no way of counting finds a message, try once more without counting any
+        # entry, not even those that the text declares.
         return names if any(names) else [self._name_at(indexes, self._entries)]
 
     def has_message_after_map(self) -> bool:

@@ -167,7 +167,7 @@ class Printer:
     def _in_position(self, statements: list[_Statement], messages: Any) -> tuple[list[str], list[str]]:
         """Interleave nested messages with the statements.
 
-        Returns those lines, and the messages that can follow them.
+        Returns the interleaved lines, and the remaining messages, which can be printed after those lines.
 
         A map or a group implies a nested message, which has a position too. So a message that was declared before such
         a field must also be printed before it.
@@ -179,7 +179,8 @@ class Printer:
 
         implying = deque(sorted(filter(implied, statements), key=implied))
         declared = deque(sorted(set(positions.values()).difference(*map(implied, implying))))
-        may_swap = not any(_has_group(each.fields) for each in implying)  # No record names a map's entry.
+        # Maps may be printed in any order, because no record names a map's entry by its position.
+        may_swap = not any(_has_group(each.fields) for each in implying)
         lines = []
         for statement in statements:
             if not implied(statement):

@@ -72,7 +72,7 @@ class ProtobufSchema(Schema):
         return Printer(self._file, self._pool, self._names, entries, normalize).text()
 
     def identity(self, *, normalize: bool = False) -> str:
-        """Two texts whose messages have different positions are never the same schema."""
+        """A key for lookups. Two texts whose messages have different positions always get different keys."""
         return Printer(self._file, self._pool, self._names, self.positions.foldable_entries(), normalize).text()
 
     def field_names(self) -> set[str]:
@@ -98,7 +98,7 @@ class ProtobufSchema(Schema):
         return self.serialized() if text == self.canonical() else text
 
     def has_agreed_position(self, message: str) -> bool:
-        """Whether all clients give this message the same position. Raises ``DoesNotFit`` if there is none such."""
+        """Whether all clients give this message the same position. Raises ``DoesNotFit`` if it doesn't exist."""
         return len(set(self.positions.readings(self.positions.indexes_of(message)))) == 1
 
     def problems(self, writer: Self) -> list[Problem]:
@@ -106,7 +106,10 @@ class ProtobufSchema(Schema):
         return list(islice(compatibility.problems(readers, writers), MAX_PROBLEMS))
 
     def encode(self, value: Any, *, as_json: bool = False, message: str | None = None) -> bytes:
-        """``value`` is a generated message, or a dict in Protobuf's JSON mapping for ``message`` (or the first one)."""
+        """Encode an instance of a generated class, or a dict in Protobuf's JSON mapping.
+
+        For a dict, ``message`` names the message type. The default is the schema's first message.
+        """
         if isinstance(value, Message):
             message = value.DESCRIPTOR.full_name
         elif not isinstance(value, dict):
@@ -128,7 +131,10 @@ class ProtobufSchema(Schema):
         return b"".join(map(_zigzag, [0] if indexes == [0] else [len(indexes), *indexes])) + body
 
     def decode(self, data: bytes, *, as_json: bool = False, into: type[Message] | None = None) -> Any:
-        """A dict in Protobuf's JSON mapping, with the schema's field names, or an instance of the class ``into``."""
+        """Decode a record into an instance of the class ``into``.
+
+        Without ``into``, the result is a dict in Protobuf's JSON mapping, with the schema's field names.
+        """
         count, at = _read_zigzag(data, 0)
         indexes = []
         for _ in range(min(count, 100)):  # messages never nest this deeply, so a longer path fails below
