@@ -101,7 +101,7 @@ class NodeIdentity:
     lost_nodes: tuple[int, ...] = ()
     """The nodes that ``node recover`` dropped from the cluster. Their machines may return with the same id."""
     marks_gaps: bool = field(default=True, compare=False)
-    """Whether the legal gaps in the folder's open logs are marked. False in a folder from before 0.5.0."""
+    """Whether intended offset gaps in the open logs are marked, to tell them from damage. False before 0.5.0."""
     incarnation: int = field(default=-1, compare=False)
     """The index in the metadata log at which this start of the node was registered; -1 before that."""
 
@@ -222,7 +222,7 @@ class DataFolder:
         return self.stamps.check(had_lock=self._had_lock)
 
     def keep(self, identity: NodeIdentity) -> None:
-        """Store this node's identity in a new folder. Raises DataFolderError."""
+        """Store this node's identity in ``node.json``. Raises DataFolderError."""
         try:
             self._write_identity(identity)
         except OSError as error:

@@ -374,8 +374,9 @@ class Node:
     async def _create_users_and_topics(self) -> None:
         """Create the users and topics that the settings ask for.
 
-        The users of ``--add-scram`` and ``first.user`` are only created in a cluster without users. So users that are
-        no longer listed are removed before them, and listed users are added after them.
+        The users of ``--add-scram`` and ``first.user`` are only created in a cluster without users. This decides the
+        order of the steps for *listed* users, who come from Kafka's JAAS settings or Bitnami's variables. Users who are
+        no longer listed are removed first, and the listed users are added last.
         """
         settings = self.settings
         await listed_users.remove_unlisted(settings, self.image, self.proposer, self.files)
@@ -426,7 +427,8 @@ class Node:
 
         Storing the last records in an object store may take a few seconds more.
         If the disk doesn't answer in time, this returns with ``is_stuck`` set, and the data folder stays locked until
-        the disk does; to wait longer, call it again. Nothing acknowledged is lost: the next start checks the logs.
+        the disk answers. To wait longer, call `stop` again. Nothing acknowledged is lost: the next start checks the
+        logs.
         """
         if self._stopping is None:
             self._stopping = asyncio.get_running_loop().create_task(self._stop(), name="stop")

@@ -111,7 +111,7 @@ class PartitionServices:
         self.sealed.transfers.use_object_store(logs)
 
     def start_store(self, restored: Restored, opened: AsyncExitStack) -> None:
-        """Start the store, before the metadata log is open."""
+        """Start the local segment store, before the metadata log is open."""
         self.led.defer_opening()
         self._store.set_node_id(self._parts.me.node_id)
         self._store.start(is_restored=any(restored))

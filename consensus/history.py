@@ -34,7 +34,7 @@ _SLOT = Struct(f">{_RANGE.size}sI")
 
 
 class TermRange(NamedTuple):
-    """Entries that are known to be from one term. The term may have more of them on either side."""
+    """Consecutive entries that are known to be from one term. The term may have more entries before or after them."""
 
     term: int
     first_index: int
@@ -47,7 +47,7 @@ class TermRange(NamedTuple):
         return self.term == other.term and len(ids) > 1
 
     def contradicts(self, other: TermRange) -> bool:
-        """Whether no log can have both ranges. Terms never decrease along a log."""
+        """Whether the two ranges can't belong to the same log, given that terms never decrease along a log."""
         if self.term == other.term:
             return self.has_other_leader(other)
         earlier, later = sorted((self, other))

@@ -19,7 +19,7 @@ from walrusmq.consensus.raft.types import AppendRequest, Message, Ready, Snapsho
 logger = logging.getLogger("walrusmq.metadata")
 
 SYNC_EVERY_S = 1.0
-"""The pause between syncs of the history while all members are connected, and so all receive each entry."""
+"""The pause between syncs of the history. It applies while all members are connected, since none misses entries."""
 
 
 class HistoryGuard:

@@ -61,7 +61,7 @@ class DurableLog:
         """The last synced entry, or 0."""
         self.last_term = 0
         self.written_bytes = 0
-        """The size of all entries in memory: those that were loaded, and those appended later."""
+        """The total size of the entries that `open` has returned, and of all entries written since then."""
         self.sync_count = 0
         self._folder = folder
         self._files = files
@@ -244,7 +244,7 @@ class DurableLog:
         return False
 
     def _recover_file(self, file: _LogFile, following: int | None, previous_term: int | None) -> Scan:
-        """Read one file and check that it joins the one before; the last one is also repaired and opened.
+        """Read a file, and check that it continues the previous file. The last file is also repaired and opened.
 
         ``following`` is the first index of the next file. Entries from that index on are void in this file.
         """

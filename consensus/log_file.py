@@ -6,12 +6,12 @@
     entries     from ENTRIES_START on
 
 The mark distinguishes a torn tail from lost metadata. It is written after each sync and goes to stable storage with the
-next one, so it may lag, but it never overstates. A broken entry below the mark was once confirmed, and one above it
+next sync. So it may lag, but it never overstates. A broken entry below the mark was once confirmed, and one above it
 never was. Everything before the entries lies within one disk sector, which is written whole or not at all.
 
-A file voids other files' entries from its own first index on. This applies to all files that begin earlier, and to
-later files of a lower generation. So a single rename replaces the whole tail of the log. Format 1 is written if the
-generation is 0.
+A file *voids* other files' entries from its own first index on, which means that recovery ignores them. This applies to
+all files that begin earlier, and to later files of a lower generation. So a single rename replaces the whole tail of
+the log. Format 1 is written if the generation is 0.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ def encode_mark(first_index: int, synced_end: int) -> bytes:
 
 
 def encode_file(header: LogFileHeader, entries: bytes = b"") -> bytes:
-    """A new file with these entries, which gets its name once all of it is synced."""
+    """Encode a new file. Its mark covers all the entries, so sync the file before giving it its final name."""
     version = FORMAT_VERSION if header.generation else 1
     body = _HEADER.pack(MAGIC, version, header.first_index, header.previous_term)
     start = (body + _CRC.pack(crc32c(body))).ljust(MARK_POSITION, b"\0")

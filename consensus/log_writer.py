@@ -140,7 +140,7 @@ class LogWriter:
         return Written(batch, None)
 
     def pop_written(self) -> Written | None:
-        """Return the outcome of the last write once, after it has ended."""
+        """Return the outcome of the last write. None if the write is still running, or was already collected."""
         if self._writing is None or not self._writing.done():
             return None
         done, self._writing = self._writing, None

@@ -190,7 +190,7 @@ class MetadataLog:
     async def start(self) -> None:
         """Restore the newest snapshot, apply the committed entries after it, and accept proposals.
 
-        Raises MetadataDamaged, NewerFormat, OSError, and what ``apply`` or ``restore`` raise for what they can't read.
+        Raises MetadataDamaged, NewerFormat, OSError, and the errors of ``apply`` and ``restore`` for unreadable data.
         """
         assert self._driver is None, "a metadata log is started once"
         try:
@@ -295,7 +295,7 @@ class MetadataLog:
     async def change_members(self, change: Change) -> None:
         """Change the members, and wait until the change is committed. Only the leader can do this.
 
-        Raises NotLeader, ChangeRefused, and as `propose`.
+        Raises NotLeader, ChangeRefused, and the errors of `propose`.
         """
         place = self.core.change_members(change)
         response: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
@@ -330,7 +330,10 @@ class MetadataLog:
             self._wake.set()
 
     def add_empty_entry(self) -> int | None:
-        """If this node leads, append a no-op entry and return its index. Followers prove their disks by syncing it."""
+        """If this node leads, append a no-op entry and return its index.
+
+        A follower that syncs the entry has shown that its disk works.
+        """
         if (leadership := self.core.leadership) is None or leadership.is_handed_over:
             return None
         self._wake.set()
@@ -497,7 +500,7 @@ class MetadataLog:
             self._peers.send(message.to, self._guard.stamped(message))
 
     def _finish_write(self, written: Written, now_s: float) -> None:
-        """Tell the core what is synced. Only now may the votes and acknowledgements that promise it be sent."""
+        """Tell the core what is synced, and send the votes and acknowledgements that had to wait for the sync."""
         batch, error = written
         if error is not None:
             self._disk_refused(batch, error, now_s)

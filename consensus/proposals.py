@@ -147,7 +147,7 @@ class Proposals:
         self._fail(lambda at, undecided: at >= index, error)
 
     def passed(self, index: int, error: Callable[[], KafkaError]) -> None:
-        """Give up on the entries up to this index: their outcome won't be known."""
+        """Fail the proposals up to this index. A snapshot has replaced their entries, so their outcome is unknown."""
         self._decided_index = index
         self._fail(lambda at, undecided: at <= index, error)
 

@@ -45,7 +45,7 @@ class Reserve:
         """A wrapper of the file system. If a write finds the disk full, it frees space from the reserve and retries."""
 
     def grow(self, snapshot_bytes: int) -> None:
-        """Keep room to catch up with a cluster too, even if its snapshot doubles in size meanwhile."""
+        """Reserve extra space for catching up with the cluster, even if the snapshot doubles in size meanwhile."""
         self._size_bytes = RESERVE_BYTES + CATCH_UP_BYTES + 2 * snapshot_bytes
         self.fill()
 
@@ -75,7 +75,7 @@ class Reserve:
     def release(self, wanted_bytes: int) -> bool:
         """Free this much space, rounded up to whole blocks. Return False if there isn't enough left.
 
-        The rest stays reserved, because producers would take it at once.
+        The rest stays reserved, because producers would immediately fill any extra free space.
         """
         try:
             if not self._files.size_of(self._path):

@@ -69,9 +69,9 @@ class SnapshotStore:
     """The snapshots in one folder. Use it from one thread at a time."""
 
     def __init__(self, folder: str, files: Files, urgent_files: Files | None = None) -> None:
-        """``urgent_files`` may use the disk's reserve.
+        """``urgent_files`` is the file system that may use the reserved disk space (see ``reserve``).
 
-        Only a leader's snapshot needs that: local snapshots can wait.
+        It is used only for a snapshot from the leader. This node's own snapshots can wait until there is space.
         """
         self._urgent_files = urgent_files or files
         self._folder = folder

@@ -101,7 +101,8 @@ class ClientPorts:
             self.gateway.handling.forget_routes()
         for listener in self.listeners:
             for connection in listener.connections:
-                # Drop the fast path, which skips ACLs and quotas. Keep it during a login: it may be handling SASL.
+                # Drop the fast path, which skips ACLs and quotas. Keep it until the client has logged in, because after
+                # SaslHandshake v0 the fast path is what reads the SASL messages.
                 if connection.login is None or connection.login.has_logged_in:
                     connection.repeated = None
                 if has_new_quotas:

@@ -76,7 +76,7 @@ class Drain:
         self._node_id = parts.me.node_id
         self._partitions = partitions
         self._ahead: set[int] = set()
-        """The nodes that began to drain before this one, and still do. They may stop at any moment."""
+        """The nodes that began to drain before this one, and are still draining. They may stop at any moment."""
         self._obstacle = "it still leads partitions"
 
     async def run(self) -> None:

@@ -1,8 +1,8 @@
 """Keeps a node out of elections while it may have forgotten its votes, or entries that it had acknowledged.
 
 This applies if the node's metadata folder was lost, or is a *copy*, such as a restored backup. The node abstains until
-it has caught up with a controller that the other nodes have elected. But if the voters with original folders are no
-majority, the whole cluster was restored or moved. The nodes with copies then vote too.
+it has caught up with a controller that the other nodes have elected. But if the voters with original folders don't form
+a majority, the whole cluster was restored or moved. The nodes with copies then vote too.
 """
 
 from __future__ import annotations
@@ -43,8 +43,8 @@ class Abstention:
     def drops(self, message: Message) -> bool:
         """Whether to drop an incoming or outgoing message.
 
-        If the copy names this node as the only voter, and another node leads, it can never catch up. The node then
-        stops.
+        This node stops if its copied metadata lists it as the only voter while another node leads. A sole voter follows
+        no leader, so it could never catch up.
         """
         if not self.is_behind:
             return False

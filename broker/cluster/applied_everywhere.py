@@ -65,7 +65,7 @@ class AppliedElsewhere:
         self._known.pop(node_id, None)
 
     async def reached(self, index: int, nodes: list[int]) -> None:
-        """Return once each of the nodes has applied that entry, can't be reached, or has timed out."""
+        """Return once each node has applied the entry at ``index``, can't be reached, or has timed out."""
         waits = [self._wait(node_id, index) for node_id in nodes if self._known.get(node_id, -1) < index]
         if waits:
             await asyncio.wait(waits, timeout=TIMEOUT_MS / 1000)

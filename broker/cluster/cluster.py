@@ -40,7 +40,10 @@ BACKLOG = 16
 CATCH_UP_MS = 5_000
 """How long an admin request waits for a lagging node. A disk that needs longer counts as sick by default."""
 COPY_WAIT_S = 0.5
-"""How long the only voter of a copied folder listens for a controller, which would mean that the copy is outdated."""
+"""How long a node listens for a controller if its copied metadata lists it as the only voter.
+
+A message from a controller shows that the copy is outdated.
+"""
 
 
 class Cluster:
@@ -304,8 +307,8 @@ class Cluster:
     async def catch_up(self, request_timeout_ms: int = 2 * CATCH_UP_MS) -> None:
         """Wait until this node has applied everything that the controller has committed.
 
-        Admin requests call this before they consult the image. Otherwise a node with a slow disk could deny a topic
-        that another node has just created. After half the request's timeout or `CATCH_UP_MS`, or if no controller
+        Admin requests call this before they consult the image. Otherwise a node with a slow disk could fail to find a
+        topic that another node has just created. After half the request's timeout or `CATCH_UP_MS`, or if no controller
         answers, the request goes ahead with the image as it is.
         """
         if self._multi_node is not None:

@@ -61,7 +61,7 @@ class Controller:
         log = self._proposer.log
         core = log.core
         leadership = core.leadership
-        # applied, not just committed: an earlier controller's entries may end a session
+        # An earlier controller's entries must be applied, not just committed, because they may end a session.
         is_ready = leadership is not None and core.may_serve and log.applied_index >= leadership.first_index
         if is_ready != self._watch.is_controlling:
             if is_ready:

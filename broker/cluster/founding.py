@@ -34,7 +34,7 @@ NETWORK_WAIT_S = 1.5
 
 
 def listening_time_s(settings: Settings) -> float:
-    """How long a node listens for its cluster. One that shows no sign of having a cluster doesn't wait."""
+    """How long a node listens for its cluster. It doesn't wait unless ``internal.listen`` is set to a fixed port."""
     if not settings.is_given("internal.listen") or not settings.internal_listen.port:
         return 0.0
     handshakes_s = TLS_WAIT_S if settings.security_inter_broker_protocol == "SSL" else 0.0

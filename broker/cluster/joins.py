@@ -36,7 +36,7 @@ MAX_NODE_ID = 2**31 - 1
 
 
 class Joins:
-    """Admits new nodes as learners, and changes the voters. Every node has one, but only the controller's acts."""
+    """Admits new nodes as learners, and changes the voters. It exists on every node, but acts on the controller."""
 
     def __init__(self, parts: NodeParts) -> None:
         self._me = parts.me

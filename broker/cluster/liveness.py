@@ -119,7 +119,7 @@ class SessionWatch:
 
     A node is declared dead ``lease_s + margin_s`` after its last heartbeat. If this controller was elected later, the
     time counts from the election, because the previous controller may have heard from the node until then. Once its
-    EndSession is proposed, the node's heartbeats go unanswered, so that they can't extend the session.
+    EndSession is proposed, the node's heartbeats aren't acknowledged, so that they can't extend the session.
     """
 
     __slots__ = ("_elected_s", "_heard_s", "_sessions", "_timeout_s", "_waiting")
@@ -210,7 +210,7 @@ class SessionWatch:
         return dead
 
     def crashed(self, node_id: int, incarnation: int) -> Dead | None:
-        """Like `tick`, for a node whose process seems to be gone. If it isn't, its lease may still be valid."""
+        """Like `tick`, for a node whose process seems to be gone. If it still runs, its lease may still be valid."""
         session = self._sessions.get(node_id)
         if self._elected_s is None or session is None or session.incarnation != incarnation or session.is_ending:
             return None

@@ -185,7 +185,10 @@ class StoppedMember:
                 )
 
     def _begin_anew(self, topic_id: bytes, index: int, partition: PartitionImage) -> RolloverSegment:
-        """Seal the lost segment as empty, and open the next one here. The next start puts a gap before its records."""
+        """Seal the lost segment as empty, and open the next segment on this node.
+
+        The next start skips a range of offsets, because the lost records may have used them.
+        """
         lost = partition.open
         return RolloverSegment(
             topic_id=topic_id,

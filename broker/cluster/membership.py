@@ -40,7 +40,10 @@ LEADERLESS_CHECKS = 3
 MAX_CHECKS_BETWEEN = 10
 """While nobody knows a controller, the node backs off, until it asks only once in this many checks."""
 CHECKS_PER_GREETING = 2
-"""The nodes in ``join`` are greeted once in this many checks. An empty founder listens longer (see ``founding``)."""
+"""The nodes in ``join`` are greeted once in this many checks.
+
+A founder that has lost its data folder listens for longer than that, so it hears a greeting (see ``founding``).
+"""
 MAX_ASKED = 64
 """The limit on addresses that one attempt asks: the members, the nodes in ``join``, and any redirects."""
 RETRY_S = 0.2
@@ -265,7 +268,7 @@ class Membership:
         return False
 
     async def _ask(self, address: Address | None) -> JoinClusterResponse:
-        """Send the request to an address. This node may be the controller: None or its own address need no call."""
+        """Send the request to an address. If the address is None or this node's own, answer the request locally."""
         if address is None or address == self._transport.identity.reached_at:
             return await self._admit(self._request())
         response: JoinClusterResponse = await self._transport.ask(address, self._request(), CALL_TIMEOUT_MS)

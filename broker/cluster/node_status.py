@@ -130,7 +130,7 @@ class NodeStatus:
     async def describe_members(self, *, is_fresh: bool = False) -> DescribeMembersResponse:
         """Each member's position in the metadata log, from the controller or, failing that, from this node.
 
-        Concurrent callers share one request. With ``is_fresh``, that is never a request sent before this call.
+        Concurrent callers share one request. With ``is_fresh``, a request sent before this call isn't reused.
         """
         own = self.own_view()
         if not own.error_code or own.controller_id == NOBODY:

@@ -253,7 +253,7 @@ class Peers:
             self._ignore(node_id, str(error))
 
     def _ignore(self, node_id: int, why: str) -> None:
-        """Log an ignored node once, up to a limit. A removed node finds out by asking."""
+        """Log an ignored node once, up to a limit. Removed nodes aren't logged, since their messages are expected."""
         if node_id in self._image.removed_nodes or node_id in self._strangers:
             return
         if len(self._strangers) < MAX_STRANGERS_LOGGED:

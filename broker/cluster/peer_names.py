@@ -135,7 +135,8 @@ class PeerNames:
         member = self._parts.proposer.log.core.configuration.member(node_id)
         if name is None and member is not None and member.host != address.host:
             return  # a lookup may only have been slow, and the address in the log is still the old one
-        # Only after the lookups, or a connection that broke during them would be redialed at the stored address.
+        # Stop distrusting the peer only now. Otherwise a connection that broke during the lookups would be redialed at
+        # the stored address.
         self._doubted.discard(node_id)
         if name is None:
             self.names.pop(node_id, None)
@@ -155,8 +156,8 @@ class PeerNames:
         now_s, settings, log = self._parts.clock.monotonic(), self._parts.settings, self._parts.proposer.log
         self._doubted.discard(self._parts.me.node_id)
         if log.leader != NOBODY and not any(map(self._parts.image.is_live, self._doubted)):
-            # The distrusted peers are down and aren't needed, so keep distrusting their addresses. They dial in on
-            # return.
+            # The distrusted peers are down and aren't needed, so keep distrusting their addresses. When such a peer
+            # returns, it connects to this node.
             self._started_s = now_s
         for node_id in self._transport().peers_up:
             if node_id not in self.names and now_s >= self._relearn_at_s.get(node_id, now_s):

@@ -59,7 +59,7 @@ class Registration:
         """``reached_at`` translates a listen address into one that other machines can reach."""
         self.session = NodeSession(parts.settings.lease_ms / 1000)
         self._when_session_changes = when_session_changes
-        """Called when a session has begun, before the node serves in it, and when the node has given one up."""
+        """Called when a session has begun, before the node serves in it, and when the node gives up a session."""
         self.listen_addresses: dict[str, HostPort] = {}
         """Where this node serves clients, by the key of each listener. The main one is first."""
         self._run = run
@@ -272,7 +272,7 @@ def listener_keys(node: NodeImage) -> list[str]:
 
 
 def advertised_addresses(node: NodeImage, keys: list[str] | None = None) -> list[HostPort]:
-    """A node's advertised addresses. A network address is used only in place of a loopback address."""
+    """A node's advertised addresses. A loopback address is followed by the listener's network address, if any."""
     addresses = []
     for key in keys or listener_keys(node):
         reported, actual = node.listeners[key], node.listeners.get(network_key(key))
@@ -283,7 +283,7 @@ def advertised_addresses(node: NodeImage, keys: list[str] | None = None) -> list
 
 
 async def end_draining(me: NodeIdentity, image: ClusterImage, proposer: Proposer) -> None:
-    """Clear a drain from before the restart."""
+    """Clear this node's ``node.draining`` config, if it is still set from before the restart."""
     if DRAINING in image.node_configs.get(str(me.node_id), {}):
         change = NamedValue(name=DRAINING, value=None)
         try:

@@ -244,7 +244,7 @@ class Removal:
         )
 
     async def _check_live(self, node_id: int) -> None:
-        """Raise DecommissionInProgress while the node holds something, or UnsupportedVersion if it can't move."""
+        """Raise DecommissionInProgress while the node holds data, or UnsupportedVersion if the data can't be moved."""
         image = self._image
         if image.feature_level < COPIES_LEVEL and any(image.partitions_on(node_id)):
             raise UnsupportedVersion(

@@ -23,7 +23,7 @@ logger = logging.getLogger("walrusmq.cluster")
 
 RETRY_S = 0.5
 REFUSED_RETRY_S = 5.0
-"""Often enough to keep the old node marked as leaving."""
+"""The pause before a refused removal is retried. It is short enough to keep the old node marked as leaving."""
 
 
 def predecessor(

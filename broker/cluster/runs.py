@@ -35,9 +35,9 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.cluster")
 
 UNSYNCED_MARK = b" unsynced"
-"""Stands after the id until a power loss has been reported, so that a clean stop in between can't hide the loss."""
+"""Follows the id in the file until a power loss is reported, so that a clean stop in between can't hide the loss."""
 NEXT_MARK = b" next "
-"""Stands before the pending id, at the end of the file."""
+"""Precedes the pending id, at the end of the file."""
 
 
 class NodeRun:
@@ -88,7 +88,7 @@ class NodeRun:
         self._background.start(f"removing {self._path}", self._remove)
 
     async def store(self) -> None:
-        """Store the id, now that the cluster knows it and all losses."""
+        """Store the id after it has been registered. Do nothing while a loss still has to be reported."""
         if self.loss:
             return
         content = self.id.hex().encode()

@@ -56,7 +56,10 @@ class SickNodes:
         return {node_id: report.problem for node_id, report in self._sick.items()}
 
     def healthy_majority(self) -> set[int]:
-        """The voters that have proven healthy, or an empty set if they are no majority. Starts a proof if necessary."""
+        """The voters that have proven healthy, or an empty set if they don't form a majority.
+
+        If there is no recent proof, this appends a new entry for the voters to sync.
+        """
         log, now_s = self._proposer.log, self._awake.monotonic()
         leadership, voters = log.core.leadership, log.core.configuration.voters
         if leadership is None:

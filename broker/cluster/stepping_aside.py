@@ -1,7 +1,7 @@
 """A node whose disk is *sick* (it hangs or fails) *steps aside*: it stops serving until the disk works again.
 
 1. The node's heartbeats report the fault. If it is the controller, it hands that role to a healthy voter.
-2. The controller gives permission only if a majority is healthy (``sick_nodes``), so never in a one-node cluster.
+2. The controller gives permission only if a majority is healthy (``sick_nodes``). A lone node never gets it.
 3. The node gives up its lease, closes its clients' connections, and only then asks for its session to end.
 4. Once the disk has been healthy for a while, the node registers again, catches up with the metadata, and serves.
 """
@@ -25,9 +25,12 @@ logger = logging.getLogger("walrusmq.cluster")
 
 FIRST_REST_S = 1.0
 LONGEST_REST_S = 60.0
-"""A disk may pass the probe, and fail at real work. So the wait before a return doubles with each relapse."""
+"""The longest time that a disk must stay healthy before its node returns to service.
+
+The time doubles with each relapse, because a disk may pass the health probe but fail under real load.
+"""
 RELAPSE_S = 60.0
-"""A fault is a relapse if it comes this soon after a return."""
+"""A fault is a relapse if it comes within this time after the node has returned to service."""
 
 
 class SteppingAside:

@@ -1,8 +1,8 @@
 """Chooses the voters: decides which membership change the controller should make next, if any.
 
 An even number of voters is never better than one fewer. Four tolerate one failure, just like three. Two tolerate none,
-just like one, but either of the two can fail. So the number is kept odd: a second node stays a learner until a third
-one joins.
+just like one, and are twice as likely to have a failure. So the number is kept odd: a second node stays a learner until
+a third one joins.
 """
 
 from __future__ import annotations

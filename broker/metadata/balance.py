@@ -53,7 +53,11 @@ class Balance:
         """None until the number of checks has been calculated."""
 
     def plan_moves(self, image: ClusterImage, settings: Settings) -> Steps[list[Move]]:
-        """The next moves: up to `MOVES_AT_ONCE` returns to the first assigned node, and as many moves for balance."""
+        """Plan the next moves.
+
+        Up to `MOVES_AT_ONCE` partitions go back to their first assigned node. Up to as many more move to even out the
+        number of partitions that each node leads.
+        """
         willing = [node for node in image.live_nodes if not (node.is_leaving or is_draining(image, node.id))]
         nodes = {node.id: node.incarnation for node in willing}
         if nodes != self._nodes:
@@ -78,7 +82,10 @@ class Balance:
         return returns + moves[:MOVES_AT_ONCE]
 
     def _returns(self, image: ClusterImage, settings: Settings) -> Steps[list[Move]]:
-        """The moves back to each partition's first assigned node. That node may come back in sync at any time."""
+        """The moves back to each partition's first assigned node.
+
+        Every check looks for these moves, because that node may come back in sync at any time.
+        """
         moves: list[Move] = []
         for topic in list(image.topics.values()):
             yield

@@ -43,7 +43,7 @@ from walrusmq.runtime.time_slicer import Steps, run_to_end
 LONG_COMMAND_BYTES = 1 << 12
 """Decoding a command of this size takes about a millisecond."""
 MANY_PARTITIONS = 1000
-"""Encoding this many takes about a millisecond."""
+"""Encoding this many partitions takes about a millisecond."""
 
 _PREFIX = struct.Struct(">hh")
 

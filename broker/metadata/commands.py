@@ -83,9 +83,12 @@ class RolloverReason(IntEnum):
     MANUAL = 9
     RECOVERY = 10
     LEAVING = 11
-    """The leader is leaving the cluster. Any partition may then change leader, since sealed segments move too."""
+    """The leader is leaving the cluster.
+
+    Its sealed segments move to other nodes too, so even a partition that normally stays on one node changes leader.
+    """
     REASSIGNED = 12
-    """The partition should be on other nodes, or its members should sync differently."""
+    """The partition should be on other nodes, or the setting for syncing its writes has changed."""
 
 
 class Loss(IntEnum):
@@ -355,7 +358,7 @@ class RaiseFloors:
     leader_epoch: int = field(Int32, "0+")
     offset: int = field(Int64, "0+")
     keeps_folder: bool = field(Bool, "1+", ignorable=True)
-    """True if only one node was restored. If the whole cluster was, it needs a new folder in the object store."""
+    """True if only one node was restored. A restore of the whole cluster needs a new object store folder."""
 
 
 @message(api_key=None, kind="data", versions="0-1", flexible="0+")
@@ -363,8 +366,8 @@ class SetHolders:
     """These nodes hold a sealed segment, whose log has this generation and this metadata.
 
     It is refused unless the segment has this ``version``, which every change increases. So a repeat has no effect.
-    Each holder that is new, or has a new generation, must be in ``confirmed_by``. Without holders, the segment leaves
-    the chain, unless it is in the object store.
+    Each holder that is new, or has a new generation, must be in ``confirmed_by``. If ``holders`` is empty, the segment
+    is removed from its partition, unless the object store has it.
     """
 
     topic_id: bytes = field(Uuid, "0+")
@@ -385,7 +388,7 @@ class SetHolders:
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class AssignPartition:
-    """A partition should have this many copies, on these nodes. Without nodes, the assigned ones stay."""
+    """A partition should have this many copies, on these nodes. An empty ``assigned`` keeps the current nodes."""
 
     topic_id: bytes = field(Uuid, "0+")
     partition: int = field(Int32, "0+")
@@ -397,7 +400,7 @@ class AssignPartition:
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class MarkLeaving:
-    """A node is about to be removed, or no longer is. Other nodes take over its partitions and segments."""
+    """Set or clear the mark that a node is about to be removed. Other nodes take over a marked node's data."""
 
     node_id: int = field(Int32, "0+")
     is_leaving: bool = field(Bool, "0+")

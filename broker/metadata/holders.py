@@ -70,7 +70,7 @@ def wanted_holders(
     """The nodes that should hold the segment. Each is live, or holds it already.
 
     ``given_up`` are the nodes that have been dead for ``repair.delay.ms``, and ``passed_over`` can't accept a replica
-    now. A current holder is dropped only if enough holders remain. Dropping all of them is left to local retention.
+    now. A current holder is dropped only if enough holders remain. Only local retention drops all holders of a segment.
     """
     present, leader = segment.holders, partition.open.leader
     staying = [each for each in present if each in image.nodes and not image.nodes[each].is_leaving]
@@ -87,7 +87,8 @@ def wanted_holders(
     likely = _likely_members(image, partition, segment, config, count)
     first: list[int] = []
     if is_gathered(config):
-        # A leader that is leaving keeps its segments until the next leader is known, or they would move twice.
+        # A leader that is leaving keeps its segments until the next leader is known. Otherwise the segments would have
+        # to move twice.
         first = [leader] if image.is_live(leader) and (leader in able or leader in present) else []
     if is_gathered(config) or partition.former_assigned:
         first += [each for each in partition.assigned if each in live or each in willing]

@@ -42,7 +42,7 @@ class NodeImage:
     run_id: bytes = ZERO_UUID
     """The random id of the node's last start. It is zero if the node started before `COPIES_LEVEL`."""
     losses: tuple[int, ...] = NO_LOSSES
-    """When the node last reported each kind of data `Loss`, as an incarnation. ANY counts as UNSYNCED too."""
+    """Two incarnations: the last that reported a data `Loss` of either kind, and the last that reported `Loss.ANY`."""
 
     def has_lost(self, loss: Loss, incarnation: int) -> bool:
         """Whether the node has had this loss, or a worse one, since that incarnation began."""
@@ -224,4 +224,8 @@ class TopicImage:
     epoch_floor: int = 0
     """The minimum for new leader epochs. Clients may have seen lower epochs under this topic's name."""
     offset_floor: int = 0
-    """The offset at which new partitions start, so that they don't reuse the offsets of any that a restore lost."""
+    """The offset at which new partitions start.
+
+    A restored backup lacks the partitions that were added after it. If they are added again, they mustn't reuse
+    offsets.
+    """

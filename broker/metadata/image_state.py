@@ -94,7 +94,7 @@ class ImageState:
         return self.is_live(partition.open.leader) and not self.is_fenced(partition)
 
     def current_members(self, partition: PartitionImage) -> list[int]:
-        """The open segment's members that are still in the incarnation in which they became members."""
+        """The open segment's members that are live, and haven't registered again since the segment was opened."""
         members = zip(partition.open.members, partition.member_incarnations, strict=True)
         return [node_id for node_id, incarnation in members if self.is_current(node_id, incarnation)]
 
@@ -132,7 +132,7 @@ class ImageState:
         return (each for each in self.partitions() if each[2].open.leader == node_id)
 
     def partitions_on(self, node_id: int) -> Iterator[tuple[TopicImage, int, PartitionImage]]:
-        """The partitions that live on the node, or that it holds a segment of."""
+        """The partitions that are assigned to the node, or have a segment on it."""
         for topic, index, partition in self.partitions():
             holders = (partition.assigned, partition.open.members, *(segment.holders for segment in partition.sealed))
             if any(node_id in nodes for nodes in holders):

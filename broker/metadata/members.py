@@ -68,5 +68,8 @@ def wanted_members(
 
 
 def confirmations(image: ClusterImage) -> dict[int, Confirmation]:
-    """Each live node's incarnation. Call this before querying nodes, so that a restart since voids their answers."""
+    """Each live node's incarnation.
+
+    Call this before querying the nodes, so that a node's answer becomes invalid if the node restarts afterwards.
+    """
     return {node.id: Confirmation(node_id=node.id, incarnation=node.incarnation) for node in image.live_nodes}

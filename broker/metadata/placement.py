@@ -120,7 +120,7 @@ def spread_over_others(image: ClusterImage, node_id: int, topic_id: bytes, index
 
 
 def is_compacted(topic: TopicImage, settings: Settings) -> bool:
-    """Whether the topic is compacted. If so, a partition's segments belong on one node, which compares their keys."""
+    """Whether the topic is compacted. If so, each leader needs all its segments, to compare their keys."""
     return COMPACT in topic.configs.get("cleanup.policy", settings.log_cleanup_policy)
 
 

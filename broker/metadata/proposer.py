@@ -24,7 +24,7 @@ class Proposer:
     """Proposes commands to the metadata log. Used on the event loop."""
 
     log: MetadataLog
-    """Exists once `attach_log` has been called, which ``has_log`` tells."""
+    """Set by `attach_log`. Until then, ``has_log`` is false."""
 
     def __init__(
         self, image: ClusterImage, slicer: TimeSlicer, others_have_applied: Callable[[], Awaitable[None]]
@@ -80,7 +80,9 @@ class Proposer:
 async def propose_each(
     propose: Callable[[Any], Coroutine[Any, Any, Any]], commands: Sequence[Any], timeout_ms: int, slicer: TimeSlicer
 ) -> list[Any]:
-    """Propose all, without waiting for outcomes in between. They keep their order, except for very large topics.
+    """Propose all commands, without waiting for outcomes in between.
+
+    They keep their order, except that a command with very many partitions takes longer to encode, and may be overtaken.
 
     Returns each command's result, or its KafkaError. A command whose outcome is unknown after ``timeout_ms`` gets
     RequestTimedOut, and may still take effect.

@@ -94,7 +94,7 @@ def _roll_over(image: ImageState, index: int, command: RolloverSegment) -> Rolle
 
 
 def _check_closer(image: ImageState, partition: PartitionImage, command: RolloverSegment) -> None:
-    """Only the leader may seal a segment, until it is fenced. Then only a failover may."""
+    """Check who seals the segment. Only a failover may seal a fenced segment, and only the leader any other."""
     if image.feature_level < COPIES_LEVEL or not partition.open.is_replicated:
         check_incarnation(image, command.leader, command.leader_incarnation)
     elif (is_fenced := image.is_fenced(partition)) != (command.reason == RolloverReason.LEADER_LOST):

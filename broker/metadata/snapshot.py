@@ -1,6 +1,6 @@
 """A cluster image as bytes: format version (int16), then the fields of that version.
 
-The declared structs have the names of the image's own attributes, so that an image is written without being copied.
+The declared structs have the names of the image's own attributes, so that an image can be encoded without a copy.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """The metadata about the object store: the folder in which the cluster writes, and the keys of its segments.
 
-A *turn* is a numbered ownership marker in that folder, which fences clones of the cluster (``object_store.turns``).
+A *turn* is a numbered ownership marker in that folder, which keeps a cluster and its clone from both using the folder
+(see ``object_store.turns``).
 """
 
 from __future__ import annotations
@@ -63,7 +64,7 @@ class StoreLineage(NamedTuple):
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class BeginTurn:
-    """The cluster is about to store this turn. It has no effect unless the turn is the next one in its folder."""
+    """The cluster is about to write this turn's marker. Ignored unless it is the next turn in the current folder."""
 
     folder: str = field(String, "0+")
     turn: int = field(Int64, "0+")

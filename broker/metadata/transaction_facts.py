@@ -43,7 +43,8 @@ def pass_on_aborts(earlier: list[SealedSegment], place: int, gone: SealedSegment
     """Move the aborts of the removed segment ``gone``, which had the index ``place``, to the segment before it.
 
     If the segment was lost, an aborted transaction's earlier records must stay aborted without their marker. If
-    compaction emptied it, its own markers are obsolete: compaction drops a marker only after the transaction's records.
+    compaction emptied the segment, the markers in it are obsolete: compaction drops a marker only after the
+    transaction's records.
     """
     aborts = [each for each in gone.crossing_aborts if is_lost or each.marker_offset >= gone.end_offset]
     if aborts and place:

@@ -74,7 +74,7 @@ class SetCredentials:
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class DeleteCredential:
-    """Remove a credential. Removing the last credential removes the user."""
+    """Remove a credential. Removing a user's last credential removes the user."""
 
     name: str = field(String, "0+")
     mechanism: int = field(Int8, "0+")
@@ -97,7 +97,7 @@ class Users:
     def __init__(self, decoy_key: bytes = b"") -> None:
         self.by_name: dict[str, dict[ScramMechanism, Credential]] = {}
         self.decoy_key = decoy_key
-        """The secret from which decoys' salts are derived. Like a real salt, each is the same on all nodes, always."""
+        """The secret from which decoys' salts are derived. Like a real salt, a decoy's is the same on all nodes."""
         self._shapes: dict[ScramMechanism, Counter[Shape]] = {mechanism: Counter() for mechanism in ScramMechanism}
 
     def credential(self, name: str, mechanism: ScramMechanism) -> Credential | None:

@@ -51,8 +51,8 @@ class ClientSocket(asyncio.BufferedProtocol):
         self._transport: asyncio.Transport | None = None
         self.peer = ""
         self.peer_host = ""
-        #: The address that ACLs and memory limits apply to. If a gateway has connected, it is the gateway's client's
-        #: address.
+        #: The address that ACLs and memory limits apply to. On a connection from a gateway, this is the address of the
+        #: client behind the gateway.
         self.client_host = ""
         self.is_from_gateway = False
         self.is_librdkafka = False
@@ -61,7 +61,7 @@ class ClientSocket(asyncio.BufferedProtocol):
         #: The client's software name from ApiVersions, truncated.
         self.software = ""
         self._is_on_this_machine: bool | None = None
-        #: Identifies this client where clients share a limited amount of memory.
+        #: Identifies this client in the memory budgets that clients share.
         self.sender = UNKNOWN_SENDER
         self.local_host = ""
         self.local_port = 0

@@ -53,9 +53,11 @@ PREFIX_BYTES = 4
 MIN_FRAME_BYTES = 10
 #: Answers that are ready are sent together. They are flushed once they have this many pieces.
 FLUSH_AT_PARTS = 256
-#: About this much arrives with one wake-up. If less of a frame is missing, a low-water mark saves nothing.
+#: About this much arrives with one wake-up. The socket's low-water mark (SO_RCVLOWAT) is raised only if a frame still
+#: lacks more than this, since otherwise it would save no wake-up.
 PACKET_BYTES = 1 << 16
-#: How long a busy producer's small requests collect in its socket, and from how many unanswered requests it is busy.
+#: Reading from a busy producer pauses for `GATHER_S`, so that its small requests collect in the socket. A producer
+#: counts as busy once it has `GATHER_FROM_REQUESTS` unanswered requests.
 GATHER_S = 0.002
 GATHER_FROM_REQUESTS = 3
 _ADVICE = {
@@ -172,7 +174,10 @@ class Connection(ClientSocket):
         self._mute: asyncio.TimerHandle | None = None
 
     def require_login(self, login: Login) -> None:
-        """Require SASL. Call this before the first read: a `Login` needs its connection, so it is built second."""
+        """Require SASL. Call this before the first read.
+
+        The constructor can't take the `Login`, because a `Login` is built from its connection.
+        """
         self.login = login
 
     def dispatch_to(self, dispatcher: Dispatching) -> None:
@@ -254,7 +259,7 @@ class Connection(ClientSocket):
         """Pause reading from a busy producer, so that its next requests share one wake-up, one sync and one fetch.
 
         A pause must not stall a producer that limits its requests in flight, as Java's does at five. So it applies only
-        if the producer has shown that it can send as many requests again without getting a response.
+        if the producer has earlier had at least twice as many requests in flight as it has now.
         """
         in_flight = len(self.outgoing.slots)
         self._most_in_flight = max(self._most_in_flight, in_flight)

@@ -22,7 +22,8 @@ logger = logging.getLogger("walrusmq.tls")
 
 #: How often the files are read.
 CHECK_S = 1.0
-#: Changed files must stay the same for this long. A certificate and its key aren't replaced at the same moment.
+#: Changed files are loaded only after they have stayed the same for this long, because a certificate and its key aren't
+#: replaced at the same moment.
 SETTLE_S = 0.2
 #: The log warns once a day about a certificate that expires within this time.
 EXPIRY_WARNING_S = 14 * 86_400

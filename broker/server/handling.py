@@ -104,7 +104,7 @@ def handles(request: type, *, needs: Any = None) -> Callable[[FunctionType], Fun
 
 
 def handles_long(request: type) -> Callable[[FunctionType], FunctionType]:
-    """Register a coroutine function for a class's long requests, if its usual handler is synchronous.
+    """Register a coroutine function for long requests (see `SHORT_ELEMENTS`), if the usual handler is synchronous.
 
     Views into the bytes of a long request stay valid.
     """

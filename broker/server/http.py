@@ -48,8 +48,8 @@ ACCEPTS_PER_TURN = 8
 REFUSAL_LINES_PER_S = 1
 #: The time allowed from connecting to the end of the first request's head.
 HEAD_TIMEOUT_S = 10.0
-#: The time allowed from a response to the end of the next request's head: longer than the usual scrape interval of 60
-#: s.
+#: The time allowed from a response to the end of the next request's head. It is longer than the usual interval between
+#: Prometheus scrapes, 60 s.
 IDLE_TIMEOUT_S = 90.0
 #: How long a refused client may still send before it is cut off: closing at once could discard the response.
 DRAIN_TIMEOUT_S = 1.0
@@ -417,9 +417,9 @@ class HttpServer:
     ) -> None:
         """``address`` is host and port; port 0 takes a free one. With ``credentials``, it speaks HTTPS.
 
-        ``pages`` answer GET and HEAD. ``api`` answers all other paths, whatever the method. ``guard`` may refuse a
-        request before either sees it. ``max_token_bytes`` is extra room in the headers for a bearer token.
-        ``max_connections`` and ``max_logging_in`` override the constants of the same names.
+        ``pages`` answer GET and HEAD. ``api`` answers the paths that aren't in ``pages``, whatever the method.
+        ``guard`` may refuse a request before either sees it. ``max_token_bytes`` is extra room in the headers for a
+        bearer token. ``max_connections`` and ``max_logging_in`` override the constants of the same names.
         """
         self._api = api
         self._max_connections = max_connections

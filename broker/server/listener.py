@@ -40,7 +40,8 @@ UNREAD_BURST_BYTES = 1 << 27
 UNREAD_CHECK_S = 0.1
 #: After this time, a waiting request is dropped if its client has left.
 HANG_UP_AFTER_S = 2.0
-#: A request that comes this long after the one before is answered at once, and not together with others.
+#: While only one connection is busy, a response is sent at once if its request came more than this long after the last
+#: request that was answered at once. Other responses are sent together in the next turn of the event loop.
 ALONE_FOR_S = 50e-6
 #: How often connections are searched for idle ones that could make room for new ones.
 IDLE_SEARCH_S = 0.1

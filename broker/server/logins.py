@@ -7,7 +7,7 @@ A login is checked in one of three places. Each returns a `Grant`, or raises Ref
 - `Logins.token_grant`: a bearer token is verified with its issuer's keys.
 
 `Logins.attempt` counts and logs a refusal, and delays the answer. ``login.py`` runs the steps of one connection.
-An unknown user gets the same messages as a wrong password, after the same work and the same time.
+A login with an unknown name fails just like a login with a wrong password: same messages, same work, same delay.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ HELD_BACK_DELAYS = 10
 #: The delay is at most this fraction of login.timeout.ms, so that a correct password still succeeds. A SCRAM login has
 #: two steps, and is delayed twice.
 HELD_BACK_FRACTION = 0.25
-#: The limit on the addresses whose failures are remembered, and on the passwords that needn't be hashed again.
+#: The limit on the addresses whose failures are remembered, and on the entries in the cache of verified passwords.
 MAX_REMEMBERED = 10_000
 LINES_PER_S = 2
 #: A user can have two credentials, for SCRAM-SHA-256 and -512, and a request changes only one. If the other isn't
@@ -229,7 +229,8 @@ class Logins:
     def newest_credential(self, name: str) -> Credential | None:
         """Return the credential that plain passwords are checked against.
 
-        It is the newest, because Kafka's tools change one credential, and leave the old password in the other.
+        This is the newer of the user's two SCRAM credentials, because Kafka's tools may change only one of them, and
+        leave the old password in the other.
         """
         usable = self._usable_kinds
         return next((each for each in reversed(self._users().credentials(name)) if each.mechanism in usable), None)

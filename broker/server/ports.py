@@ -21,7 +21,8 @@ ACCEPT_BACKLOG = 1024
 #: How many connections are accepted in one turn of the event loop. Each uses a file descriptor, even if it is then
 #: refused.
 ACCEPTS_PER_TURN = 32
-#: Under a low limit on open files, one TLS handshake may be in progress for this many allowed connections.
+#: Under a low limit on open files, the limit on concurrent TLS handshakes is the number of allowed connections divided
+#: by this.
 FILES_PER_HANDSHAKE = 8
 
 

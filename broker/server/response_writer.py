@@ -1,7 +1,7 @@
 """Writes the responses to one client: in the order of its requests, and as fast as it reads them.
 
 Nothing else writes to a client's socket. For speed, a plain connection is written with ``os.write`` and ``sendfile``.
-These would bypass TLS, so an encrypted one gets everything through its transport, and file regions are copied.
+These would bypass TLS, so an encrypted connection is written through its transport, and file regions are copied.
 """
 
 from __future__ import annotations

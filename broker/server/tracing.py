@@ -26,7 +26,7 @@ logger = logging.getLogger("walrusmq.slow_requests")
 SAMPLE_EVERY_S = 1.0
 SAMPLED_CONNECTIONS = 16
 SAMPLED_REQUESTS = 4
-#: A stalled disk makes all requests slow at once. More lines than this would say nothing new.
+#: The rate limit of the slow-request log. A stalled disk makes all requests slow at once, which would flood the log.
 MAX_LINES_PER_S = 10
 #: The APIs whose responses wait for a disk sync.
 WAIT_FOR_DISK = frozenset({"Produce", "OffsetCommit"})
@@ -153,7 +153,7 @@ class Traces:
             self.mark_sent()
 
     def mark_ready(self) -> None:
-        """End the wait of each request whose answer is ready, along with all answers before it."""
+        """End the waiting phase of each request whose response is ready, and isn't blocked by an earlier response."""
         for slot in self._connection.outgoing.slots:
             if not (slot.is_ready and self._waiting):
                 return

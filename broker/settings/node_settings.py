@@ -212,7 +212,7 @@ class Settings(
         return find_setting(name).render(self.value(name))
 
     def can_change(self, name: str, text: str | None = None) -> bool:
-        """Whether clients may set this setting at run time, or set it to this value. Raises KeyError."""
+        """Whether clients may change this setting at run time (to ``text``, if that is given). Raises KeyError."""
         if name not in listening.READ_AT_START:
             return find_setting(name).is_changeable
         asks_for_certificates = name == "ssl.client.auth" and text is not None and text.strip() != "none"

@@ -83,7 +83,7 @@ def _parse(lines: list[str]) -> dict[str, Any]:
 
 
 def _float(text: str) -> float | str:
-    """``10.000`` may mean ten thousand. It stays text, so that a setting for whole numbers can say so."""
+    """``10.000`` may mean ten thousand. Keep it as text, so that an integer setting can reject it as ambiguous."""
     return text if text.endswith(".000") else float(text)
 
 

@@ -62,7 +62,7 @@ ONCE_ANY_TEXT = ("group.consumer.migration.policy",)
 OWN_USERS = "users are in the metadata log: see first.user and `walrusmq users`"
 #: Stands for a value that wasn't given.
 UNSET = object()
-#: What people probably mean by these names.
+#: Names that aren't settings, each with the setting that the user probably meant.
 MEANT_NAMES = {"host": "listen", "listener": "listen", "port": "listen"}
 
 _SECRET_NAME = re.compile(

@@ -165,7 +165,7 @@ def _values(configs: Mapping[str, str], settings: Settings) -> dict[str, Any]:
 
 
 def _durability(configs: Mapping[str, str], flush_messages: int, settings: Settings) -> Durability:
-    """When a topic's batches are synced, apart from its flush counts and times.
+    """Choose when a topic's batches are synced. ``flush.messages`` and ``flush.ms`` may trigger further syncs.
 
     Explicit values win over defaults, and the topic wins over the node. If Kafka's flush settings are set, only they
     trigger syncs. ``flush.messages=1`` means that every acknowledged batch is on disk.

@@ -71,11 +71,11 @@ _AMOUNT = re.compile(rf"(?<![0-9_.])({_NUMBER}) *+([A-Za-z]++) *+")
 
 
 class WrongValue(ValueError):
-    """A value that can't be read, for a cause that the message names. It doesn't repeat the value."""
+    """A value can't be read. The message says why, without repeating the value."""
 
 
 def parse_duration(text: str, unit: str = "ms") -> int:
-    """Read ``7d``, ``10 s``, ``1h30m`` or ``1.5H`` as a number of ``unit``. A plain number has that unit already.
+    """Read ``7d``, ``10 s``, ``1h30m`` or ``1.5H`` as a number of ``unit``. A plain number is returned as it is.
 
     Raises WrongValue.
     """

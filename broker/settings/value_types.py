@@ -210,7 +210,7 @@ class UrlText(Text):
 
 
 class AnyText:
-    """Any string, even an empty one. If the node uses the value, it is checked at that place."""
+    """Any string, even an empty one. Validation is left to the code that uses the value."""
 
     allowed = "any text"
 
@@ -322,7 +322,11 @@ class AddressesText:
 
 
 class AddressLimits:
-    """``ADDRESS:COUNT``, separated by commas. Host names aren't resolved, so a count of 0 needs an IP address."""
+    """``ADDRESS:COUNT``, separated by commas.
+
+    An entry with a host name is ignored, because names aren't resolved. If its count is 0, it is refused instead, since
+    the host wouldn't really be blocked.
+    """
 
     config_type = ConfigType.STRING
     allowed = "ADDRESS:COUNT, or several of these separated by commas, where a count of 0 needs an IP address"

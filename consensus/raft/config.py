@@ -20,7 +20,10 @@ class RaftConfig:
 
     node_id: int
     founders: Configuration
-    """The members if neither log nor snapshot names any: the node itself if it starts a group, else nobody."""
+    """The initial members, used until the log or a snapshot lists the members.
+
+    A node that starts a new group lists only itself. A node that joins a group lists nobody.
+    """
     heartbeat_s: float = 0.1
     idle_heartbeat_s: float = 0.0
     """The longer pause between heartbeats while the log doesn't grow and all members answer. 0 turns this off."""

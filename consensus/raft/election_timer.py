@@ -45,7 +45,7 @@ class ElectionTimer:
         return now_s < self._turns_end_s
 
     def postpone(self, now_s: float) -> None:
-        """Wait for the next turn, or else for a whole election time."""
+        """Wait for this node's next turn if elections are staggered. Otherwise start a new random timeout."""
         if self.is_staggered(now_s):
             self.due_s = now_s + self._round_s
         else:

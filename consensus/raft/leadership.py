@@ -93,7 +93,7 @@ class Leadership:
         return changed
 
     def members_changed(self) -> None:
-        """Send to the members of the current configuration."""
+        """Start tracking the progress of new members, and stop tracking removed members."""
         node = self._node
         others = {member.node_id for member in node.configuration.members} - {node.node_id}
         for gone in self._progress.keys() - others:
@@ -160,7 +160,7 @@ class Leadership:
         """When the next heartbeat of an idle group is due. None if the group isn't idle.
 
         The time is a multiple of the pause, so that the process wakes once for all its timers. The core can't use the
-        runtime's ``in_step`` for this, which reads the event loop's clock and may lengthen a pause.
+        runtime's ``in_step`` for this, because that function reads the event loop's clock and may lengthen a pause.
         """
         pause_s = self._node.config.idle_heartbeat_s
         return (self._beat_s // pause_s + 1) * pause_s if self.is_idle and self._is_settled() else None
@@ -170,7 +170,7 @@ class Leadership:
         self._beat_index = -1
 
     def _is_settled(self) -> bool:
-        """Whether all members have answered the last heartbeat, and have the log, which hasn't grown since then."""
+        """Whether all members have the whole log and have answered the last heartbeat, with no new entry since."""
         last_index, latest = self._node.log.last_index, self.rounds.latest
         if self._target != NOBODY or not self._beat_index == self._node.commit == last_index:
             return False
@@ -252,8 +252,8 @@ class Leadership:
         """Send the entries that other members lack, as far as allowed now."""
         if self.rounds.is_wanted:
             self._begin_round(now_s)
-        # Sync a change before sending it. If a formerly single node lost it, that node would write a different entry at
-        # the same index in the same term.
+        # Sync a membership change before sending it. Otherwise a node that was alone until now could lose the change in
+        # a crash, and then write a different entry at the same index in the same term.
         if self._node.configuration_index <= self._node.log.persisted_index:
             for to, progress in self._progress.items():
                 self._send_entries(to, progress, now_s)

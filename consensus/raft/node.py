@@ -39,7 +39,7 @@ from walrusmq.consensus.raft.types import (
 )
 
 MAX_TERM_STEP = 1 << 32
-"""Messages that are further ahead in term are ignored, so that a faulty member can't make the term overflow."""
+"""A message is ignored if it is more than this many terms ahead, so that a faulty member can't overflow the term."""
 
 
 class RaftNode:
@@ -178,7 +178,7 @@ class RaftNode:
         self._leading().transfer(target, now_s)
 
     def compact(self, snapshot: Snapshot, keep_from_index: int) -> None:
-        """Drop entries before ``keep_from_index``, now that a synced snapshot covers an applied entry."""
+        """Drop entries before ``keep_from_index``, now that a synced snapshot covers them."""
         assert snapshot.last_index <= self._applied_index, "a snapshot only has applied entries"
         if snapshot.last_index <= self.snapshot.last_index:
             return
@@ -378,7 +378,7 @@ class RaftNode:
         return self.configuration_index > self.commit and self.node_id in self._configurations[-2][1].voters
 
     def _pre_vote(self, now_s: float) -> None:
-        """Ask whether an election could be won. Otherwise no term is raised (pre-vote, thesis §9.6)."""
+        """Ask whether this node could win an election, before it raises its term (pre-vote, thesis §9.6)."""
         self.role = Role.PRE_CANDIDATE
         self._votes = {self.node_id}
         self._refusals.clear()

@@ -65,9 +65,9 @@ class PeerProgress:
         In PROBE it is a guess. In REPLICATE, all entries between ``match_index`` and this index are in flight.
         """
         self.is_waiting = False
-        """Whether a probe is in flight. The answer to the probe or to a later heartbeat clears this. Only in PROBE."""
+        """In PROBE: whether a probe is in flight. The answer to the probe or to a later heartbeat clears this."""
         self.confirmed_round = 0
-        """The highest round that the follower has answered. It never decreases, or exceeds the leader's round."""
+        """The highest round that the follower has answered. It never decreases, and never exceeds the leader's."""
         self.heard_s = now_s
         """When the follower last answered, or else when the leadership began."""
         self.sent_round = 0

@@ -30,7 +30,7 @@ class Rounds:
         self.latest = 0
         self.confirmed = 0
         self.confirmed_began_s = float("-inf")
-        """When the last confirmed round began. No other node can have led until then."""
+        """When the last confirmed round began. No newer leader existed at that time."""
         self.is_wanted = False
         """Whether a read waits for the next round."""
         self._began_s: deque[tuple[int, float]] = deque()
@@ -53,7 +53,7 @@ class Rounds:
         return True
 
     def confirm(self, round_: int) -> list[tuple[int, int]]:
-        """Confirm this round for a majority. Returns the confirmed reads with their indexes."""
+        """Record that a majority has answered this round. Returns the confirmed reads with their indexes."""
         if round_ <= self.confirmed:
             return []
         self.confirmed = round_

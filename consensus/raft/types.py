@@ -46,7 +46,7 @@ class HardState(NamedTuple):
 
 
 class Snapshot(NamedTuple):
-    """The state after the entry at ``last_index``, which was of ``last_term``, and the group's members then.
+    """The state and the group's members after the entry at ``last_index``, whose term is ``last_term``.
 
     ``configuration`` is encoded. It is empty for a group that has only ever had one member.
     """
@@ -65,7 +65,8 @@ NO_SNAPSHOT = Snapshot(0, 0, b"")
 class VoteRequest:
     """A candidate asks for a vote. With ``is_pre``, it only asks whether it would get one in ``term``.
 
-    ``is_transfer`` means that the leader has asked for this election. Voters then vote even though they still hear it.
+    ``is_transfer`` means that the leader has asked for this election. Voters then vote even though they still hear from
+    the leader.
     """
 
     sender: int
@@ -92,7 +93,7 @@ class VoteResponse:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AppendRequest:
-    """Entries that follow the one at ``prev_index``, of ``prev_term``. A heartbeat has no entries.
+    """The entries after the entry at ``prev_index``, whose term is ``prev_term``. A heartbeat has no entries.
 
     ``round`` is the number of the leader's latest heartbeat. The response repeats it (see ``rounds``).
     """
@@ -115,8 +116,8 @@ class AppendRequest:
 class AppendResponse:
     """``index`` is how far the follower's log matches and is synced. In a refusal, it is the ``prev_index``.
 
-    ``hint_index`` and ``hint_term`` say where a refused leader should look next. ``last_index`` is where the follower's
-    log ends, so that the leader sees what got lost.
+    ``hint_index`` and ``hint_term`` tell the leader, in a refusal, where the two logs may still match. ``last_index``
+    is where the follower's log ends, so that the leader sees what got lost.
     """
 
     sender: int
@@ -132,7 +133,10 @@ class AppendResponse:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SnapshotPiece:
-    """A chunk of the snapshot that covers entries up to ``last_index``. It starts at ``offset`` of ``size`` bytes."""
+    """A chunk of the snapshot that covers entries up to ``last_index``.
+
+    ``offset`` is the chunk's position in the snapshot, and ``size`` is the length of the whole snapshot.
+    """
 
     sender: int
     to: int

@@ -70,7 +70,7 @@ class Acceptor:
     async def start(self, host: str, port: int, listening: socket.socket | None = None) -> tuple[str, int]:
         """Listen, or use a socket that already does. Returns the address with the real port.
 
-        Raises OSError, and SecretNeeded if other machines can connect.
+        Raises OSError, and SecretNeeded if other machines can connect but ``cluster.secret`` isn't set.
         """
         if (self._secret is None or self._secret.path is not None) and not is_loopback(host):
             raise SecretNeeded(

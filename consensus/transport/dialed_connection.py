@@ -47,7 +47,7 @@ NO_HELLO = "the connection was closed before the hello was answered (is this a n
 logger = logging.getLogger("walrusmq.transport")
 
 UNCOPIED_BYTES = 1 << 17
-"""Parts of this size are written separately, because an extra system call costs less than joining them."""
+"""A request's parts of at least this size are written separately, since a system call costs less than the copy."""
 BATCH_BYTES = 1 << 20
 """Raft messages are sent together up to this size. A larger one is sent alone."""
 BATCH_START_BYTES = REQUEST_HEADER_BYTES + 8
@@ -319,7 +319,7 @@ class DialedConnection(FramedConnection):
 
 
 def _settle(waiting: asyncio.Future[Any], outcome: Any) -> None:
-    """An `Answered` for a future, which may have been cancelled."""
+    """Pass a request's outcome to a future, unless the future was cancelled."""
     if waiting.done():
         return
     if isinstance(outcome, ConnectionLost):

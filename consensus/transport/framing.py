@@ -117,7 +117,7 @@ class FrameReader:
         return self._buffer[self._have :]
 
     def received(self, count: int) -> Iterator[memoryview]:
-        """Each whole frame, without its size; it is valid until the next one is asked for.
+        """Yield each complete frame without its size prefix. A frame is valid until the next frame is requested.
 
         Iterate to the end, unless the connection ends. Raises MalformedMessage for an invalid size. ``max_frame_bytes``
         may be changed between two frames.

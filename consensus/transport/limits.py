@@ -85,8 +85,8 @@ class TransportTimes:
     accepted_idle_ms: int = 10_000
     reconnect_min_ms: int = 50
     reconnect_max_ms: int = 2_000
-    #: If a node with the same id was heard from this recently, it is alive, and the newcomer is refused. This is longer
-    #: than the ping interval. A killed process closes its connections long before it is back.
+    #: A new process is refused if another process with the same node id was heard from within this time. This is longer
+    #: than the ping interval. A restart isn't delayed, because a killed process's connections close at once.
     id_taken_ms: int = 2_500
 
     def __post_init__(self) -> None:

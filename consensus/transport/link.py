@@ -22,7 +22,7 @@ from walrusmq.runtime.system import system
 
 logger = logging.getLogger("walrusmq.transport")
 
-#: After a connection that lasted this long, the next retry comes soon.
+#: A connection that has lasted this long resets the backoff between retries.
 STABLE_S = 1.0
 # The limit on distinct failure reasons that are logged during one outage.
 MAX_REASONS = 16
@@ -156,7 +156,7 @@ class Link:
             self._announced_address = None
 
     def next_address(self) -> Address:
-        """The address for the next try. An address that was only claimed is never tried twice in a row."""
+        """The address for the next try. After the announced address has failed, the stored address is next."""
         if self._announced_address is None or self._announced_was_tried:
             return self.address
         return self._announced_address

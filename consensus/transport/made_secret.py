@@ -68,7 +68,7 @@ class MadeSecret(Secret):
     def distrust_other_users(self) -> None:
         """Make a protected node join only a cluster that runs as the same user.
 
-        Called when a cluster dials this empty node, which can't be known when the secret is created.
+        Called when a cluster dials this node while its data folder is empty. Any user could have started that cluster.
         """
         self.needs_same_user = self.is_protected
 
@@ -76,7 +76,10 @@ class MadeSecret(Secret):
         return not self.is_required and (is_member or not self.is_protected)
 
     def of_acceptor(self, path: str | None, mark: bytes, nonce: bytes, *, is_joining: bool) -> Secret:
-        """Read the acceptor's secret. A member trusts only its own user's files, or any user could pose as a peer."""
+        """Read the acceptor's secret.
+
+        A member trusts only the files of its own system user. Otherwise any user could pose as a peer.
+        """
         if path is None or mark == self.mark(nonce):
             return self
         text = _read(path, owner=None if is_joining and not self.needs_same_user else system.user_id())

@@ -14,7 +14,7 @@ NONCE_BYTES = 32
 
 
 class Role(Enum):
-    """Who makes the proof. The texts differ, so that nobody can send back a node's own proof."""
+    """Who makes the proof. Each role signs a different text, so that an attacker can't echo a node's own proof."""
 
     DIALER = b"walrusmq hello 1: dialer"
     ACCEPTOR = b"walrusmq hello 1: acceptor"

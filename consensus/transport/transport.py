@@ -262,7 +262,7 @@ class Transport:
     async def request(self, node_id: int, request: Any, timeout_ms: float) -> Any:
         """Send a request to a node. Returns the response. The caller checks its error code.
 
-        Raises NotSent, or OutcomeUnknown for one that was sent.
+        Raises NotSent, or OutcomeUnknown if the request was sent but not answered.
         """
         purpose = INTERNAL_API_BY_KEY[schema_of(type(request)).api_key or 0].purpose
         connection = self._connection(node_id, purpose)
@@ -320,7 +320,7 @@ class Transport:
         return connection
 
     def _is_expected(self, link: Link) -> bool:
-        """Whether a failing link is worth a warning. One for each node is enough."""
+        """Whether a failing link is worth a warning. If the whole node is down, only its control link warns."""
         is_control = link.purpose is Purpose.CONTROL
         return (is_control or self.is_up(link.node_id)) and self._receiver.is_expected(link.node_id)
 
