@@ -1,7 +1,8 @@
 """WalrusMQ: a Kafka-compatible broker that you can ``pip install``, and asyncio clients for any Kafka broker.
 
 In the repository, ``broker``, ``consensus``, ``metrics``, ``protocol`` and ``segments`` are top-level folders. The
-build maps them into this package, and an editable install links them into it. Otherwise ``_checkout`` finds them.
+build maps them into this package, and an editable install links them into it. In a checkout that was never installed,
+``_checkout`` finds them.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ __version__ = "0.5.0"
 if not _os.path.isdir(_os.path.join(__path__[0], "protocol")):
     from walrusmq import _checkout
 
-    if _os.path.isdir(_os.path.join(_checkout.ROOT, "protocol")):  # not so in a ZIP file or a frozen program
+    if _os.path.isdir(_os.path.join(_checkout.ROOT, "protocol")):  # a ZIP file or frozen program has no such folder
         _checkout.add_folders(__path__)
 
 __all__ = [

@@ -1,4 +1,4 @@
-"""Finds the five top-level folders in a copy of the sources that was never installed, and so has no links to them."""
+"""Makes the five top-level folders importable as ``walrusmq.broker`` and so on, in a checkout that isn't installed."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class TopLevelFolders:
         return PathFinder.find_spec(name, [ROOT]) if name.rpartition(".")[2] in FOLDERS else None
 
     def iter_modules(self, prefix: str = "") -> Iterator[tuple[str, bool]]:
-        """For `pkgutil`."""
+        """List the five folders as packages, for `pkgutil`."""
         return ((prefix + name, True) for name in FOLDERS)
 
 

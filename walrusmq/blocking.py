@@ -72,7 +72,7 @@ class Blocking(Generic[C]):
             raise
 
     def close(self) -> None:
-        """Finish, and disconnect."""
+        """Finish any pending work, and disconnect."""
         self._close(self._client.close)
 
     stop = close
@@ -179,7 +179,7 @@ def delivering(
             return DeliveryFuture(await method(self._client, *args, **kwargs), thread)
 
         future = self._run(work())
-        if _exit.has_begun:  # no later exit hook would deliver it
+        if _exit.has_begun:  # no later exit hook would deliver this record
             _exit.flush()
         return future
 
@@ -197,7 +197,7 @@ def passing_on(method: Callable[Concatenate[C, P], R]) -> Callable[Concatenate[B
         result = self._run(work())
         if _exit.has_begun and isinstance(
             self, ShareConsumer
-        ):  # no later exit hook would send a share consumer's answer
+        ):  # no later exit hook would send a share consumer's acknowledgement
             _exit.flush()
         return result
 
@@ -252,7 +252,7 @@ class Producer(Blocking[AsyncProducer]):
                 self._end_transaction(partial(self._client._abort_for, error))
             self._client._send_back()
             raise
-        if self._in_use is transaction or self._thread is None:  # otherwise the block has already ended it
+        if self._in_use is transaction or self._thread is None:  # otherwise the block has ended the transaction
             self.commit_transaction()
 
     def begin_transaction(self, *consumers: Consumer[Any, Any]) -> None:
@@ -309,7 +309,7 @@ class Consumer(Blocking[AsyncConsumer], Generic[K, V]):
     @arguments_of(AsyncConsumer)
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         self._listening: set[threading.Thread] = set()
-        for name in LISTENERS:  # they run in threads, so that they may block
+        for name in LISTENERS:  # rebalance callbacks run in threads, so that they may block
             if kwargs.get(name) is not None:
                 kwargs[name] = partial(asyncio.to_thread, partial(self._listen, kwargs[name]))
         self._client = client.Consumer(*args, **kwargs)

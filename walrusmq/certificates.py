@@ -24,11 +24,11 @@ LOCAL_HOSTS = ("localhost", "127.0.0.1", "::1")
 DEFAULT_DAYS = 825
 MAX_DAYS = 36_500
 CA_DAYS = 3650
-#: Certificates are valid from a little earlier, because clocks differ.
+#: Certificates become valid this long before they are issued, because another machine's clock may be behind.
 BACKDATED = timedelta(hours=1)
 NODE_NAME = "walrusmq-node"
 
-#: A client's name is also that of its files. X.509 allows 64 characters.
+#: A client's name becomes part of its file names. X.509 limits a name to 64 characters.
 _CLIENT = re.compile(r"\w[\w.@-]{0,63}")
 _HOST = re.compile(r"(\*\.)?[A-Za-z0-9_-]{1,63}(\.[A-Za-z0-9_-]{1,63})*")
 
@@ -87,7 +87,7 @@ def make_certificates(
 
     An existing CA and existing keys are never replaced. Only the files' owner can read the keys.
 
-    Raises CertificateError, OSError, and ImportError without the extra.
+    Raises CertificateError or OSError, and ImportError if the ``certificates`` extra isn't installed.
 
     Args:
         folder: Where the files are stored. It is created if it is missing.
@@ -164,7 +164,7 @@ class _Issuer:
         self._sign(builder, ca_key, pair.certificate)
 
     def _key(self, path: Path) -> Any:
-        """The key in this file, which is made if it is missing."""
+        """Load the key from this file. If the file is missing, generate a key first."""
         from cryptography.hazmat.primitives import serialization
         from cryptography.hazmat.primitives.asymmetric import ec
 

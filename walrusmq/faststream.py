@@ -160,7 +160,7 @@ class ProducerDriver:
 
 def _pass_on(future: asyncio.Future[RecordMetadata], delivery: Delivery) -> None:
     if future.cancelled():
-        return  # the producer reports an error that nobody has seen
+        return  # leave any error unretrieved, so that the producer reports it
     if (error := delivery.exception()) is not None:
         future.set_exception(error)
     else:
@@ -199,7 +199,7 @@ class ConsumerDriver:
         if pattern is not None:  # aiokafka matches the start of a name
             self._options["pattern"] = f"(?:{pattern}).*"
         self._topics = topics
-        if type(listener).__module__.startswith("faststream."):  # its wrapper logs aiokafka's private state
+        if type(listener).__module__.startswith("faststream."):  # FastStream's wrapper logs aiokafka's private state
             listener = getattr(listener, "listener", None)
         if listener is not None:
             self._options["on_assigned"] = partial(_tell, listener, "on_partitions_assigned")
@@ -216,13 +216,13 @@ class ConsumerDriver:
             await self._consumer.assign(self._partitions)
 
     async def stop(self) -> None:
-        """Close the consumer at the first unhandled record of each partition, so that it commits no more.
+        """Rewind each partition to its first unhandled record and close, so that only handled records are committed.
 
         The consumer can't tell by itself which records are handled, because FastStream reads ahead for its workers, and
         drops messages when it stops.
         """
         try:
-            with contextlib.suppress(ClientError):  # it is closed or has failed, so it commits nothing
+            with contextlib.suppress(ClientError):  # a closed or failed consumer commits nothing
                 self._rewind()
         finally:
             await self._consumer.close()
@@ -236,14 +236,18 @@ class ConsumerDriver:
                 self._consumer.seek(where, offset)  # this marks the last record as handled
 
     def mark_handled(self, record: Any, *, has_handler: bool) -> None:
-        """Stop tracking a record. Without a handler, the user has only just got it, and the consumer tracks it."""
+        """Stop tracking a record.
+
+        Without a handler, the user's own loop has only just received the record. The consumer then decides when the
+        record counts as handled.
+        """
         self._unhandled[TopicPartition(record.topic, record.partition)].discard(record.offset)
         self._has_handler = has_handler
 
     def _handed_out(self, record: Record[Any, Any]) -> Any:
         self._unhandled.setdefault(TopicPartition(record.topic, record.partition), set()).add(record.offset)
         converted = _converted(record)
-        converted.consumer = self  # FastStream's own name for it
+        converted.consumer = self  # FastStream uses the same attribute for a record's consumer
         return converted
 
     async def getone(self) -> Any:

@@ -134,7 +134,7 @@ def _context_of(record: Record[Any, Any]) -> context.Context:
 
 
 def _finish(span: trace.Span, delivery: Delivery) -> None:
-    error = delivery.batch.error  # exception() would count as the user having seen it
+    error = delivery.batch.error  # exception() would count as the user having seen the error
     if error is None:
         sent = delivery.result()
         span.set_attributes(_place(sent.partition, sent.offset))

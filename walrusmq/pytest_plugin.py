@@ -20,7 +20,8 @@ if TYPE_CHECKING:
 class AsWritten:
     """Loads WalrusMQ's modules without pytest's assertion rewriting.
 
-    pytest would rewrite the asserts in all of them, because they came with a plugin. That takes seconds.
+    pytest would rewrite the asserts in all of them, because they belong to the same distribution as a pytest plugin.
+    That takes seconds.
     """
 
     @staticmethod

@@ -15,7 +15,10 @@ from walrusmq.protocol.messages.describe_acls import DescribeAclsRequest
 from walrusmq.protocol.messages.describe_client_quotas import DescribeClientQuotasRequest, EntityData
 
 DEFAULT = "<default>"
-"""The name of the default quota, for users or client ids that have no quota of their own. Kafka's tools print it so."""
+"""The name of the default quota, for users or client ids that have no quota of their own.
+
+Kafka's tools use this name.
+"""
 ALL_RULES = AclFilter()
 
 

@@ -365,7 +365,7 @@ class Accumulator:
         self.ready[queue] = None
 
     def split(self, batch: Batch, culprits: Mapping[int, ClientError]) -> None:
-        """Fail the records that the broker has blamed for refusing a batch.
+        """Split a batch that the broker has refused, and fail the records that it named as the cause.
 
         ``culprits`` has their errors by index. The other records are requeued as two halves, so that further refusals
         narrow down any other bad record.

@@ -55,7 +55,7 @@ NEWER_GROUPS = (
 )
 """How to describe each non-classic kind of group: the API key, version, request class and result converter."""
 NOT_CHANGED_YET = frozenset({ErrorCode.NOT_CONTROLLER, ErrorCode.THROTTLING_QUOTA_EXCEEDED})
-"""A change that is refused with one of these is sent again."""
+"""A change is sent again if the broker refuses it with one of these errors."""
 STILL_LOADING = frozenset({ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE})
 HAS_MEMBERS = frozenset({ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION, ErrorCode.REBALANCE_IN_PROGRESS})
 """The errors with which a coordinator refuses a non-member's commit while the group has members."""

@@ -53,8 +53,8 @@ async def count_records(
 ) -> dict[TopicPartition, int]:
     """How many records lie between two offsets of each partition, such as a group's offset and the end.
 
-    Transaction markers and aborted records don't count. Finding them requires reading the log, so every offset is
-    counted if a span has over 1,000 offsets, or can't be read.
+    Transaction markers and aborted records don't count. Finding them requires reading the log. So they do count if a
+    span has over 1,000 offsets, or if it can't be read.
 
     >>> async with Admin("localhost:9092") as admin:
     ...     await admin.create_topic("letters", partitions=1)

@@ -32,7 +32,7 @@ class RequestBackoff:
         return self._deadline - self._loop.time()
 
     async def wait(self, what: str, problem: ClientError | None) -> None:
-        """Wait before the next attempt. Raises ``problem``, or Timeout if there is none, when no time is left."""
+        """Wait before the next attempt. If no time is left, raise ``problem``, or Timeout if that is None."""
         if self.left_s <= self._pauses.next_s or (isinstance(problem, ConnectError) and not problem.is_retriable):
             raise problem or Timeout(f"{what} took longer than {self._timeout_s:g} s")
         if is_frozen(self._loop):

@@ -67,7 +67,7 @@ class Delivery:
     def result(self) -> RecordMetadata:
         """Where the record was stored. Raises its error if it failed, or InvalidStateError if it is still pending."""
         if (error := self.exception()) is not None:
-            raise error.with_traceback(None)  # thousands of records may share it
+            raise error.with_traceback(None)  # thousands of records may share this error object
         queue, offset = self.batch.queue, self.batch.base_offset
         offset = offset + self.index if offset >= 0 else offset
         return RecordMetadata(queue.topic, queue.partition, offset, self.batch.timestamps[self.index])
@@ -125,7 +125,7 @@ class Losses:
                 self._batches.pop(batch, None)
 
     def first_error(self) -> BaseException | None:
-        """The error of the first record that still counts, if there is one."""
+        """The first error that the user hasn't retrieved, if there is one."""
         batches = list(self._batches)  # the users of a blocking producer call `see` from other threads
         return batches[0].error if batches else self._last_error if self.count else None
 
@@ -208,7 +208,7 @@ class Batch:
         self.chosen: dict[int, int] = {}
         """The partitions that the user has asked for, by the index of the record."""
         self.moved: list[Delivery] | None = None
-        """Where each record is now, if the batch has been split or its records were placed anew."""
+        """Where each record is now, if the batch has been split or its records were assigned to partitions."""
         self.may_create = True
         """Whether the topic may be auto-created for these records. This becomes False once the topic is known to exist,
         so that a retry doesn't re-create a deleted topic.

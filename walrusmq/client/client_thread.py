@@ -17,7 +17,7 @@ from walrusmq.client.errors import FORKED, ClientError, Closed
 from walrusmq.runtime.loop_thread import LoopThread
 
 WIND_DOWN_S = 5.0
-"""The wait for tasks that are still running when a loop stops. They are cancelled, and usually end at once."""
+"""How long a stopping loop waits for its remaining tasks. Those were cancelled earlier, and usually end at once."""
 
 log = logging.getLogger("walrusmq.client")
 
@@ -102,7 +102,7 @@ class ClientThread(LoopThread):
         if running is None:
             raise ClientError("under gevent, a blocking client can't run beside your event loop: use walrusmq.client")
         if running is not new:
-            if not running._users:  # it is stopping
+            if not running._users:  # that loop is stopping
                 running._thread.join()
                 return cls.open(name)
             running._users += 1
@@ -182,7 +182,7 @@ class ClientThread(LoopThread):
         """Stop the loop, unless other clients share it."""
 
         async def wind_down() -> None:
-            """Let a call that Ctrl-C has interrupted close its connections."""
+            """If Ctrl-C has interrupted a call, give that call time to close its connections."""
             if others := asyncio.all_tasks() - {asyncio.current_task()}:
                 await asyncio.wait(others, timeout=WIND_DOWN_S)
             await self.loop.shutdown_asyncgens()

@@ -52,7 +52,7 @@ Method = TypeVar("Method", bound=Callable[..., Coroutine[Any, Any, Any]])
 def bounded(method: Method) -> Method:
     """Limit a client's method to ``request_timeout_ms`` as a whole, however many requests and retries it needs.
 
-    If a broker asks for a pause, the time counts from the end of that pause.
+    If a broker throttles the client, the time counts from the end of the throttling.
     """
 
     @wraps(method)
@@ -155,7 +155,7 @@ class Cluster:
             raise Closed(f"the client belongs to the event loop that started it: {advice}")
 
     async def _learn_nodes(self) -> None:
-        """Fetch the list of nodes. An empty list is no error yet, because a tool may connect to diagnose just that."""
+        """Fetch the list of nodes. An empty list isn't an error, because a tool may be connecting to diagnose it."""
         try:
             self._apply_metadata(await self.ask(MetadataRequest(topics=[])))
         except ConnectError as error:
@@ -208,7 +208,10 @@ class Cluster:
         return known if known is not None and known.lost is None else None
 
     async def connection(self, node_id: int, purpose: str = "") -> Connection:
-        """An open connection to a node. Slow requests get one per ``purpose``, so that they don't block others."""
+        """Return an open connection to a node.
+
+        Each ``purpose`` has its own connection, so that slow requests, such as fetches, don't block other requests.
+        """
         key = node_id, purpose
         known = self._connections.get(key)
         if known is not None and known.lost is None:
@@ -243,7 +246,7 @@ class Cluster:
     def connect_with(self, connect: Callable[[str, int], Awaitable[Connection]]) -> None:
         """Open all connections through ``connect``, as a node's overview page does to act for its viewer.
 
-        This is no constructor argument, because the public clients build their `Cluster`, and don't offer the option.
+        This isn't a constructor argument, because the public clients build their `Cluster`, and don't offer the option.
         """
         self._custom_connect = connect
 
@@ -412,7 +415,7 @@ class Cluster:
         backoff = RequestBackoff(timeout_s or self.request_timeout_s)
         while True:
             if self.metadata.leader(topic, partition) is None:
-                await self.refresh([topic])  # it may have more partitions by now
+                await self.refresh([topic])  # the topic may have more partitions by now
             known = await self.topic(topic)
             if not 0 <= partition < len(known.leaders):
                 raise BrokerError(
@@ -457,7 +460,7 @@ class Cluster:
         purpose: str = "",
         wait_s: float = 0,
     ) -> Any:
-        """Send a request to a coordinator, and retry if that has moved. Raises a ClientError.
+        """Send a request to a coordinator, and retry if the coordinator has moved. Raises a ClientError.
 
         ``error_codes`` extracts the error codes from a response.
         """

@@ -58,7 +58,7 @@ class Committer:
         """Whether the coordinator takes commits by topic id (Kafka 4.2)."""
 
     async def commit(self, offsets: Mapping[TopicPartition, int] | None) -> None:
-        """Commit these offsets, or all that is handled. Raises BrokerError if a partition has been reassigned."""
+        """Commit these offsets, or those of all handled records. Raises BrokerError if a partition was reassigned."""
         positions = self._fetcher.positions
         if offsets is None:
             needed = {each: offset for each, offset in self._handled().items() if offset != each.committed}
@@ -111,7 +111,7 @@ class Committer:
             self._has_doubts.set()
 
     async def resolve_doubts(self) -> None:
-        """Keep fetching the committed offsets of the partitions in doubt, and resume each once it has an answer.
+        """Keep fetching the committed offsets of the partitions in doubt, and resume each once its offset is known.
 
         The coordinator withholds an offset until its transaction has ended, so the answer shows the outcome.
         """
@@ -205,7 +205,7 @@ class Committer:
         return dict(zip(commits, codes, strict=True))
 
     async def deleted(self, ids: Mapping[Position, bytes]) -> set[Position]:
-        """The positions whose topics no longer exist. Their offsets went with them, so there is nothing to commit."""
+        """The positions whose topics no longer exist. A deleted topic has no offsets to commit."""
         if not ids:
             return set()
         names, known, deleted = {each.where.topic for each in ids}, self._cluster.metadata.topics, set[Position]()

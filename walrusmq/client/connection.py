@@ -90,7 +90,7 @@ class Connection(asyncio.BufferedProtocol):
 
     If a response is late, the connection is closed, and all its unanswered requests fail with a ConnectError.
     A broker that enforces a quota asks for a pause, and reads nothing meanwhile (KIP-219). Requests are held until the
-    pause ends, and it doesn't count against their timeouts.
+    pause ends, and the pause doesn't count against their timeouts.
     """
 
     def __init__(self, address: str, client_id: str) -> None:
@@ -160,7 +160,7 @@ class Connection(asyncio.BufferedProtocol):
     async def _connect(self, host: str, port: int, ssl_context: ssl.SSLContext | None) -> None:
         try:
             await dial(self, host, port, ssl_context)
-        except OSError:  # some of them are ValueErrors too
+        except OSError:  # some OSErrors are ValueErrors too, and must not reach the next clause
             raise
         except (ValueError, OverflowError):  # the resolver refuses names like a..b, and ports out of range
             raise ConnectError(ConnectError.NAME, self.address, "that isn't a valid host name and port") from None
@@ -284,7 +284,10 @@ class Connection(asyncio.BufferedProtocol):
         self._watch_until(request.deadline)
 
     def close(self, why: ConnectError | None = None) -> None:
-        """Close the connection. Unanswered requests fail. Without a reason, buffered data is still sent."""
+        """Close the connection, and fail its unanswered requests.
+
+        The close is graceful only if ``why`` is None and no data is waiting to be written.
+        """
         if self.lost is None:
             self.lost = why or ConnectError(ConnectError.LOST, self.address, "the connection was closed")
         if self._transport is not None:
@@ -395,7 +398,7 @@ class Connection(asyncio.BufferedProtocol):
     def _handle_frame(self, frame: memoryview) -> None:
         if not self._unanswered:
             raise MalformedMessage("an unexpected response")
-        request = self._unanswered[0]  # if the response is malformed, it fails with the connection
+        request = self._unanswered[0]  # it stays queued, so that `close` fails it if decoding raises
         correlation_id, error_code = frame[:4], frame[4:6]  # all versions of ApiVersions begin like this
         if request.api_key == API_VERSIONS and correlation_id == request.correlation_id.to_bytes(4) and any(error_code):
             message = "the broker is older than Kafka 3.0, which these clients need: upgrade it"

@@ -17,7 +17,7 @@ from walrusmq.client.errors import ClientError, Closed, TransactionAborted
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.positions import IN_DOUBT, Position
 
-if TYPE_CHECKING:  # a program that only produces needn't load them
+if TYPE_CHECKING:  # a program that only produces needn't load these modules
     from walrusmq.client.committer import Committer
     from walrusmq.client.member import Membership
     from walrusmq.client.reader import Reader
@@ -59,8 +59,10 @@ class Consumed:
         self._committer = committer
         self._offsets: dict[Position, tuple[bytes, int]] = {}
         self._metadata = ""
-        """The text that is committed with the offsets. It is random if the group may already have one of the same
-        offsets, because only this text can then show whether the transaction has committed.
+        """The metadata string that is committed with the offsets.
+
+        If the group may already have one of these offsets, finding that offset later doesn't prove that the transaction
+        has committed. The string is then random, so that it can serve as the proof.
         """
         self._is_entered = self._is_over = False
 

@@ -81,8 +81,9 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         enable_auto_commit: Whether to commit handled records periodically, when a partition moves to another member,
             and on close. If False, only `commit` and transactions commit.
         auto_commit_interval_ms: The time between periodic commits.
-        commit_last_record: Whether closing counts the closing task's last record as handled, unless an exception is in
-            progress. A record is then skipped if you catch its exception and close afterwards.
+        commit_last_record: Whether `close` counts the last record that its caller received as handled. It never does
+            while an exception is in progress. But if you catch a record's exception and close afterwards, that record
+            is skipped.
         assignors: The strategies that divide the partitions among the members, in order of preference:
             ``"cooperative-sticky"``, ``"sticky"``, ``"range"`` or ``"roundrobin"``. With ``group_protocol="consumer"``,
             pass ``["uniform"]`` or ``["range"]``.
@@ -492,7 +493,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
 
     @bounded
     async def commit(self, offsets: Mapping[TopicPartition, int] | None = None) -> None:
-        """Commit these offsets, or everything that is handled. That includes the last record that this task has got.
+        """Commit these offsets, or everything that is handled. That includes the last record this task received.
 
         Raises BrokerError if the group has given a partition to another member in the meantime.
 

@@ -20,7 +20,7 @@ AUTO = 0
 MAX_COPIES = 32767
 PARTITIONS_AT_ONCE = 200
 PASSING = frozenset({ErrorCode.NOT_CONTROLLER, ErrorCode.REQUEST_TIMED_OUT, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION})
-"""A request that fails with one of these is sent again. A repeat has no effect."""
+"""A request that fails with one of these errors is sent again. Repeating the request is harmless."""
 
 
 def copies_of(replicas: object) -> int:

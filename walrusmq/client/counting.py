@@ -30,7 +30,7 @@ FETCH_WAIT_MS = 100
 """How long a fetch may wait. The records exist already, but the leader may have to get them from another node."""
 PARTITIONS_AT_ONCE = 16
 MAX_COUNTING_S = 2.0
-"""The limit on reading for one count. A node that holds some of the records may be down."""
+"""The time limit for one count, because a node that holds some of the records may be down."""
 MAX_LAST_FETCHES = 100
 """The limit on fetches for finding where a partition's last records begin."""
 COUNTING = "counting"

@@ -57,7 +57,7 @@ def decode_records(topic: str, partition: int, header: BatchHeader, body: bytes)
     at, left, unlike = 0, header.record_count, 0
     try:
         while left > 0:
-            longest = MAX_RUN if unlike < UNLIKE_RECORDS else 2 * MIN_RUN  # after failed attempts, risk little work
+            longest = MAX_RUN if unlike < UNLIKE_RECORDS else 2 * MIN_RUN  # after failures, try only short runs
             records, at = _decode_run(body, at, min(left, longest), topic, partition, header)
             unlike = 0 if records else UNLIKE_RECORDS if unlike else MIN_RUN
             if not records:
@@ -162,8 +162,8 @@ class _Shape:
 def _cut(body: bytes, start: int, count: int, shape: _Shape) -> tuple[bytes, list[bytes], list[bytes], int]:
     """Cut the keys and values out of records. Returns all that remains, the keys, the values, and their end.
 
-    It assumes that the records have this shape, and stops once that is plainly wrong. The caller checks the rest.
-    A stream is faster than slices here, because it needs no arithmetic on positions.
+    It assumes that all records have this shape, and stops at a record that clearly doesn't. The caller verifies the
+    result. A stream is faster than slices here, because it needs no arithmetic on positions.
     """
     stream = BytesIO(body)
     stream.seek(start)
@@ -269,7 +269,7 @@ def _timestamps(body: bytes, start: int, end: int, stride: int, count: int, base
 def _decode_each(
     body: bytes, at: int, count: int, topic: str, partition: int, header: BatchHeader
 ) -> tuple[list[Record], int]:
-    """Decode records one by one from ``at``. Returns them and their end. Nearly all numbers have one or two bytes."""
+    """Decode records one by one from ``at``. Returns them and their end. Nearly all varints have one or two bytes."""
     records: list[Record] = []
     add, new = records.append, tuple.__new__
     base_offset, base_timestamp = header.base_offset, header.base_timestamp
@@ -338,7 +338,7 @@ def _decode_each(
 
 
 def _decode_headers(body: bytes, at: int) -> tuple[Headers, int]:
-    """The headers of a record, and where they end. Nearly all their numbers are positive, and have one byte."""
+    """The headers of a record, and where they end. Nearly all their varints are positive, and have one byte."""
     count, at = read_varint(body, at)
     headers: list[tuple[str, bytes | None]] = []
     while count > 0:

@@ -19,7 +19,8 @@ from walrusmq.protocol.records.varints import varint
 Unsent = list[Any]
 """Records before they have offsets, in one flat list: timestamp in ms, key, value, packed headers, timestamp, ...
 
-A run has a list of values in place of the value. The list is flat to save the garbage collector a tuple per record.
+A run has a list of values in place of the value. The list is flat so that the garbage collector needn't track a tuple
+for each record.
 """
 Fields = tuple[int, bytes | None, bytes | None, bytes]
 """One record's timestamp in ms, key, value and packed headers."""
@@ -154,7 +155,7 @@ def _with_lengths(column: list[Any]) -> tuple[list[bytes], list[bytes]]:
     """The encoded lengths of these byte strings, and the strings. A null has the length -1, and no bytes."""
     try:
         return [SHORT_VARINTS[len(each)] for each in column], column
-    except (TypeError, IndexError):  # one is null or long
+    except (TypeError, IndexError):  # a string is null, or too long for the table
         return [_NULL if each is None else _VARINTS[len(each)] for each in column], [each or b"" for each in column]
 
 

@@ -19,7 +19,7 @@ def counted(number: int, thing: str) -> str:
 
 
 class ClientError(PicklableError):
-    """The base of all errors that the clients raise, except for wrong arguments (TypeError, ValueError)."""
+    """The base of all errors that the clients raise, except built-in ones for wrong arguments, such as ValueError."""
 
     is_retriable = False
     """Whether a retry may succeed."""
@@ -268,7 +268,7 @@ def _suggesting(constructor: Callable[..., None]) -> Callable[..., None]:
 class AsyncioOnly:
     """Gives the asyncio clients helpful errors for two mistakes: a plain ``with``, and an unknown argument."""
 
-    if not TYPE_CHECKING:  # so type checkers still reject it
+    if not TYPE_CHECKING:  # hidden, so that type checkers still reject a plain `with`
 
         def __init_subclass__(cls, **options: Any) -> None:
             super().__init_subclass__(**options)

@@ -35,7 +35,7 @@ class Exit:
         """Remember a client until it is removed from `producers`."""
         multiprocessing = sys.modules.get("multiprocessing")
         if multiprocessing is not None and multiprocessing.parent_process() is not None and not self._open():
-            from multiprocessing.util import Finalize  # its processes skip the hooks of atexit
+            from multiprocessing.util import Finalize  # multiprocessing's children skip atexit hooks
 
             Finalize(None, self.flush, exitpriority=0)
         self.producers.add(producer)

@@ -26,7 +26,7 @@ BUSY_WAIT_MS = 20
 MAX_RESPONSE_BYTES = 16 << 20
 NO_SESSION = 0
 FULL = 0
-"""The epoch of a request that names everything, and asks for a new session."""
+"""The epoch of a request that lists all partitions, and asks for a new session."""
 MAX_EPOCH = 2**31 - 1
 """The epoch wraps to 1 after this."""
 NOT_SENT = -1
@@ -93,7 +93,7 @@ class FetchSession:
                 self._forgotten[key] = None
 
     def request(self) -> FetchRequest:
-        """The next request: everything for a new session, else what has changed."""
+        """The next request. It lists all partitions for a new session, and otherwise only those that have changed."""
         if self._is_stale or self._epoch == FULL:
             self._epoch, self._is_stale = FULL, False  # a full request also closes the old session
             self._ids = {position.where.topic: position.topic_id for position in self.members}

@@ -191,7 +191,10 @@ class Fetcher:
             session.remove(position)
 
     def _session_for(self, position: Position) -> FetchSession | None:
-        """The session of a position's leader. None if it can't be fetched now; this starts the lookup that it needs."""
+        """The session of a position's leader, or None if the position can't be fetched now.
+
+        If its leader or its offset is unknown, this starts the lookup.
+        """
         if not self.has(position) or position.error is not None or not self._follow_topic(position):
             self.outages.end(position)
             return None
@@ -209,7 +212,10 @@ class Fetcher:
         return None
 
     def _leader(self, position: Position) -> int | None:
-        """A position's leader, unless the metadata describes the deleted topic: a node that lags may still list it."""
+        """A position's leader, if known.
+
+        After a topic is re-created, a lagging node may still describe the deleted topic. Such metadata is ignored.
+        """
         topic = self._cluster.metadata.topics.get(position.where.topic)
         if topic is None or topic.topic_id == position.old_topic_id != NO_TOPIC_ID:
             return None
@@ -395,8 +401,8 @@ class Fetcher:
 def _is_retriable(problem: ClientError) -> bool:
     """Whether to retry a fetch.
 
-    Unlike for a producer, a corrupt batch is final because the log stays corrupt, and an unknown error is retried
-    because reading twice does no harm.
+    Two rules differ from a producer's. A corrupt batch isn't retried, because the log stays corrupt. An unknown error
+    is retried, because reading twice does no harm.
     """
     code = problem.code if isinstance(problem, BrokerError) else None
     return code != ErrorCode.CORRUPT_MESSAGE and (problem.is_retriable or code == ErrorCode.UNKNOWN_SERVER_ERROR)

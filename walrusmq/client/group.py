@@ -37,7 +37,7 @@ FIRST_CHECK_S, LAST_CHECK_S = 0.05, 1.0
 """How often a member that has joined asks whether it has all of its partitions."""
 HEARTBEAT_API, HEARTBEAT_VERSION = 68, 1
 NO_NEW_PROTOCOL = frozenset({ErrorCode.UNSUPPORTED_VERSION, ErrorCode.GROUP_ID_NOT_FOUND})
-"""The broker has switched the new protocol off, or can't convert the classic group."""
+"""These errors mean that the broker has switched the new protocol off, or can't convert the classic group."""
 
 log = logging.getLogger("walrusmq.client")
 
@@ -267,7 +267,7 @@ class Group:
             group, ConsumerGroupDescribeRequest(group_ids=[group]), lambda it: [each.error_code for each in it.groups]
         )
         described = the_one(response.groups, f"group {group}")
-        if not described.error_code:  # if it matters, the next heartbeat fails too
+        if not described.error_code:  # an error that matters fails the next heartbeat too
             topics = filter(None, map(self._cluster.metadata.topics.get, self.member.topics))
             # Wait only a while for unassigned partitions, because an assignor may leave some out on purpose.
             is_early = asyncio.get_running_loop().time() - began < CREATION_TIMEOUT_S
@@ -276,7 +276,7 @@ class Group:
                 return False
             if not reconciliation.is_known_to_all(described):
                 return False
-            # Let start() return now. The other members may be unable to proceed until its caller does.
+            # Let start() return now. The same program may run other members, which can't proceed while it waits.
             self._has_joined = True
             self._reader.fetcher.notify()
             if not reconciliation.is_complete(described):
@@ -352,7 +352,7 @@ class Group:
                 try:
                     await reader.located(added)
                     await self._listeners.call(self._listeners.on_assigned, ready)
-                except ClientError:  # the next join begins them again
+                except ClientError:  # the next join adds these partitions again
                     self._forget(ready)
                     raise
                 for position in added:
@@ -360,7 +360,8 @@ class Group:
                 self._has_joined = True
             if not (partitions := partitions - ready) or self._must_join.is_set():
                 return
-            # Let start() return now. The program may start the producer that ends that transaction only afterwards.
+            # Let start() return now. Ending the open transaction may take a producer that the program starts only after
+            # this consumer.
             self._has_joined = True
             reader.fetcher.notify()
             self._outages.record(JOINING, pending[min(pending)])
@@ -430,7 +431,8 @@ class Group:
 
     async def _beat(self) -> None:
         member, generation = self.member, self.member.generation
-        if generation < 0:  # a join may take minutes: ask the coordinator something else, to notice if it is gone
+        # A join may take minutes. Meanwhile, send another kind of request to notice if the coordinator is gone.
+        if generation < 0:
             await self._cluster.ask_coordinator(member.group, MetadataRequest(topics=[]), lambda _: ())
             return
         if self._reconciliation is not None:

@@ -1,8 +1,8 @@
 """Finds out whether the caller's ``for`` loop has ended with ``break`` or ``return``.
 
-The last record of such a loop counts as handled, and that of a loop which raised doesn't. Python doesn't tell an
-iterator why its loop has ended. But CPython frees the iterator as soon as nothing refers to it, and a weak reference
-shows which instruction was running then. We accept a ``break`` only if all of this holds:
+After a ``break`` or ``return``, the loop's last record counts as handled. After an exception, it doesn't. Python
+doesn't tell an iterator why its loop has ended. But CPython frees the iterator as soon as nothing refers to it, and a
+weak reference shows which instruction was running then. We accept a ``break`` only if all of this holds:
 
 1. This is a version of CPython whose bytecode we have tested.
 2. A ``for`` statement asked for the last record. No generator function was in between, because that could have read
@@ -132,5 +132,8 @@ class ControlFlow:
         return [self._index(each.target) for each in self._exception_table if each.start <= offset < each.end]
 
     def _index(self, offset: int) -> int:
-        """A frame's offset may point into the inline cache that follows its instruction."""
+        """The index of the instruction at an offset.
+
+        The offset may point into the inline cache after the instruction.
+        """
         return max(0, bisect_right(self._instructions, offset, key=lambda each: each.offset) - 1)

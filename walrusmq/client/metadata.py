@@ -16,7 +16,7 @@ MAX_TOPIC_NAME_LENGTH = 249
 
 
 def can_name_a_topic(name: object) -> bool:
-    """Whether a broker can be asked about this name. One that can't be encoded would fail the whole request.
+    """Whether a broker can be asked about this name. A name that can't be encoded would fail the whole request.
 
     >>> can_name_a_topic("orders"), can_name_a_topic("x" * 250), can_name_a_topic(None)
     (True, False, False)

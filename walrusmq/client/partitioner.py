@@ -9,7 +9,7 @@ _SEED = 0x9747B28C
 _MIX = 0x5BD1E995
 _MASK = 0xFFFF_FFFF
 MAX_REMEMBERED_KEYS = 1 << 14
-"""Most producers use the same keys again and again, and a hash takes microseconds."""
+"""How many keys' partitions are cached. Most producers reuse their keys, and hashing one takes microseconds."""
 
 
 def murmur2(data: bytes) -> int:

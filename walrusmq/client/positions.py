@@ -26,7 +26,7 @@ from walrusmq.protocol.records.record_bytes import unpack
 PARTITION_BYTES = 1 << 20
 """A partition isn't fetched while this much of it is unread."""
 MAX_UNPACKED_BYTES = 256 << 20
-"""The limit for one batch. No broker accepts one that needs more."""
+"""The size limit for one batch after decompression."""
 MAX_JOINED_BATCHES = 500
 MAX_JOINED_BYTES = 4 << 20
 """Limits on what `Position.hand_out` unpacks in one call, so that it doesn't hold up the event loop."""
@@ -82,7 +82,7 @@ class Position:
         self.topic_id = topic_id
         """The id of the topic that the offsets belong to. A re-created topic has the same name, but another id."""
         self.old_topic_id = NO_TOPIC_ID
-        """The deleted topic that had this name before."""
+        """The id of the deleted topic that had this name before."""
         self.is_gone = False
         """Whether the cluster has no such partition at the moment."""
         self.is_orphan = False
@@ -96,7 +96,7 @@ class Position:
         self.committed = offset
         """The offset that the group is known to have."""
         self.until: int | None = None
-        """Where reading to the end stops, once that has been looked up."""
+        """The offset at which ``read(until="end")`` stops. None until it has been looked up."""
         self._unpacked_bytes = 0
         self._forget(offset)
 
@@ -115,7 +115,7 @@ class Position:
         self.at = 0
         """How many of the unpacked records have been handed out."""
         self.hand = 0
-        """How many of the records handed out last are in progress."""
+        """How many records from the latest read are still in progress."""
         self.claims: dict[object, int] = {}
         """For each earlier task or thread that still has records in progress, the offset of its first such record."""
         self.error: ClientError | None = None
@@ -366,7 +366,7 @@ class Position:
                     self._after = max(start, batch.stop)
                     return
                 self.buffered_bytes -= len(batch)
-                if self._skips and (end := _end_of(batch)) <= start:  # it may have been skipped for being damaged
+                if self._skips and (end := _end_of(batch)) <= start:  # don't unpack a skipped batch: it may be damaged
                     self._after = max(self._after or 0, end)
                     return
                 header, body = unpack(batch, MAX_UNPACKED_BYTES)

@@ -20,7 +20,7 @@ WAITING_PER_WORKER = 16
 FIRST_RETRY_S = 0.1
 LAST_RETRY_S = 10.0
 MAX_ERROR_CHARACTERS = 1000
-"""An error may quote its whole record. A dead letter with both would be too large."""
+"""The limit on an error's text. An error may quote its whole record, which could make the dead letter too large."""
 ORDERS = ("key", "partition", "none")
 
 log = logging.getLogger("walrusmq.client")

@@ -32,8 +32,8 @@ MAX_BATCH_BYTES = 1 << 20
 TURN_BYTES = 128 << 10
 """After accepting this much, `enqueue` lets other tasks run."""
 WARM_UP_BYTES = 4 << 20
-"""The size of a block that `start` allocates and frees at once. After that, glibc reuses the memory of smaller blocks,
-instead of mapping fresh pages for each batch.
+"""The size of a block that `start` allocates and frees at once. That raises glibc's mmap threshold, so glibc then
+reuses the memory of smaller blocks instead of mapping fresh pages for each batch.
 """
 RESERVE = 0.25
 """If stalled partitions have filled the buffer, other partitions may exceed its limit by this fraction."""
@@ -67,8 +67,8 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         finish_unknown_commits: After `OutcomeUnknown`, let the next transaction first retry the unanswered commit,
             instead of raising an error. You then never learn the outcome, and sending the records again may duplicate
             them.
-        compression_type: ``"lz4"``, ``"gzip"``, ``"snappy"``, ``"zstd"`` or None. snappy and zstd need the extra
-            ``codecs``.
+        compression_type: ``"lz4"``, ``"gzip"``, ``"snappy"``, ``"zstd"`` or None. For snappy and zstd, install
+            WalrusMQ with its ``codecs`` extra.
         linger_ms: How long a record may wait for more records to fill its batch.
         batch_bytes: The size limit of a batch before compression, at most 1 MiB. A larger record gets its own batch.
         max_buffer_bytes: The limit for all undelivered records. If stalled partitions fill the buffer, the other
@@ -168,7 +168,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         await self._cluster.start()
         if self._transactions is not None:
             await self._transactions.start()
-        if self._sender is not None:  # another task has started it meanwhile
+        if self._sender is not None:  # another task has started the producer meanwhile
             return
         bytes(WARM_UP_BYTES)
         self._watch = Watch(self._accumulator)
@@ -409,8 +409,9 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         ...         debit = await producer.enqueue("debits", b"10", key=b"ada")
         ...         credit = await producer.enqueue("credits", b"10", key=b"bob")
 
-        The transaction also commits all records that ``consumers`` have returned. If it is aborted, they go back to
-        their last commit, and return those records again. They need a ``group``, and ``enable_auto_commit=False``.
+        The transaction also commits all records that ``consumers`` have returned. If it is aborted, the consumers go
+        back to their last commit, and return those records again. They need a ``group``, and
+        ``enable_auto_commit=False``.
 
         Nothing is committed if this raises TransactionAborted (you can try again), Fenced, or the error of a record
         that can never be stored. After OutcomeUnknown, or a cancellation as the block ends, the transaction may have
@@ -444,7 +445,7 @@ class Producer(AsyncioOnly, Generic[SentK, SentV]):
         await self._transactional(consumers).begin(_parts_of(consumers))
 
     async def commit_transaction(self) -> None:
-        """Commit the open transaction, which then takes no more records. Raises as the end of `transaction` does.
+        """Commit the open transaction, which then takes no more records. Raises the same errors as `transaction`.
 
         Until the next transaction begins, you can call this again to learn the outcome. It returns if the transaction
         has committed, and raises otherwise.

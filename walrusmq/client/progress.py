@@ -162,7 +162,7 @@ class HandedRecords:
             self._finish_last()
 
     def warn_of_long_claims(self) -> None:
-        """Say which records have held back commits for long."""
+        """Log a warning for each claim that has held back commits for `LONG_CLAIM_S`."""
         now = asyncio.get_running_loop().time()
         for holder, (position, warn_at) in self._claims.items():
             if now >= warn_at and holder in position.claims:

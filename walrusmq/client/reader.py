@@ -59,7 +59,7 @@ class Reader:
     async def poll(self, requested: Collection[Position] | None = None) -> Position | None:
         """Mark the caller's last records as handled, and wait for a position that has unpacked records.
 
-        Returns None if something else has changed, so that the caller should poll again.
+        Returns None if the wait has ended without such a position. The caller should then poll again.
         """
         fetcher, progress = self.fetcher, self.progress
         self._cluster.check_caller()

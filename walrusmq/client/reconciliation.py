@@ -69,7 +69,10 @@ class Reconciliation:
         member.member_id = str(uuid4())
 
     def request(self) -> ConsumerGroupHeartbeatRequest:
-        """A heartbeat with the whole state, so that no lost request or response matters. The first one joins."""
+        """Build a heartbeat. The first heartbeat joins the group.
+
+        Each heartbeat has the member's whole state, so a lost request or response does no harm.
+        """
         member = self._member
         topics: dict[bytes, TopicPartitions] = {}
         for topic_id, number in self.target | self.held.keys():

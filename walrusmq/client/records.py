@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple
 
 from walrusmq.protocol.records.batch import Headers
 
-if TYPE_CHECKING:  # Type checkers support defaults; Python does from 3.13.
+if TYPE_CHECKING:  # Type checkers support defaults for a TypeVar, but Python does so only from 3.13 on.
     from typing_extensions import TypeVar
 
     K = TypeVar("K", default=bytes)

@@ -154,7 +154,7 @@ class SchemaRegistry:
 
 
 def quoted(subject: str) -> str:
-    """A subject as one part of a path. Raises ValueError for one that would name another path."""
+    """A subject as one part of a path. Raises ValueError for a name such as ``..``, which would change the path."""
     if subject in ("", ".", ".."):
         raise ValueError(f"{subject!r} can't be a subject")
     return quote(subject, safe="")

@@ -138,7 +138,7 @@ class RegistryHttp:
     def _login(self, endpoint: Endpoint) -> dict[str, str]:
         if self._token is not None:
             token = (self._token() if callable(self._token) else self._token).strip()
-            if not re.fullmatch(r"[!-~]+", token):  # http.client would repeat it in its error
+            if not re.fullmatch(r"[!-~]+", token):  # http.client would show the token in its own error
                 raise RegistryError("the token for the schema registry isn't one word of ASCII text")
             return {"Authorization": f"Bearer {token}"}
         if (login := self._logins[endpoint]) is None:
@@ -155,7 +155,7 @@ def _endpoint_and_login(url: str) -> tuple[Endpoint, str | None]:
         parts = urlsplit(url.strip())
         host, port = (parts.hostname or "").encode("idna").decode(), parts.port
     except ValueError:
-        raise wrong from None  # its message may repeat a password
+        raise wrong from None  # the original error may quote a password
     if parts.scheme not in ("http", "https") or not re.fullmatch(r"[\w.:%-]+", host):
         raise wrong
     if parts.query or parts.fragment or "@" in parts.path:

@@ -87,7 +87,7 @@ class SchemaSerializer(LoadingSerializer):
         return self._subject or f"{topic}-{'key' if is_key else 'value'}"
 
     async def load(self, topic: str, *, is_key: bool = False) -> None:
-        """Register or find a topic's schema, unless that is done. Only ``send_nowait`` needs you to call this."""
+        """Register or find a topic's schema, unless that is done. You need this only before ``send_nowait``."""
         subject = self._subject_of(topic, is_key)
         if subject in self._loaded:
             return
@@ -160,7 +160,7 @@ class SchemaSerializer(LoadingSerializer):
         return Loaded(schema_id, text, await _parsed(self._registry, text, self._count_map_entries))
 
     def __call__(self, value: Any, topic: str = "", *, is_key: bool = False, as_json: bool = False) -> bytes:
-        """Encode a value, without I/O. With ``as_json``, it is what ``json.loads`` gives."""
+        """Encode a value, without I/O. With ``as_json``, the value is in the form that ``json.loads`` returns."""
         loaded = self._loaded.get(subject := self._subject_of(topic, is_key))
         if loaded is None:
             raise ClientError(f"the schema isn't loaded: use send(), or first await serializer.load({topic!r})")

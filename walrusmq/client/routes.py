@@ -149,7 +149,8 @@ class Routes:
         # The producer is still open, so Closed only means that the program has cancelled one of our tasks.
         if isinstance(problem, Closed):
             return None, False
-        if job == LEADERS and (problem is None or isinstance(problem, BrokerError)):  # it may be about another topic
+        # The job's error may be about another topic, so prefer this topic's own error.
+        if job == LEADERS and (problem is None or isinstance(problem, BrokerError)):
             own = self._accumulator.topics[topic].problem
             if problem is None or own is None:
                 return own, False
@@ -162,7 +163,7 @@ class Routes:
         """Forget non-retriable errors, so that later records try again. A password or an ACL may be fixed by then."""
         for job, problem in list(self.jobs.problems.items()):
             if is_frozen(self._loop):
-                self.jobs.abandon(job)  # its pause would never end
+                self.jobs.abandon(job)  # with a frozen clock, the job's backoff would never end
             elif problem.is_retriable:
                 continue
             del self.jobs.problems[job]
@@ -226,7 +227,7 @@ class Routes:
     def forget_idle(self) -> None:
         """Forget the topics that have long been idle.
 
-        This needs a new producer epoch, so don't call it in a transaction.
+        That restarts their sequence numbers, which needs a new producer epoch. So don't call this in a transaction.
         """
         for name in self._accumulator.forget_idle(self._loop.time() - MAX_IDLE_S):
             self._cluster.metadata.forget(name)

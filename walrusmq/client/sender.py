@@ -36,7 +36,10 @@ MAX_TURN_BYTES = 512 << 10
 MAX_TURN_BATCHES = 100
 """Limits on how much is encoded in one turn of the event loop."""
 MAX_IN_FLIGHT = 5
-"""Requests per connection. Other partitions wait, so that their batches grow instead of flooding the broker."""
+"""The most requests in flight on one connection.
+
+Further partitions wait, so that their batches grow instead of flooding the broker.
+"""
 MAX_PARKED_S = 0.5
 """After this time, waiting partitions are rechecked: their records may have expired."""
 RESPONSE_SLACK_S = 2.0
@@ -360,7 +363,7 @@ class Sender:
             error.code in IDENTITY_LOST and not batch.may_be_stored and self._acks == ALL and self._transactions is None
         ):
             self._accumulator.reset_sequences(queue)
-            metadata.lose_leader(queue.topic, queue.partition)  # it may be a new topic
+            metadata.lose_leader(queue.topic, queue.partition)  # the topic may have been re-created
             batch.packed = None
             self._retry(batch, error)
         elif error.is_retriable:

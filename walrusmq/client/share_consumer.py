@@ -65,8 +65,8 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
 
     Each record is locked for this worker, for 30 seconds by default. Answer it with `accept`, `release` or `reject`,
     or let `process` do that. A record without an answer goes to another worker when its lock expires. After five
-    deliveries, the group gives it up, which is logged. Records are fetched only while you wait for them, and no more
-    than you ask for.
+    deliveries, the group stops delivering the record, which is logged. Records are fetched only while you wait for
+    them, and no more than you ask for.
 
     The broker must be WalrusMQ, or Kafka 4.2 or later.
 
@@ -79,8 +79,8 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
             members, and needs the right to alter the group's configs. To move a group that has already begun, use
             `Admin.reset_share_group`.
         isolation_level: Sets the group's config ``share.isolation.level``, which needs the same right. By default, an
-            existing group keeps its level, and a new group gets ``"read_committed"``. If the right for that default is
-            missing, the consumer only logs a warning.
+            existing group keeps its level, and a new group gets ``"read_committed"``. If the consumer isn't allowed to
+            set that default, it only logs a warning.
         key_deserializer: Converts each key from bytes. It isn't called for a null key.
         value_deserializer: Converts each value from bytes. It isn't called for a null value.
         unreachable_timeout_ms: How long an outage of the brokers may last before the consumer raises its error. None
@@ -242,7 +242,8 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
     ) -> AsyncIterator[list[ShareRecord[K, V]]]:
         """Yield lists of records. This is the fastest way to read, but all locks in a list expire at the same time.
 
-        With ``idle_timeout_ms``, it ends once the brokers have had nothing for that long. An outage doesn't count.
+        With ``idle_timeout_ms``, the loop ends once the brokers have had no records for that long. An outage doesn't
+        count.
         """
         check_positive(max_records=max_records)
         idle_s, self._running().idle_s = _idle_s(idle_timeout_ms), 0
@@ -295,7 +296,7 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
         self._acknowledge(record, Answer.REJECT)
 
     def renew(self, record: ShareRecord[K, V]) -> None:
-        """Start the record's lock anew, for work that takes longer."""
+        """Restart the timer of the record's lock, for work that would outlast the lock."""
         self._acknowledge(record, Answer.RENEW)
 
     def _acknowledge(self, record: ShareRecord[K, V], answer: Answer) -> None:
@@ -311,7 +312,8 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
     async def commit(self) -> None:
         """Wait until the brokers have stored all answers and renewals so far. It doesn't answer any record itself.
 
-        Raises NotAcknowledged, which lists those that have failed since the last commit. Their records may come again.
+        Raises NotAcknowledged, which lists the acknowledgements that have failed since the last commit. Their records
+        may come again.
         """
         self._cluster.check_caller()
         await self._open().flush()

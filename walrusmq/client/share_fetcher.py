@@ -38,7 +38,7 @@ LEADERS = -1
 SHARING = "share"
 """The name of the separate connection that each share session uses."""
 MAX_WAIT_S = 0.25
-"""How long a round of fetches waits for records. Acknowledgements and closing wait for a fetch, so it is short."""
+"""How long a round of fetches waits for records. It is short, because a fetch holds up acknowledgements and closing."""
 MIN_WAIT_S = 0.02
 LINGER_S = 0.005
 """How long an acknowledgement waits for a fetch that can carry it."""
@@ -47,9 +47,9 @@ TICK_S = 0.1
 UNCLAIMED_S = 1.0
 """If a caller is cancelled during a fetch, its records wait this long for another caller, and are then put back."""
 MAX_RECORDS = 10_000
-"""No broker lets a group lock more records of one partition."""
+"""The most records that one fetch asks for. No broker lets a group lock more in one partition."""
 MAX_ACQUIRED = 1_000_000
-"""No leader locks more offsets in one fetch. A wrong range must not fill the memory."""
+"""The most offsets that one response may lock in a partition, so that a wrong range can't fill the memory."""
 
 log = logging.getLogger("walrusmq.client")
 
@@ -329,7 +329,7 @@ class ShareFetcher:
         try:
             for record in acquired_in(memoryview(part.records or b""), where, holds):
                 self._arrived.append((record, holds.pop(record.offset)))
-        except KafkaError as error:  # another worker may be able to read them, such as one that has the codec
+        except KafkaError as error:  # another worker may be able to read these records, if it has their codec
             rest = Answer.RELEASE
             self.raise_later(Unreadable(*where, min(holds, default=max(counts)), str(error)))
         for hold in holds.values():
@@ -420,7 +420,7 @@ class ShareFetcher:
                     self._send_soon(link)
 
     async def close(self, why: Closed) -> None:
-        """Send the last acknowledgements, and end the sessions. That releases the other records."""
+        """Send the last acknowledgements, and end the sessions. Ending a session releases its unanswered records."""
         self.end(why)
         self._is_closed = True
         self._tending.cancel()

@@ -22,7 +22,7 @@ from walrusmq.protocol.messages.share_group_heartbeat import ShareGroupHeartbeat
 from walrusmq.runtime.backoff import Backoff
 
 SHARE_FETCH, NEEDED_VERSION = 78, 2
-"""Version 1 can neither renew a lock nor limit the records of a fetch."""
+"""Version 1 of ShareFetch can neither renew a lock nor limit the records of a fetch."""
 HEARTBEATS = "heartbeats"
 FIRST_PAUSE_S = 0.05
 """The first backoff between heartbeats while a member has no partitions. Kafka's first response assigns none."""

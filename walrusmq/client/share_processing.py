@@ -3,7 +3,7 @@
 A group delivers each job only a limited number of times, and then gives it up. These rules keep a good job from using
 up its deliveries:
 
-- A job that failed waits before it is released, long enough to outlast an outage of what its handler needs.
+- A job that failed waits before it is released, long enough to outlast an outage of a database, for example.
 - A job on its last delivery runs alone. So no other job can crash the worker meanwhile. The only exception is a
   handler that seems to hang.
 - A job that ends unfinished through no fault of its own is *put back*, which doesn't count as a delivery.
@@ -32,14 +32,14 @@ DEFAULT_RETRY_DELAY_MS = 100
 DEFAULT_OUTAGE_MS = 60_000
 DEFAULT_STOP_TIMEOUT_MS = 300_000
 OUTAGE_GROWTH = 6
-"""Each wait is this much longer than the one before, so that a short outage costs only a short wait."""
+"""Retry delays grow towards ``outage_ms`` by this factor, so that a short outage costs only a short wait."""
 MAX_DOUBLINGS = 20
 MAX_WAITING = 1000
 """How many failed jobs may wait for their release. No more are fetched then."""
 PROBE_S = 1.0
-"""While every job fails, the worker fetches only one job per interval, so that other jobs keep their deliveries."""
+"""While every job fails, the worker fetches only one job per interval, so that it uses up few deliveries."""
 HUNG_S = 300.0
-"""How long a last delivery waits for the other handlers. The worker takes no jobs meanwhile."""
+"""How long a job on its last delivery waits for the other handlers. The worker takes no jobs meanwhile."""
 CANCEL_S = 1.0
 """How long handlers get to react to their cancellation, once the time for stopping is over."""
 
@@ -207,7 +207,7 @@ class Worker:
                 self._start(record, hold)
             elif is_first or not hold.limit.can_put_back:
                 self._queued.append((record, hold))
-            else:  # if a running job killed the worker, this one would lose a delivery
+            else:  # don't queue this job: it would lose a delivery if a running job crashed the worker
                 self._put_back([hold])
                 if hold.is_last:
                     self._due = hold.assigned
@@ -228,7 +228,7 @@ class Worker:
         self._is_alone = False
         while self._queued and not self._is_alone:
             record, hold = self._queued.pop(0)
-            if hold.lost is None and hold.answer is None:  # closing puts it back
+            if hold.lost is None and hold.answer is None:  # closing the consumer may have put the job back
                 self._start(record, hold)
 
     def _start(self, record: Record, hold: Hold) -> None:
@@ -282,7 +282,7 @@ class Worker:
         hold = self._running.pop(task)
         self._hung.discard(task)
         if hold not in self._waiting:
-            self._put_back([hold])  # unless it has its answer
+            self._put_back([hold])  # does nothing if the job is already acknowledged
         elif self._is_stopping:
             self._end_waits()
         self._changed()

@@ -59,7 +59,7 @@ class LockSession(Protocol):
 class Hold:
     """One delivery of a record: the lock that a session has on it.
 
-    Times are by `perf_counter`, which a test that freezes the clock leaves alone.
+    Times come from `perf_counter`, which keeps running even if a test freezes the clock.
     """
 
     session: LockSession
@@ -90,7 +90,7 @@ class Hold:
     is_doubtful: bool = False
     """Whether its last renewal has failed."""
     noted_at: float = 0.0
-    """When it was acquired, or last logged as held for long."""
+    """When the lock was acquired, or when the log last warned that its handler is still running."""
     lost: ClientError | None = None
     """Why the lock has ended without an answer."""
 
@@ -123,7 +123,7 @@ class ShareRecord(Record[K, V]):
         return {name: value for name, value in vars(self).items() if name != "_hold"}
 
     def __repr__(self) -> str:
-        count = f", delivery_count={self.delivery_count}" if self.__dict__ else ""  # `_replace` drops it
+        count = f", delivery_count={self.delivery_count}" if self.__dict__ else ""  # `_replace` drops the count
         return f"{super().__repr__()[:-1]}{count})"
 
 

@@ -87,7 +87,7 @@ class ShareSession:
             self._queued[hold] = None
 
     def abandon(self, why: ClientError) -> None:
-        """Forget the unanswered records because the consumer is closing. Only a last delivery is logged."""
+        """Forget the unanswered records because the consumer is closing. Log those on their last delivery."""
         for hold in [each for each in self.holds.values() if each.answer is None]:
             hold.lost = why
             self._forget(hold)

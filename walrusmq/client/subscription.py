@@ -16,7 +16,7 @@ MAX_LISTING_S = 30.0
 LISTING_S_PER_PARTITION = 0.005
 """A pattern needs the list of all topics. The larger the cluster, the less often it is fetched."""
 GONE_S = 10.0
-"""A matching topic is given up once it has been missing for this long. A node that lags may not list it yet."""
+"""A matching topic is dropped only once it has been missing for this long, because a lagging node may not list it."""
 
 log = logging.getLogger("walrusmq.client")
 

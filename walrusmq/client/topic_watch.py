@@ -37,12 +37,13 @@ class TopicWatch:
     def report_changes_to(self, on_change: Callable[[], None]) -> None:
         """Call ``on_change`` whenever a partition count or the set of matching topics changes.
 
-        The listener is chosen later than construction: it is the group once the consumer joins, or else the reader.
+        This isn't a constructor argument, because the callback's owner is chosen later. That owner is the `Group`, or
+        the `Reader` if the consumer has no group.
         """
         self._on_change = on_change
 
     def unsubscribe(self) -> None:
-        """Drop the subscription and its listener, because the program now assigns partitions itself."""
+        """Drop the subscription and its callback, because the program now assigns partitions itself."""
         self.subscription, self._on_change = Subscription((), None), None
         self.follow(())
 
@@ -91,6 +92,6 @@ class TopicWatch:
             try:
                 await self.refresh()
                 is_complete = self.counts.keys() <= self._cluster.metadata.topics.keys()
-            except ClientError as error:  # if that matters, fetches fail too, and are reported
+            except ClientError as error:  # a serious problem makes fetches fail too, and those report it
                 log.info("can't look for new partitions: %s", error)
                 is_complete = False

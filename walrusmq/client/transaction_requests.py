@@ -45,7 +45,7 @@ NOT_OPEN = ENDED | {ErrorCode.INVALID_PRODUCER_ID_MAPPING}
 WITHOUT_EFFECT = NOT_OPEN | {ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED}
 """These errors prove that a commit request had no effect.
 
-Others, such as NOT_COORDINATOR, can follow a stored commit.
+Others, such as NOT_COORDINATOR, can be returned although the commit was stored.
 """
 AT_A_LIMIT = (
     "the broker has too many transactional ids, or this transaction too many partitions: reuse ids, and see its log"

@@ -72,7 +72,7 @@ class Transaction:
     is_committing: bool = False
     outcome: Outcome | None = None
     is_in_doubt: bool = False
-    """Whether the caller has left its commit without learning the outcome."""
+    """Whether the caller has asked for a commit, and hasn't learned the outcome."""
     is_withdrawn: bool = False
     """Whether to try aborting although a commit was sent. The abort fails if that commit has taken effect."""
     error: BaseException | None = None
@@ -157,7 +157,7 @@ class Transactions:
         return self.in_use
 
     async def begin(self, consumed: Sequence[Consumed]) -> Transaction:
-        """Begin a transaction. If that fails, its consumers go back as after an abort."""
+        """Begin a transaction. If that fails, its consumers are rewound, as after an abort."""
         if self.in_use is not None:
             raise ClientError("a producer has one transaction at a time: use a lock, or a producer for each task")
         transaction = self.in_use = Transaction(consumed)
@@ -189,7 +189,8 @@ class Transactions:
         last, problem = self._last, None
         must_ask_caller = self._fenced is None and not self._finishes_unknown_commits
         if must_ask_caller and last is not None and last.is_in_doubt and not last.consumed:
-            if self._ending is not None and not self.requests.is_commit_late:  # its caller was cancelled a moment ago
+            # The task that called commit was cancelled, but the commit may still be under way.
+            if self._ending is not None and not self.requests.is_commit_late:
                 await asyncio.wait([self._ending])
             is_prompt = last.outcome is Outcome.COMMITTED and not self.requests.is_commit_late
             if not is_prompt and last.outcome is not Outcome.ABORTED:
@@ -375,7 +376,7 @@ class Transactions:
                 self._ending.cancel()
 
     async def _finish(self, timeout_s: float | None = None) -> BaseException | None:
-        """Wait until the broker has ended the current transaction. Returns what has prevented that."""
+        """Wait until the broker has ended the current transaction. Returns the error that prevented this, or None."""
         if self.current is None:
             return None
         ending = self._start_ending(self.current)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 MAX_SKIPS = 1000
-"""How many skipped ranges are kept between two commits. After an abort, the records of older ones come again."""
+"""How many skipped ranges are kept between two commits. After an abort, older ranges are no longer skipped."""
 
 
 class Uncommitted(NamedTuple):

@@ -40,7 +40,7 @@ async def set_user(change: Change, name: str, password: str, iterations: int) ->
 
 
 async def delete_user(change: Change, name: str, mechanisms: Iterable[ScramMechanism]) -> None:
-    """Remove these credentials of a user, in this order. Raises BrokerError if it has none of them."""
+    """Remove these credentials of a user, in this order. Raises BrokerError if the user has none of them."""
     what, was_found = f"deleting user {name}", False
     for mechanism in mechanisms:
         request = AlterUserScramCredentialsRequest(deletions=[ScramCredentialDeletion(name=name, mechanism=mechanism)])
@@ -55,7 +55,10 @@ async def delete_user(change: Change, name: str, mechanisms: Iterable[ScramMecha
 
 
 def deletion_order(own_mechanism: str | None) -> list[ScramMechanism]:
-    """The credential that this client has logged in with comes last, so that a user can remove itself."""
+    """The order in which to delete a user's credentials.
+
+    The mechanism that this client has logged in with comes last, so that a user can delete their own account.
+    """
     own = SCRAM_MECHANISMS.get(own_mechanism or "", ScramMechanism.SHA_256)
     return sorted(ScramMechanism, key=lambda each: each is own)
 

@@ -25,7 +25,7 @@ class Address(NamedTuple):
 
     @property
     def is_possible(self) -> bool:
-        """Whether the address is valid."""
+        """Whether the host has a valid length, and the port is above 0."""
         return 0 < len(self.host) <= MAX_HOST_LENGTH and self.port > 0
 
 

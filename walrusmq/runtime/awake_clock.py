@@ -31,7 +31,7 @@ class AwakeClock:
 
     Args:
         monotonic: The real clock.
-        max_step_s: The longest time between two readings that is no pause. Give it if the owner reads the clock
+        max_step_s: A longer gap between two readings counts as a pause. Pass this if the owner reads the clock
             regularly. Otherwise the clock shows real time until `start` is called.
     """
 

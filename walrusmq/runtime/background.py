@@ -160,7 +160,7 @@ class FairThreads:
         self._executor: ThreadPoolExecutor | None = None
 
     def run(self, client: Client, work: Callable[[], T], done: Callable[[T | BaseException], None]) -> None:
-        """Queue `work` after the client's earlier jobs. `done` gets its result or exception in a later turn."""
+        """Queue `work` after the client's earlier jobs. `done` gets its result or exception later, on the loop."""
         waiting = self._waiting.get(client)
         if waiting is None:
             waiting = self._waiting[client] = deque()
@@ -207,7 +207,7 @@ class FairThreads:
         done(future.result() if error is None else error)
 
     def stop(self) -> None:
-        """End the threads. Nothing may be waiting."""
+        """End the threads. Call this only when no work is queued."""
         if self._executor is not None:
             executor, self._executor = self._executor, None
             executor.shutdown(wait=True)

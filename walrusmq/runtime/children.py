@@ -10,7 +10,7 @@ from walrusmq.runtime.system import system
 
 
 def start_apart(words: Sequence[str], log: BinaryIO) -> subprocess.Popen[bytes]:
-    """Start a process that Ctrl-C doesn't reach, so that its parent can stop it in order."""
+    """Start a process that Ctrl-C doesn't reach, so that its parent can shut it down gracefully."""
     flags = system.own_group_flags  # Windows ignores start_new_session
     return subprocess.Popen(
         words, stdin=subprocess.PIPE, stdout=log, stderr=log, start_new_session=True, creationflags=flags
@@ -18,7 +18,7 @@ def start_apart(words: Sequence[str], log: BinaryIO) -> subprocess.Popen[bytes]:
 
 
 def ask_to_stop(process: subprocess.Popen[bytes]) -> None:
-    """Send SIGTERM. On Windows that would kill the process, so there its input is closed."""
+    """Send SIGTERM. On Windows that would kill the process, so close its standard input instead."""
     if not system.has_signals:
         assert process.stdin is not None
         process.stdin.close()

@@ -1,7 +1,7 @@
 """Opens TCP connections, and avoids the two seconds that Windows takes to report a closed port.
 
-``localhost`` is tried as 127.0.0.1 first, since many servers have only IPv4. And a socket for a port on this machine
-asks the system to give up at the first refusal.
+``localhost`` is tried as 127.0.0.1 first, since many servers have only IPv4. On Windows, a socket that connects to this
+machine also asks the system to give up at the first refusal.
 """
 
 from __future__ import annotations

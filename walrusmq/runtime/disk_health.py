@@ -28,7 +28,7 @@ logger = logging.getLogger("walrusmq.disk")
 
 CHECK_S = 0.25
 QUIET_S = 1.0
-"""How long nothing may have failed or hung before a sick disk is probed."""
+"""A sick disk is probed once no call has failed or hung for this long."""
 MAX_UNREADABLE_FILES = 5
 UNREADABLE_S = 60.0
 """The disk is sick if `MAX_UNREADABLE_FILES` files have read errors within this time."""
@@ -112,7 +112,7 @@ class DiskHealth:
         return call is not None and call.checks * CHECK_S > min(QUIET_S, self.timeout_s())
 
     def space(self) -> DiskSpace:
-        """The disk's space for reports: the last one known while the disk is stalled or fails."""
+        """The disk's space, for status reports. While the disk hangs or fails, this returns the last known values."""
         if not self.is_stalled:
             with contextlib.suppress(OSError):  # `WatchedFiles` has recorded the failure
                 self._space = DiskSpace.of(self.files, self.folder)

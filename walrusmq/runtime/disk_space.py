@@ -34,7 +34,7 @@ class DiskSpace(NamedTuple):
 
     @property
     def is_exhausted(self) -> bool:
-        """Whether the node must not even be a follower of new segments.
+        """Whether the disk is too full for the node to store new segments, even as a follower.
 
         Partitions with a failed write stay unwritable.
         """

@@ -1,4 +1,4 @@
-"""A lock on a folder, which ends with the process that holds it. Windows can't lock a folder, so a file stands in."""
+"""A lock on a folder, which ends with the process that holds it. Windows can't lock a folder, so it locks a file."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def _open(folder: Path) -> int:
 
 
 def lock_folder(folder: Path) -> int | None:
-    """Returns a descriptor that holds the lock until it is closed, or None if another has the lock."""
+    """Returns a descriptor that holds the lock until it is closed, or None if the folder is already locked."""
     descriptor = _open(folder)
     try:
         system.set_lock(descriptor, is_locked=True)

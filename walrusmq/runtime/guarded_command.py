@@ -36,7 +36,8 @@ def run_guarded(words: Sequence[str], environment: Mapping[str, str]) -> int:
         guard = cleanup.enter_context(_start_guard())
         _ask(guard, "watch", 0)  # its answer shows that it is ready
         for each in system.forwarded_signals():
-            if signal.getsignal(each) is not signal.SIG_IGN:  # as under nohup: the command inherits that
+            # An ignored signal, as under nohup, stays ignored so that the command inherits that.
+            if signal.getsignal(each) is not signal.SIG_IGN:
                 cleanup.callback(signal.signal, each, signal.signal(each, lambda number, _: received.append(number)))
         # Inherited descriptors stay open, because make passes its job server that way.
         command = subprocess.Popen(words, env=environment, close_fds=False)

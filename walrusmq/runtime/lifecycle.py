@@ -18,7 +18,7 @@ class Lifecycle:
         self.is_withdrawn = False
         """Whether it has stopped serving because the cluster has removed it."""
         self.is_aside = False
-        """Whether it leaves its clients to other nodes for now, because its disk is sick."""
+        """Whether it leaves its clients to other nodes for now, because its disk hangs or fails."""
         self.is_stopping = False
         self.is_killed = False
         """Whether it is stopping without notifying anyone."""

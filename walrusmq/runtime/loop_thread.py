@@ -36,7 +36,7 @@ class LoopThread(ABC):
 
     @property
     def is_forked(self) -> bool:
-        """Whether this is the child of a fork. The thread has stayed in the parent, which still uses the sockets."""
+        """Whether this is the child of a fork. The thread runs only in the parent, which still uses the sockets."""
         return self._pid != os.getpid()
 
     def _run(self) -> None:

@@ -132,7 +132,7 @@ class Pattern:
 
 
 def compile_pattern(text: str) -> Steps[Pattern]:
-    """Raises InvalidPattern. Backreferences and lookaround are invalid, as in RE2."""
+    """Compile a pattern, or raise InvalidPattern. Backreferences and lookaround are invalid, as in RE2."""
     if len(text) > MAX_PATTERN_LENGTH:
         raise InvalidPattern(f"a pattern can have at most {MAX_PATTERN_LENGTH} characters, not {len(text)}")
     return Pattern(text, (yield from _Compiler(text).compile()))

@@ -11,9 +11,9 @@ import time
 
 from walrusmq.runtime.system import system
 
-#: More handles than this gain nothing, even where the system has no limit.
+#: The most segment files to keep open. More would gain nothing, even where the system has no limit.
 MAX_SEGMENT_FILES = 16_384
-#: The minimum that a node needs.
+#: The fewest descriptors that a node gets for its segments, and likewise for its clients.
 MIN_FILES = 16
 #: Descriptors for HTTP, other nodes, the metadata log, and connections that are about to be refused. They take at most
 #: a quarter of the process's limit.
@@ -46,7 +46,7 @@ def room_for_buffers(wanted_bytes: int) -> int:
 
 
 def share_of_segments() -> int:
-    """Half of the files that this process may open."""
+    """How many segment files may be open: half of this process's file limit, within fixed bounds."""
     limit = system.file_limit()
     return MAX_SEGMENT_FILES if limit is None else max(MIN_FILES, min(limit // 2, MAX_SEGMENT_FILES))
 

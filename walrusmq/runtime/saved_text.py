@@ -105,7 +105,7 @@ def decode(content: bytes) -> str:
     splitter = LineSplitter()
     plain = b"".join(line + b"\n" for part in (splitter.feed(content), splitter.finish()) for line in part)
     try:
-        return plain.decode().replace("\r", "\n")  # a lone CR ends a line too, though not in a record
+        return plain.decode().replace("\r", "\n")  # a lone CR ends a line too, though not in `LineSplitter`
     except UnicodeDecodeError as error:
         number = plain.count(b"\n", 0, error.start) + 1
         raise UnreadableText(f"line {number} is not UTF-8 text: save the file as UTF-8") from None
@@ -126,7 +126,7 @@ def read_password(path: str | os.PathLike[str]) -> str:
 
 
 def password_in(text: str) -> str:
-    """The one line of a text that isn't empty. Raises UnreadableText."""
+    """Return the text's only non-blank line. Raises UnreadableText if it has none, or several."""
     lines = [line for line in text.split("\n") if line.strip()]
     if len(lines) != 1:
         raise UnreadableText("it has more than one line" if lines else "it is empty")

@@ -21,7 +21,7 @@ Result = TypeVar("Result")
 
 
 def when_free(path: AnyPath, call: Callable[[], Result]) -> Result:
-    """Make a call that uses this file. Raises the call's OSError."""
+    """Make a call that uses this file, and on Windows retry while the file is busy. Raises the call's OSError."""
     for _ in range(MAX_PAUSES if system.has_exclusive_files else 0):
         try:
             return call()

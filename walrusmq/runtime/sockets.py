@@ -119,7 +119,8 @@ def _refuse_overlap(host: str, port: int) -> None:
     """Raise OSError, as Linux does, if another server has the port on an address that overlaps with this one.
 
     Otherwise a node on 127.0.0.1 would take the clients of a Kafka that Docker Desktop publishes on 0.0.0.0. Every
-    system refuses the very same address, so the overlapping ones are bound for a moment, without listening.
+    system refuses to bind exactly the same address twice. So this checks each overlapping address by binding it for a
+    moment, without listening.
     """
     if is_wildcard((host, port)):  # a server on :: may accept IPv4 too, as Java's do
         overlapping = [IPV6_LOOPBACK, IPV4_LOOPBACK, "0.0.0.0"] if ":" in host else [IPV4_LOOPBACK, "::"]
@@ -175,14 +176,14 @@ def without_twin(host: str, listen_host: str) -> str:
 
 
 def has_hung_up(connection: socket.socket) -> bool:
-    """Whether the peer has closed or reset it. Outside Linux, only a reset is detected."""
+    """Whether the peer has closed or reset the connection. Outside Linux, only a reset is detected."""
     if connection.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
         return True
     return not system.is_established(connection)
 
 
 def close_soon(server: asyncio.Server) -> None:
-    """Stop accepting at once, and close the address a few turns later. You can call this again.
+    """Stop accepting at once, and close the server a few event loop iterations later. You can call this again.
 
     An accepted socket becomes a connection in a separate task. That task fails if the server is closed by then
     (``Server._attach``). The socket would stay open, and the client would wait forever.

@@ -1,6 +1,6 @@
 """Reads and writes pipes and terminals without blocking the event loop.
 
-Windows can't poll them, so there a thread waits.
+Windows can't poll them, so on Windows a thread does the blocking calls.
 """
 
 from __future__ import annotations

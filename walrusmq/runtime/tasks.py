@@ -98,7 +98,7 @@ class SharedWork:
     def task(self, of: Hashable, work: Callable[[], Coroutine[Any, Any, T]]) -> asyncio.Task[T]:
         """The run in progress, or a new one. The caller must not cancel it."""
         task = self._in_flight.get(of)
-        if task is None or task.done():  # it stays listed for one more turn of the loop
+        if task is None or task.done():  # a finished task stays listed for one more loop iteration
             task = self._in_flight[of] = asyncio.get_running_loop().create_task(work())
             task.add_done_callback(lambda done: self._ended(of, done))
         return task

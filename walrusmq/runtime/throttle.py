@@ -8,7 +8,7 @@ from collections.abc import Callable
 from walrusmq.runtime.tasks import in_step
 
 SLACK_S = 0.005
-"""The work may be this far ahead, because shorter sleeps take longer than they should."""
+"""The work may run this far ahead of its rate, because shorter sleeps take longer than they should."""
 MAX_SLEEP_S = 0.5
 """How soon a change of the rate takes effect."""
 

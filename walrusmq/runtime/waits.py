@@ -109,7 +109,7 @@ class Alarms:
 
     The call is never early. It may be `ALARM_GRAIN_MS` late, or more if many alarms fire at once.
 
-    Postponing a deadline doesn't move the alarm: it fires at the old time, and is then armed again.
+    Postponing a deadline doesn't move the alarm: it fires at the old time, and the callback must arm it again.
     """
 
     __slots__ = ("_armed", "_heap", "_is_stopped", "_now_ms", "_ring", "_slicer", "_timer", "_timer_ms")

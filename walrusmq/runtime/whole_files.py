@@ -73,7 +73,8 @@ def write_durably(files: Files, path: str, data: Buffer) -> None:
 def create_durably(files: Files, path: str, data: Buffer) -> int:
     """Create or replace a file with this content. Returns it open.
 
-    When it returns, content and name are on stable storage. When it raises, either content may be found there.
+    When it returns, content and name are on stable storage. If it raises, the file may have either its old content or
+    the new.
     """
     return _replace(files, path, data, folders_to_sync=(os.path.dirname(path),))
 
@@ -90,7 +91,7 @@ def _replace(files: Files, path: str, data: Buffer, folders_to_sync: tuple[str, 
             files.sync_folder(folder)
     except BaseException:
         files.close(fd)
-        with contextlib.suppress(OSError):  # on a full disk, others need the space
+        with contextlib.suppress(OSError):  # free the space, in case the disk is full
             files.unlink(aside)
         raise
     return fd

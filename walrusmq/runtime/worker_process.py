@@ -99,7 +99,7 @@ class WorkerProcess:
 
 def serve() -> None:
     """The child's program."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches it too, but the parent decides when it ends.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches the child too, but only its parent ends it.
     skip_slow_imports()
     requests, answers, sys.stdout = sys.stdin.buffer, sys.stdout.buffer, sys.stderr
     with suppress(EOFError, OSError, pickle.UnpicklingError), answers:  # These mean that the parent has gone.

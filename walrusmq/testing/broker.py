@@ -88,7 +88,7 @@ class Broker(Controls):
 
     @property
     def node_id(self) -> int:
-        """The id by which clients know it. In a cluster, ``lose_disk`` gives it a new one."""
+        """The node's id, as clients see it. In a cluster, ``lose_disk`` gives the node a new id."""
         if self._handle.is_foreign and self._node_id is not None:
             return self._node_id
         return self._handle.get("node_id")

@@ -20,7 +20,7 @@ __tracebackhide__ = True
 T = TypeVar("T")
 
 RESPONSE_TIMEOUT_S = 60.0
-"""The timeout for each call into the thread. They take milliseconds unless the machine is busy."""
+"""The timeout for each call into the thread. Calls take milliseconds unless the machine is busy."""
 
 
 class CuttableLoop(RealTimeLoop):
@@ -37,7 +37,7 @@ class CuttableLoop(RealTimeLoop):
         The error is then "no route to host", because a node would conclude from "connection refused" that its peer has
         died.
         """
-        connected = options.get("sock")  # where refusals are slow, `dial` connects a socket of its own
+        connected = options.get("sock")  # on Windows, `dial` passes a socket that is already connected
         address = "{}:{}".format(*(connected.getpeername() if connected else (host, port)))
         if address in self.unreachable:
             if connected:

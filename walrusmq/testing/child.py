@@ -38,7 +38,7 @@ START_S = 300.0
 EXIT_S = 15.0
 """How long the parent waits for the child to remove its data and exit."""
 MAX_LOG_ENTRIES = 2000
-"""Older entries are dropped."""
+"""How many log entries are kept. Older entries are dropped."""
 MAX_START_OUTPUT_BYTES = 4000
 """How much is kept of what a child prints before it is ready."""
 

@@ -105,7 +105,7 @@ class Parent(io.TextIOBase):
             answer.set_result(now_ms)
 
     def _write_messages(self) -> None:
-        with suppress(OSError):  # the parent is gone, which the end of the input shows too
+        with suppress(OSError):  # the parent is gone, which `serve` notices when the input closes
             while True:
                 write_all(self._pipe, self._outgoing.get())
 
@@ -129,7 +129,10 @@ class LogForwarder(logging.Handler):
 
 
 class Server:
-    """Runs each call in its own thread, so that a slow call delays no other. The test's threads limit their number."""
+    """Runs each call in its own thread, so that a slow call delays no other.
+
+    The threads need no limit, because each of the test's threads waits for one call at a time.
+    """
 
     def __init__(self, parent: Parent) -> None:
         self._parent = parent

@@ -28,7 +28,7 @@ class Cluster(Controls):
     ...     producer = Producer({"bootstrap.servers": cluster.bootstrap_servers})
     ...     cluster.leader("orders").kill()
 
-    It has the methods of a `Broker`, for all nodes together. After a fault, they wait for the failover.
+    It has the methods of a `Broker`, for all nodes together. After a fault, those methods wait for the failover.
 
     Args:
         nodes: The number of nodes, from 1 to 9.
@@ -94,7 +94,7 @@ class Cluster(Controls):
         await InThread(partial(self.wait_for_copies, timeout=timeout))
 
     def _call_with_nodes(self, method: str, *brokers: Broker) -> Any:
-        """Call a method that takes nodes. An argument that isn't one of this cluster's nodes causes an error there."""
+        """Call a method that takes nodes. The child process raises for any that isn't a node of this cluster."""
         nodes = [each._handle.reference if each in self.brokers else Unusable("Broker", repr(each)) for each in brokers]
         return self._handle.call(method, *nodes)
 

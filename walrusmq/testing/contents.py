@@ -74,7 +74,7 @@ class Contents(Waits):
 
     @abstractmethod
     def _records(self, topic: str, view: View) -> list[Record]:
-        """A topic's committed, uncommitted or aborted records, sorted by partition and offset."""
+        """A topic's committed records, all its records, or only the aborted ones, sorted by partition and offset."""
 
     @property
     @abstractmethod

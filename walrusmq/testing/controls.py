@@ -125,7 +125,7 @@ class Controls(Waits):
 
     @property
     def log(self) -> str:
-        """The warnings and errors since its start, including those of this process's other brokers."""
+        """The warnings and errors logged since `start`, including those of this process's other brokers."""
         self._handle.wait_for_log()
         return LOG.since(self._log_position)
 
@@ -141,7 +141,7 @@ class Controls(Waits):
         """A topic's readable records, sorted by partition and offset. Empty if the topic doesn't exist.
 
         As for a consumer, a partition ends where its first open transaction begins, and aborted records are left out.
-        With ``isolation_level="read_uncommitted"``, all are there.
+        With ``isolation_level="read_uncommitted"``, all records are returned.
 
         With ``decode=True``, keys and values are decoded with the schemas in this broker's registry. For another
         registry, pass its URL. A key or value stays bytes if its schema is unknown, or doesn't fit.
@@ -262,7 +262,7 @@ class Controls(Waits):
     def lose_disk(self) -> None:
         """Die, and come back at the same address with an empty disk.
 
-        One node of a cluster gets a new ``node_id``, and the others refill it in the background.
+        One node of a cluster gets a new ``node_id``, and the other nodes copy the data back to it in the background.
         """
         self._handle.call("lose_disk")
         self._refresh()
@@ -278,7 +278,7 @@ class Controls(Waits):
     def reset(self) -> None:
         """Delete all topics, groups, schemas, quotas and planned faults, and abort open transactions.
 
-        Clients stay connected. They may remember schemas by their ids, so those aren't given out again.
+        Clients stay connected. They may remember schemas by their ids, so old schema ids aren't reused.
         """
         self._handle.call("reset")
 
@@ -360,7 +360,7 @@ class Controls(Waits):
 
 
 def warn_of_data_dir(settings: Mapping[str, object]) -> None:
-    """Tell a test that names a data folder that it won't be used."""
+    """Warn that the setting ``data_dir`` is ignored, if the test has passed it."""
     if "data_dir" in settings or "data.dir" in settings:
         logger.warning("data_dir is ignored: a test broker has a temporary folder. `walrusmq serve` keeps its data")
 

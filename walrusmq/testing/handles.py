@@ -79,7 +79,7 @@ class Handle:
     def wait_for_log(self) -> None:
         """Wait for the child's pending log messages. Messages arrive in order, so any round trip is enough."""
         if self._child is not None and self.is_reachable:
-            with suppress(ProcessDied):  # the log says so
+            with suppress(ProcessDied):  # the log already reports the child's death
                 self._child.call("get", self.reference, "is_open")
 
     def _ask(self, method: str, *arguments: object) -> Any:

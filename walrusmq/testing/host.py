@@ -46,7 +46,7 @@ of nodes. Groups send heartbeats often, and accept very short timeouts.
 
 
 def _defaults_besides(environment: Mapping[str, str]) -> Mapping[str, object]:
-    """Return `DEFAULTS` without the settings that environment variables give, which they would otherwise override."""
+    """Return `DEFAULTS` without the settings in ``environment``, so that the defaults don't override those."""
     if not environment:
         return DEFAULTS
     from walrusmq.kafka_images.settings.given import name_of
@@ -194,7 +194,7 @@ class Host:
         self._end_by(lambda: self._end(Node.stop), "shut down")
 
     def wipe(self) -> None:
-        """Replace the folder with an empty one. The node has ended."""
+        """Replace the folder with an empty one. The node must have ended."""
         assert self.folder is not None, "an open host has a folder"
         self.folder.remove()
         self.folder, self.last_node = TemporaryFolder(), None
@@ -202,7 +202,7 @@ class Host:
     def registry_url(self) -> str:
         """Turn the schema registry on, also for later starts, and return its URL.
 
-        Raises ImportError without the extra.
+        Raises ImportError if the registry's optional dependencies aren't installed.
         """
         from walrusmq.schemas.formats import require
 
@@ -252,7 +252,7 @@ class Host:
         if self.last_node is not None:
             node.registry.ids_before_reset |= self.last_node.registry.ids_before_reset
         await node.start()
-        self._ending = node  # in case the next step fails
+        self._ending = node  # so that `_end` stops the node if `set_up` fails
         await self.security.set_up(node, is_founder=is_founder)
         self._ending = None
         assert node.internal_address is not None, "a running node has an internal listener"
@@ -264,7 +264,7 @@ class Host:
         self.node = self.last_node = node
 
     def _found(self, settings: Settings) -> None:
-        """Initialize an empty data folder as a new cluster's.
+        """Initialize an empty data folder for the first node of a new cluster.
 
         This saves time: a node with an empty folder would first wait to hear from a cluster that it may have belonged
         to.

@@ -55,7 +55,7 @@ class Hosted:
                 self._created.pop(number, None)
 
     def call(self, target: Reference, method: str, arguments: tuple[Any, ...], named: dict[str, Any]) -> object:
-        """Call a method of an object, or with a dotted name, of one of its attributes."""
+        """Call a method of an object. A dotted name, such as ``clock.advance``, calls a method of an attribute."""
         resolved = [self._objects[each.number] if isinstance(each, Reference) else each for each in arguments]
         return self._with_references(attrgetter(method)(self._objects[target.number])(*resolved, **named))
 

@@ -91,7 +91,7 @@ class LocalControls(Contents):
 
     @abstractmethod
     def _open_hosts(self) -> Sequence[Host]:
-        """The hosts that have a disk. Raises RuntimeError if it isn't running."""
+        """The hosts that have a disk. Raises RuntimeError if the broker or cluster isn't running."""
 
     @abstractmethod
     def _hosts_that_are_on(self) -> Sequence[Host]:
@@ -317,7 +317,7 @@ class LocalControls(Contents):
         return self._ask_leaders(own_id, wanted)
 
     def _ask_leaders(self, question: Question[T], wanted: Wanted) -> dict[TopicPartition, T]:
-        """Ask the leader of each partition. While one moves or fails over, wait for its next leader."""
+        """Ask the leader of each partition. While a partition moves or fails over, wait for its next leader."""
         answers: dict[TopicPartition, T] = {}
         ends_s = perf_counter() + FAILOVER_TIMEOUT_S
         while True:

@@ -57,7 +57,7 @@ class Network:
         return 2 * len(members.voters & present) > len(members.voters)
 
     def guests(self) -> set[int]:
-        """The ids of the nodes that have joined from elsewhere. They are assumed to work."""
+        """The ids of the nodes that joined the cluster but don't run on these hosts. They are assumed to work."""
         if (members := self._members()) is None:
             return set()
         ours = {host.addresses.get("internal.listen") for host in self.hosts}
@@ -70,7 +70,7 @@ class Network:
         return max(nodes, key=lambda node: node.image.applied_index).log.core.configuration if nodes else None
 
     def serving(self) -> list[Host]:
-        """The hosts whose nodes can serve clients. This waits for those that start."""
+        """The hosts whose nodes can serve clients. This waits for starting nodes that can reach a majority."""
         able = [host for host in self.hosts if host.is_awake and self.has_majority(host)]
         for host in able:
             host.wait_until_started()

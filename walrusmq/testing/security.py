@@ -46,7 +46,7 @@ class Security:
         self._lock = threading.Lock()
 
     def open(self) -> None:
-        """Count one more `Host` (a test node's simulated machine) that uses the certificates."""
+        """Keep the certificate files until a matching `close`. Each node's `Host` calls this when it opens."""
         with self._lock:
             self._open_hosts += 1
 
@@ -114,7 +114,7 @@ class Security:
         self.passwords[name] = password
 
     async def delete_user(self, node: Node, name: str) -> None:
-        """Remove a user on all nodes. Its password is kept for `client_config`, so that a test can try it."""
+        """Remove a user on all nodes. Its password is kept for `client_config`, to test a refused login."""
         if name not in node.image.users.by_name:
             raise LookupError(f"there is no user {name!r}, only {sorted(node.image.users.by_name)}")
         for mechanism in list(node.image.users.by_name[name]):

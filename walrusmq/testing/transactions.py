@@ -41,7 +41,10 @@ async def fence(node: Services, transactional_id: str) -> None:
 
 
 async def abort_transactions(node: Services, partition: Partition) -> None:
-    """Abort the open transactions in a partition. The ids stay, so that their producers can continue."""
+    """Abort the open transactions that this partition of ``__transaction_state`` stores.
+
+    The transactional ids are kept, so that their producers can continue.
+    """
     for key, state in (await transactions_in(node, partition)).items():
         if state == State.ONGOING.value:
             await time_out(node, key)

@@ -63,7 +63,7 @@ class Waits(ABC):
         ends_s = perf_counter() + timeout
         while True:
             value, error = _tried(condition)
-            if inspect.iscoroutine(value):  # it would count as true
+            if inspect.iscoroutine(value):  # an unawaited coroutine would count as true
                 value.close()
                 raise TypeError("this condition must be awaited: use `await wait_for_async(condition)`")
             if value:

@@ -53,7 +53,10 @@ class DiskCalls(ABC):
         self.sync(fd)
 
     def sync_batch(self) -> AbstractContextManager[None]:
-        """A block whose syncs, on this thread, need to be durable only once it has ended without an error."""
+        """Group this thread's syncs in a ``with`` block.
+
+        The synced files are sure to be durable only once the block has ended without an error.
+        """
         return nullcontext()
 
     @abstractmethod
@@ -89,7 +92,7 @@ class NetworkCalls:
     has_low_water = False
     """Whether SO_RCVLOWAT is safe: the kernel wakes a reader even if the mark exceeds the receive window."""
     can_reserve_ports = False
-    """Whether a server may listen on a port that another socket holds by being bound to it."""
+    """Whether a server may listen on a port to which another socket is bound, if that socket doesn't listen."""
     needs_reuse_address = True
     """Whether a server needs SO_REUSEADDR to get its port back after a restart."""
     lets_ports_overlap: bool
@@ -208,7 +211,7 @@ class CommandCalls(ABC):
         """The signals that stop a command gracefully."""
 
     def unread_bytes(self, pipe: int) -> int | None:
-        """How much is still in a pipe, given its write end. None if the system has forgotten it."""
+        """How much is still in a pipe, given its write end. None if the system can no longer tell."""
         return 0
 
     def has_reader_left(self, pipe: int, timeout_s: float) -> bool:

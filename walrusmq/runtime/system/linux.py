@@ -22,7 +22,7 @@ STATX_BIRTH = Struct("=I76xqI")
 UNPACED = b"reno"
 """A congestion control algorithm that doesn't pace. Every Linux allows it without privileges."""
 ESTABLISHED = 1
-"""Linux's number for a connection that both ends hold open, the first byte of its TCP_INFO."""
+"""Linux's number for a connection that both ends hold open. The state is the first byte of TCP_INFO."""
 LISTENING = "0A"
 """The state of a listening socket in /proc/net/tcp."""
 #: glibc's names for what ``mallopt`` sets (malloc.h).

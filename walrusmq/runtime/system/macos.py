@@ -83,7 +83,7 @@ def _flush_drive(fd: int) -> None:
     except OSError as error:
         if error.errno not in NOT_SUPPORTED:
             raise
-        os.fsync(fd)  # file systems without it, such as network mounts
+        os.fsync(fd)  # for file systems without F_FULLFSYNC, such as network mounts
 
 
 def _capped(files: int) -> int:

@@ -80,7 +80,7 @@ class Posix(System):
         return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * self.maxrss_unit_bytes
 
     def private_memory(self, size_bytes: int) -> mmap.mmap:
-        """A shared mapping would take twice as long to free."""
+        """Use a private mapping, because a shared one would take twice as long to free."""
         return mmap.mmap(-1, size_bytes, mmap.MAP_PRIVATE)
 
     def user_name(self) -> str:
@@ -104,7 +104,10 @@ class Posix(System):
         return *self.stop_signals(), signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2
 
     def kill_tree(self, pid: int) -> None:
-        """Each process is stopped first, so that it can't start a child after the last search."""
+        """Kill a process tree.
+
+        Each process is suspended first, so that it can't start a child after the last search.
+        """
         found, generation = {pid}, {pid}
         try:
             for _ in range(MAX_TREE_DEPTH):
@@ -192,7 +195,10 @@ class _Terminal:
             return b""
 
     def _claim_terminal(self) -> bool:
-        """Make keys readable without Enter, which a shell undoes at Ctrl-Z. Returns False in a background job."""
+        """Make keys readable without Enter. Returns False in a background job.
+
+        This runs before each read, because the shell resets the terminal after Ctrl-Z.
+        """
         if os.tcgetpgrp(STDIN) != os.getpgrp():
             return False
         mode = termios.tcgetattr(STDIN)

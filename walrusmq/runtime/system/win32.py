@@ -21,7 +21,8 @@ if sys.platform == "win32":  # elsewhere this module is empty
     READ_AND_WRITE, SHARE_ALL, OPEN_EXISTING, OPEN_ALWAYS, NORMAL = 0xC0000000, 7, 3, 4, 0x80
     END_OF_FILE = 38
     FILE_END_OF_FILE_INFO = 6
-    #: A locked byte can't be read by others, so it lies beyond the file's content.
+    #: The byte that `set_lock` locks. It lies beyond the file's content, because other processes can't read a locked
+    #: byte.
     LOCKED_POSITION = 1 << 30
     #: From mstcpip.h: the control code, and its parameters for an unspecified round trip and no retransmissions.
     SIO_TCP_INITIAL_RTO, NO_SYN_RETRANSMISSIONS = 0x98000011, struct.pack("HBx", 0xFFFF, 0xFE)
@@ -96,7 +97,7 @@ if sys.platform == "win32":  # elsewhere this module is empty
     def volatile_key_time(name: str) -> int:
         """The creation time of a volatile registry key of this user.
 
-        A missing key is created, which ``winreg`` can't do.
+        A missing key is created through the C API, because ``winreg`` can't create volatile keys.
         """
         key = HANDLE()
         code = ctypes.WinDLL("advapi32").RegCreateKeyExW(

@@ -72,9 +72,9 @@ class Windows(System):
         return usage.free, usage.total
 
     def created_ns(self, path: str) -> int:
-        """NTFS may give a new file the time of the one that it replaces ("tunneling", [MS-FSA] 2.1.1.2).
+        """Return 0, because NTFS may give a new file the time of the one it replaces ("tunneling", [MS-FSA] 2.1.1.2).
 
-        No time is needed there, since a file's id includes a sequence number (MFT_SEGMENT_REFERENCE).
+        The creation time isn't needed on NTFS, since a file's id includes a sequence number (MFT_SEGMENT_REFERENCE).
         """
         return 0
 

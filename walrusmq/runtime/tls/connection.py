@@ -84,8 +84,8 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
         """How much the peer has sent during the handshake."""
         self.has_failed = False
         self.expected_bytes = 0
-        """How much the protocol needs before it can continue. The event loop isn't woken at once for less."""
-        # the wrapper in Python would add a third to the time for a small record
+        """How much the protocol needs before it can continue. If less arrives, the read may be delayed."""
+        # Call the C object directly. Python's wrapper would add a third to the time for a small record.
         self._read: Callable[[int, memoryview], int] = cast(Any, getattr(self.session, "_sslobj", self.session)).read
         self._loop = asyncio.get_running_loop()
         self._socket: asyncio.Transport
@@ -229,7 +229,7 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
             self._wait_for(1)
 
     def _decrypt(self, buffer: memoryview) -> int:
-        """Fill the buffer as far as possible, and return how far. librdkafka sends 16 KB in about 90 records."""
+        """Fill the buffer as far as possible, and return the byte count. librdkafka sends 16 KB in about 90 records."""
         incoming, read, held, records = self._incoming, self._read, self._held, self._records
         room, have, pending = len(buffer), 0, incoming.pending
         try:
@@ -243,7 +243,7 @@ class TlsConnection(asyncio.BufferedProtocol, asyncio.Transport):
                     break
                 have += count
                 if not (pending := incoming.pending) and not held:
-                    self._has_more = have == room  # then the rest of the record may be left
+                    self._has_more = have == room  # if the buffer is full, OpenSSL may hold more plaintext
                     break
             pending = 0
         except ssl.SSLWantReadError:

@@ -21,7 +21,7 @@ from walrusmq.runtime.tls.certificate import Certificate, read_certificate
 
 #: The size limit for a PEM file. A bundle of all public CAs is a fifth of this size.
 MAX_FILE_BYTES = 1 << 20
-#: Files here reach no disk, and even a read-only container can write them.
+#: A folder in memory, so a key that is written here never reaches a disk. It is writable even in a read-only container.
 IN_MEMORY = "/dev/shm"
 
 CERTIFICATE, KEY, CA = "ssl.certificate.location", "ssl.key.location", "ssl.ca.location"
@@ -119,7 +119,7 @@ def load(options: TlsOptions) -> Loaded:
             f"other nodes would refuse {options.certificate}: {why}. It must allow both serverAuth and clientAuth, and "
             f"come from a CA in {options.ca} (setting {CA})"
         )
-    if fingerprint(options) != _fingerprint(contents):  # OpenSSL has read them again
+    if fingerprint(options) != _fingerprint(contents):  # OpenSSL has read the files a second time
         raise BadCredentials(f"the files of {CERTIFICATE} and {KEY} have changed while they were read")
     return Loaded(accepting, dialing, own, expiries_s, _fingerprint(contents), _Contents(contents))
 

@@ -16,7 +16,7 @@ from walrusmq.runtime.tls.credentials import Credentials
 
 #: The time for a whole handshake.
 HANDSHAKE_TIMEOUT_S = 5.0
-#: The handshakes in progress on one port. Each takes a file and about 50 KB.
+#: The most handshakes in progress on one port. Each takes a file descriptor and about 50 KB.
 MAX_HANDSHAKES = 1024
 #: At that limit, only a handshake this old is evicted for a new one. Evicting younger ones could starve them all.
 SLOW_HANDSHAKE_S = 1.0
@@ -142,7 +142,8 @@ class TlsAcceptor:
 
     def abandoned(self, connection: TlsConnection) -> None:
         handshake = self._forget(connection)
-        if handshake is not None and connection.handshake_bytes and not connection.has_failed:  # not a port check
+        # A peer that sent nothing was only checking the port, and isn't reported.
+        if handshake is not None and connection.handshake_bytes and not connection.has_failed:
             self._refused(handshake.peer, "it has left during the TLS handshake: it may not trust this certificate")
 
     def _end(self, connection: TlsConnection, why: str | None) -> None:

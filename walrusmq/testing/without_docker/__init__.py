@@ -1,6 +1,7 @@
 """``pytest --walrus-containers``: testcontainers' Kafka and Redpanda classes start a test broker instead of Docker.
 
-The library's classes stay, and so does all that their subclasses do. Only the layer that talks to Docker is replaced.
+The classes of testcontainers, and a test's subclasses of them, still run their own code. Only the layer that talks to
+Docker is replaced.
 
 - ``library`` puts that layer between the two classes and their base class.
 - ``local_container`` stands for Docker's container object, and owns the broker.

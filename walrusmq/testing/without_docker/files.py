@@ -46,8 +46,8 @@ class Files:
     def move_paths(self, variables: Mapping[str, str]) -> dict[str, str]:
         """Return the variables with local paths.
 
-        Raises NeedsDocker for a file or volume that no variable names. The test may count on it, for example to keep
-        the data, and the broker would never look at it.
+        Raises NeedsDocker for a file or volume that no variable names. The broker would ignore such a file or volume,
+        although the test may rely on it, for example to keep the data.
         """
         moved = {name: text for name, text in variables.items() if not _DATA_VARIABLE.fullmatch(name)}
         if {"KAFKA_SSL_KEYSTORE_KEY", "KAFKA_SSL_KEY_PASSWORD"} <= moved.keys():  # the password moves with its key

@@ -127,7 +127,8 @@ class LocalContainer:
         if not words or posixpath.basename(words[0]).removesuffix(".sh") not in TOOLS:
             raise needs_docker(f"run {cmd!r}", f"it has only {', '.join(TOOLS)}")
         moved = [self._ports.move_addresses(word) for word in words]
-        if not re.search(r"--bootstrap-server[= ]\S*:[0-9]", " ".join(words)):  # the default may be another broker
+        # Without this flag, the tool's default address might reach an unrelated broker.
+        if not re.search(r"--bootstrap-server[= ]\S*:[0-9]", " ".join(words)):
             raise needs_docker(f"run {cmd!r}", "add --bootstrap-server with a host and a port")
         command = [sys.executable, "-m", "walrusmq.kafka_images.commands.kafka_tools", *moved]
         done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=TOOL_TIMEOUT_S)
@@ -204,7 +205,7 @@ class LocalContainer:
 
 
 def _can_serve_schemas() -> bool:
-    """Whether the extra is installed. Most tests with Redpanda never ask for its registry, and needn't have it."""
+    """Whether the schema registry's optional dependencies are installed. Most tests with Redpanda don't need them."""
     try:
         require()
     except ImportError:
