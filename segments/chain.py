@@ -87,7 +87,7 @@ class Chain:
         return dropped
 
     def replace(self, place: int, segment: SealedSegment) -> None:
-        """Replace the segment at an index with its compacted generation."""
+        """Replace the metadata of the segment at an index, for example after a compaction or a change of its copies."""
         self._let_go(self.sealed[place].id)
         self.sealed[place] = segment
         self._max_timestamps = self._crossing = None

@@ -10,7 +10,7 @@ from walrusmq.runtime.clock import perf_counter
 logger = logging.getLogger("walrusmq.segments")
 
 REPEAT_AFTER_S = 600.0
-"""How long the same warning is left out. A client may cause it with every request."""
+"""How long the same warning is suppressed. A client may cause it with every request."""
 
 _quiet_until_s: dict[tuple[str, str], float] = {}
 """When each warning may be logged again. It is global, because all nodes in a process lack the same libraries."""

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from walrusmq.runtime.background import Background, BackgroundPool
 
 MAX_REMOVAL_DELAY_S = 86_400.0
-"""A cap on the setting, because a timer can't be set for hundreds of years."""
+"""A cap on ``file.delete.delay.ms``, because a timer can't be set for hundreds of years."""
 
 
 class Removals:
@@ -48,5 +48,5 @@ class Removals:
             self.start(what, work)
 
     async def stop(self) -> None:
-        """Stop the thread once everything is removed. The write thread has already stopped."""
+        """Stop the thread once everything is removed. The caller must stop the ``writes`` threads first."""
         await self._background.stop()

@@ -47,12 +47,13 @@ class RemoteReader(Protocol):
     def read(
         self, partition: Any, segment: SealedSegment, offset: int, max_bytes: int, minimum_one: bool
     ) -> FileRegion | bytes | None:
-        """Whole batches from the one that holds `offset`, or `reading.NOTHING_HERE`.
+        """Read whole batches from `offset` on. Returns `reading.NOTHING_HERE` if the segment has none there.
 
-        They are only a region, which is pinned, if all of the segment is stable and it has no abort markers.
+        The result is usually bytes. It can be a pinned file region only if the whole segment is below the last stable
+        offset, and has no abort markers.
 
-        None: the holder is being asked, and the partition's watchers are told when it has answered. Raises
-        KafkaStorageError if the holder can't be reached.
+        Returns None while the batches are being fetched. The partition's watchers are notified when that ends. Raises
+        KafkaStorageError if the segment can't be reached.
         """
 
     async def first_since(
@@ -148,7 +149,7 @@ class StoreResources:
         return False
 
     async def stop(self) -> None:
-        """Stop the threads once their work is done, and close all files. The commit thread has ended."""
+        """Stop the threads once their work is done, and close all files. Call this after `commit.stop`."""
         await self.searches.stop()
         await self.background.stop()
         await self.removals.stop()

@@ -20,11 +20,11 @@ STORE = -2
 """Stands for the object store where a node id is expected."""
 
 NO_TIMESTAMP = -1
-"""The largest timestamp of a segment whose batches carry none, and the offset that goes with it."""
+"""The value of `max_timestamp` and `max_timestamp_offset` for a segment whose batches have no timestamps."""
 
 
 class OpenTransaction(NamedTuple):
-    """A transaction that has records in a partition, and no marker yet."""
+    """A transaction that has records in a partition, but no commit or abort marker yet."""
 
     producer_id: int
     epoch: int
@@ -43,8 +43,8 @@ class Abort(NamedTuple):
 class SealedSegment:
     """An immutable segment with its exact metadata.
 
-    It covers the offsets from `first_offset` up to, but not including, `end_offset`. `max_timestamp_offset` is where
-    the first batch with the largest timestamp (ms) begins, by its header.
+    It covers the offsets from `first_offset` up to, but not including, `end_offset`. `max_timestamp_offset` is the base
+    offset of the first batch whose header has the largest timestamp (ms).
     """
 
     id: int

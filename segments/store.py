@@ -147,8 +147,8 @@ class SegmentStore:
         """
         self.files.mkdir(self._topics_folder)
         self.files.sync_folder(self.folder)
-        # A clean shutdown removes the journal. If both exist, a release without a journal has run in between, and the
-        # journal is outdated.
+        # A clean shutdown removes the journal. If the clean marker and a journal both exist, a release without a
+        # journal has run in between, and the journal is outdated.
         was_clean = self.files.exists(f"{self.folder}/{MARKER_FILE}") and not is_restored
         self._has_lost_power = may_have_lost_power(self.files, self.folder)
         self.resources.commit.journal.start(
@@ -286,7 +286,7 @@ class SegmentStore:
     def may_have_unrecorded(self, topic_id: bytes, index: int, segment: OpenSegment, *, is_compacted: bool) -> bool:
         """Whether the folder may have logs that the metadata lacks.
 
-        After a clean shutdown, only compacted topics can.
+        After a clean shutdown, only a compacted topic can have such logs.
         """
         point = self._clean_points.get((topic_id, index))
         was_clean = (point is not None and point.is_about(segment)) or self._offers.has((topic_id, index), segment.id)
@@ -330,7 +330,7 @@ class SegmentStore:
         return PartitionFolder(self.files, self._topics_folder, topic, topic_id, index, self._unwritten_marks)
 
     def own_folder(self, topic: str, topic_id: bytes, index: int) -> PartitionFolder:
-        """Like `folder_of`, but for use: if the folder was set aside, it is moved back. Raises OSError."""
+        """Like `folder_of`, but prepare the folder for use, and move it back if it was set aside. Raises OSError."""
         folder = self.folder_of(topic, topic_id, index)
         self.resources.commit.journal.check_replayed(folder)
         name = folder_name(topic_id, index)
@@ -500,8 +500,8 @@ class SegmentStore:
     def clear_strays(self, known: Container[PartitionKey], deleted_topics: Container[bytes]) -> None:
         """Deal with the folders of partitions that the cluster image doesn't know.
 
-        Those of deleted topics are removed, in the background. All others are set aside: the image may be older than
-        they are, as when `metadata/` was restored from a backup.
+        The folders of deleted topics are removed in the background. All other folders are set aside, because the image
+        may be older than they are. That happens when `metadata/` was restored from a backup.
         """
         for name in sorted(self._found):
             key = parse_folder_name(name)
@@ -564,7 +564,7 @@ class SegmentStore:
         )
 
     def _restore_set_aside(self, name: str, topic: str) -> None:
-        """Restore a set-aside folder if the image knows its partition again, and no other exists. Raises OSError."""
+        """Move a set-aside folder back, because the image knows its partition again. Raises OSError."""
         self.files.replace(f"{self._topics_folder}/{SET_ASIDE}/{name}", f"{self._topics_folder}/{name}")
         self.files.sync_folder(self._topics_folder)
         self._found.add(name)

@@ -15,14 +15,14 @@ from walrusmq.segments.sync.commit import CommitThread
 from walrusmq.segments.sync.sync_rounds import SyncDone
 
 WhenSynced = Callable[[RecoveryPoint, Callable[[], None]], None]
-"""Calls back once the log is synced up to a point, unless that fails or the log is closed first."""
+"""Calls back once the log is synced up to a point. It doesn't call back if the sync fails or the log closes first."""
 
 
 def syncs_each(config: LogConfig, segment: OpenSegment) -> bool:
     """Whether every batch is synced at once.
 
     A segment that was opened with `is_synced` keeps syncing even if the setting changes, because a failover relies on
-    that.
+    each replica having synced what it acknowledged.
     """
     return segment.is_synced or config.effective_durability is Durability.BATCH
 

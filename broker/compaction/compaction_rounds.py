@@ -274,7 +274,7 @@ class CompactionRounds:
             raise
 
     async def _salvage(self, held: LocalSegment) -> bool:
-        """On a single node, replace a damaged log by its intact batches, or it could never be compacted again."""
+        """On a single node, replace a damaged log with its intact batches, so that compaction can continue."""
         transfers = self._changes.transfers
         try:
             if not transfers.is_serving and self._store.holds_alone(held.segment):

@@ -69,7 +69,7 @@ KEY_OPTIONS = {
 
 
 class StoreError(KafkaStorageError):
-    """The object store is slow, full or gone, or refuses. A write may have taken effect."""
+    """The object store is slow, full or unreachable, or refuses a request. A write may have taken effect."""
 
 
 class ObjectMissing(StoreError):

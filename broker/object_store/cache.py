@@ -26,7 +26,7 @@ MIN_COST_BYTES = 64 << 10
 KEEP_UNREAD_S = 5.0
 """How long a block is protected from eviction while it waits for its first reader."""
 KEEP_IN_USE_S = 1.0
-"""How long after its last read a partly read block can't be evicted for read-ahead."""
+"""For this long after its last read, a partly read block isn't evicted to make room for read-ahead."""
 MAX_PASSED_BYTES = 32 << 20
 """The limit on *passed* blocks, which were read to their end once. They serve a second consumer close behind."""
 MAX_REMEMBERED = 16_384

@@ -101,7 +101,7 @@ class Claim:
         """Like `check`, but also move to a new folder if a clone has taken over this folder."""
         await self.check()
         folder = await self.folder()
-        # The feature level has risen since the last `confirm`, so this node hasn't taken a real turn yet.
+        # Below `TURNS_LEVEL`, `confirm` takes no turn. If the feature level has risen since, take the first turn now.
         if self._turns.is_exclusive is None and self._image.feature_level >= TURNS_LEVEL:
             folder = await self.confirm(self._image.applied_index)
         try:
@@ -133,7 +133,8 @@ class Claim:
     async def delete(self, keys: Iterable[str], decided_at: int, on_deleted: Callable[[], None] = lambda: None) -> None:
         """Delete objects that were unused at the log index ``decided_at``.
 
-        The first StoreError is raised at the end.
+        A failed deletion doesn't stop the others, up to `MAX_FAILED_DELETES` in a row. The first StoreError is raised
+        at the end.
         """
         failure, in_a_row = None, 0
         async for key in self._parts.slicer.each(keys):
@@ -247,8 +248,8 @@ class Claim:
     async def _make_folder(self, replaced: str) -> None:
         """Choose the owner and a new folder, in the metadata and in the store.
 
-        The owner goes into the metadata first, and the folder goes into the store first. In this order, a retry
-        succeeds after a crash at any step.
+        The owner is recorded in the metadata before it is written to the store. The folder is created in the store
+        before it is recorded in the metadata. In this order, a retry succeeds after a crash at any step.
         """
         parts, image, bucket = self._parts, self._image, self._bucket
         url, name = parts.settings.remote_storage_url, f"{parts.me.cluster_id}-{random_name()}"

@@ -109,7 +109,10 @@ class Downloads:
             return b""
 
     async def check_steady(self, segment: SealedSegment) -> None:
-        """Raise StoreError unless two reads give the same log. If they differ, the object itself may be intact."""
+        """Raise StoreError unless two reads give the same log.
+
+        If they differ, the damage may have happened in transit, and the object itself may be intact.
+        """
         for position in range(0, segment.size_bytes, COPIED_BYTES):
             if await self.read_log(segment, position) != await self.read_log(segment, position):
                 raise StoreError(f"two reads of the object {segment.stored_key} give different bytes")

@@ -1,8 +1,8 @@
 """Local retention: drops the nodes' replicas of segments that are in the object store and past ``local.retention.*``.
 
-The partition's leader first takes a *turn* (see ``turns``). That fences clones of the cluster, which might delete the
-object. Then it verifies the object, since the upload may have been long ago. Each node verifies the object once more,
-just before it removes its files.
+The partition's leader first takes a *turn* (see ``turns``). That shuts out *clones* (clusters on copies of this
+cluster's disks), which might delete the object. Then the leader verifies the object, since the upload may have been
+long ago. Each node verifies the object once more, just before it removes its files.
 """
 
 from __future__ import annotations
@@ -90,8 +90,7 @@ class LocalRetention:
                 self._drops.add(due)
 
     def _candidates(self, partition: Partition, before_ms: int) -> Steps[list[tuple[SealedSegment, bool]]]:
-        """The segments that may be past local retention, oldest first, each with a flag that is true if that is
-        certain.
+        """List the segments that may be past local retention, oldest first. Each has a flag: true if it surely is.
 
         For a segment without timestamps, the caller must check the file's age. As in Kafka, a segment is due by size if
         the later segments alone reach the limit.

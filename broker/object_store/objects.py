@@ -29,7 +29,7 @@ from walrusmq.segments.segment import NO_TIMESTAMP, SealedSegment
 BLOCK_BYTES = 2 << 20
 """A block ends with the first batch that brings it to this size."""
 INDEX_INTERVAL_BYTES = 16 << 10
-"""Wider than in a local index, since a reader downloads the whole table first."""
+"""The distance between index entries. It is wider than in a local index, as readers download the whole table."""
 
 _KIND = b"WQst"
 _VERSION = 1

@@ -93,7 +93,10 @@ class OldFolders:
             logger.warning("all stored segments are in %s now. But keep the folder %s: %s", folder, old, reason)
 
     async def _verify_copies(self) -> None:
-        """Verify the copies of the restored segments, which have lower epochs than the floor. Raises StoreError."""
+        """Verify this cluster's objects of the restored segments. Raises StoreError.
+
+        A restored segment is recognised by a leader epoch below its topic's `epoch_floor`.
+        """
         image = self._parts.image
         async for each in self._parts.slicer.each(sealed_segments(image)):
             if each is None or (topic := image.topics.get(each.topic_id)) is None:

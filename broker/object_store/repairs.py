@@ -141,8 +141,8 @@ class Repairs:
     async def _store_again(self, current: LocalSegment, fault: StoreError) -> None:
         """Have the metadata forget the object, so that a holder uploads the segment again.
 
-        If the holders' replicas are damaged too, the object is kept until they have repaired themselves from it. That
-        doesn't apply to a missing object.
+        If the holders' replicas are damaged too, the object is kept until they have repaired themselves from it. A
+        missing object is forgotten even then, because nothing can be repaired from it.
         """
         answers = await self._changes.ask(current, live_holders(self._image, current.segment), must_verify=True)
         enough = (Confirmation, CorruptMessage) if type(fault) is ObjectMissing else Confirmation
@@ -152,8 +152,9 @@ class Repairs:
         _report(current, fault)
 
     async def _become_holder(self, current: LocalSegment, fault: StoreError, source: LocalSegment) -> None:
-        """Rebuild a segment without holders on this node, from files left on any node and from the object of
-        ``source``.
+        """Rebuild a segment that has no holders, and make this node its holder.
+
+        The bytes come from leftover files on any live node, and from the object of ``source``.
         """
         image, me, confirmed = self._image, self._parts.me.node_id, self._changes.own_confirmation()
         asked = [node.id for node in image.live_nodes if node.id != me]
@@ -181,8 +182,8 @@ class Repairs:
         if not kept_bytes and not old.crossing_aborts:
             await changes.record(current, [], new=replace(old, generation=old.generation + 1, size_bytes=0))
         elif not kept_bytes:
-            # The metadata keeps a removed segment's crossing aborts only when its last holder drops it. So this node
-            # becomes the holder first.
+            # The segment lists aborted transactions that began in earlier segments. The metadata keeps that list only
+            # if the segment is removed by its last holder. So this node becomes the holder first.
             await changes.record(current, confirmed, confirmed, stored_key="")
             if (held := find_sealed(self._image, name)) is not None:
                 await changes.record(held, [])
@@ -219,7 +220,7 @@ class Repairs:
     async def scrub(self) -> None:
         """Slowly verify the objects whose first holder is this node.
 
-        While there is a holder, damage can be repaired.
+        The aim is to find damage while a holder can still upload the segment again.
         """
         self._has_scrubbed, me = True, self._parts.me
         keys = [

@@ -89,7 +89,7 @@ class Snapshots:
         """When the newest snapshot was taken, or else when this node became the controller. None on other nodes."""
         self._due_ms = 0
         self._sealed_ms: int | None = None
-        """When the offsets were sealed for a snapshot that isn't stored yet."""
+        """When the segments with committed offsets were sealed, for a snapshot that isn't stored yet."""
         self._chains: dict[PartitionKey, PartitionImage] = {}
         """The partitions of the snapshot that is being taken."""
         self._named: dict[SnapshotName, list[str]] = {}
@@ -152,7 +152,7 @@ class Snapshots:
             self._health.worked(WHAT)
 
     async def store_last(self) -> None:
-        """Take a snapshot at shutdown. Every node does, since the controller may be gone. Raises KafkaError."""
+        """Take a snapshot at shutdown. Every node does this, as the controller may be gone. Raises KafkaError."""
         if self._interval_ms:
             async with self._taking:
                 kept = await snapshots_in(self._bucket, await self._claim.folder())
@@ -290,7 +290,7 @@ class Snapshots:
         return image
 
     async def protected(self) -> Collection[str]:
-        """The keys that any snapshot refers to, even that of a cluster restored from this one. Raises StoreError."""
+        """The keys that any snapshot refers to, including the snapshots of other clusters. Raises StoreError."""
         slicer, folder = self._parts.slicer, self._image.store.folder
         # Read `_chains` before listing the store. A snapshot that finishes in between is then seen at least once.
         keys = {key async for key in slicer.each(_keys_of(list(self._chains.values())))}

@@ -2,7 +2,8 @@
 
 The nodes that have a segment are its *holders*. The first live holder should upload it, but may be unable to reach the
 store. Nodes don't ask each other about this. Instead, each later holder waits for a while, and keeps waiting as long as
-the earlier holders upload older segments. If they were merely slow, the sweeper deletes the duplicate object.
+the earlier holders upload older segments. If an earlier holder was merely slow, the segment is uploaded twice, and the
+sweeper deletes the duplicate object.
 """
 
 from __future__ import annotations

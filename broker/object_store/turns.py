@@ -1,4 +1,4 @@
-"""Fences *clones*: clusters on copies of this cluster's disks, which claim the same folder in the object store.
+"""Keeps *clones* out of this cluster's folder in the object store. A clone runs on copies of this cluster's disks.
 
     FOLDER/turns/NUMBER     the random name of its writer
 

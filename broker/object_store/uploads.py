@@ -1,8 +1,8 @@
 """Uploads sealed segments to the object store. The nodes that have a segment are its *holders*.
 
-The first live holder uploads the segment, reads it back, and records the object's key with `SetHolders`. If it fails
-to, the next holder takes over (see ``stand_ins``). A key is never used twice. So an upload with an unknown outcome is
-simply repeated, and the sweeper deletes any leftover object.
+The first live holder uploads the segment, reads it back, and records the object's key with `SetHolders`. If that holder
+fails, the next holder takes over (see ``stand_ins``). A key is never used twice. So an upload with an unknown outcome
+is simply repeated, and the sweeper deletes any leftover object.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ FIRST_RETRY_S = 0.25
 LAST_RETRY_S = 10.0
 """The pause after a failure. It doubles while uploads keep failing."""
 MAX_PROPOSALS = 10
-"""How often a key is proposed while its segment keeps changing."""
+"""The limit on attempts to record an object's key, if its segment's metadata keeps changing."""
 NEW, FAILED = 0, 1
 WHAT = "take segments"  # in reports, this follows "the object store can't"
 

@@ -50,7 +50,11 @@ async def redirect_clients(led: LedPartitions) -> None:
 
 
 def _may_move(partition: Partition) -> bool:
-    """Whether a partition can move. Unreplicated compacted or pinned topics can't, but internal topics can."""
+    """Whether a partition can move to another leader.
+
+    A replicated partition can, unless its segment is already being sealed. An unreplicated partition can't if its topic
+    has rotation turned off, or is a compacted topic that isn't internal.
+    """
     config = partition.config
     return partition.is_open and (
         config.rotates_leader or partition.log.segment.is_replicated or (config.is_reserved and config.rotates)

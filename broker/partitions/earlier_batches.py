@@ -125,7 +125,9 @@ class EarlierBatches:
             retry()
 
     async def _has_none(self, node_id: int, request: HandOverBatchesRequest) -> bool:
-        """Ask whether a node knows of no earlier batch. If it doesn't answer, assume so only if it was declared dead.
+        """Ask whether a node knows of no earlier batch.
+
+        If the node doesn't answer, this returns True only if the node was declared dead.
 
         A node that was declared dead is asked too: it may still run, and have forwarded this very batch.
         """

@@ -1,7 +1,8 @@
 """Finds where a leader epoch ends, for OffsetForLeaderEpoch, even if an upgrade has renumbered that epoch.
 
 In the first release, an epoch was one less than the id of its first segment. The second release gave some of those
-epochs higher numbers when it replayed the metadata log. But consumers commit the epochs that they find in the batches.
+epochs higher numbers when it replayed the metadata log. But consumers commit the epochs that they find in the batches,
+which still have the old numbers.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_lookups import end_offset_for_epoch
 
 READ_TIMEOUT_S = 0.2
-"""The time limit for reading the batch that decides between two possible ends. After it, the later end is used."""
+"""The time limit for reading the batch that decides between two possible ends. On a timeout, the later end is used."""
 
 
 async def end_of_epoch(partition: Partition, chain: PartitionImage, epoch: int) -> tuple[int, int] | None:

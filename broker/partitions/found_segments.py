@@ -47,7 +47,7 @@ MAX_FAILURES = 20
 PARTITIONS_AT_ONCE = 50
 """How many partitions are handled together, so that their commands share a sync of the metadata log."""
 SKIPPED_PRODUCER_IDS = 2**30
-"""Without floors, a restore skips this many producer ids, plus a random number of up to as many again.
+"""If the cluster doesn't support floors yet, a restore skips this many producer ids, or randomly up to twice that.
 
 The random part keeps two restores of one backup from giving out the same ids.
 """
@@ -72,7 +72,8 @@ class StartupRepair:
     async def run(self, restored: Restored) -> None:
         """Check each partition that this node leads.
 
-        After a restore, raises KafkaError and OSError: a partition that was left out would reuse offsets.
+        Normally, a partition that fails is logged and skipped. After a restore, the KafkaError or OSError is raised,
+        because a skipped partition would reuse offsets.
         """
         is_restored = any(restored)
         if is_restored:

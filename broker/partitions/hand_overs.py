@@ -1,19 +1,21 @@
-"""Takes batches to their partition's leader, pipelined and in order. No batch goes there in any other way.
+"""Forwards batches to their partition's leader, pipelined and in order. All forwarding goes through this module.
 
-They come from the append queue at a rollover, from clients that still use a former leader, and from the gateway. Each
-partition has a *lane*, and four rules keep it in order while leaders change:
+The batches come from the append queue at a rollover, from clients that still use a former leader, and from the gateway.
+Each partition has a queue, called its *lane*. Four rules keep a lane in order while leaders change:
 
-- All its batches in flight went to one leader, for one epoch. Others wait until that leader has answered.
-- A leader gets one request at first. It may not know yet that it leads, refuse that one, and then take the next.
-- A node never passes on another node's batch. It refuses it, and the lane sends it to the next leader.
-- A batch is sent again only if its node said that it wrote nothing, and has stored no later one of the same sender.
+- All batches in flight go to one leader, in one epoch. Batches for a new leader or epoch wait until those are answered.
+- A new leader gets only one request at first. It may not know yet that it leads. With two requests in flight, it could
+  refuse the first and accept the second.
+- A node never forwards a batch that it got from another node. It refuses the batch, and the original node's lane sends
+  it to the next leader.
+- A batch is resent only if the leader said that it didn't write the batch, and has stored no later batch of the same
+  *sender* (client connection).
 
 So no record is stored twice. If a leader dies with batches in flight, their clients decide whether to retry.
 
-What a lane sends at once is a *flight*. The flights of one turn of the loop share a request, if they have the same
-leader and the same senders. The response waits for the slowest of them, which is why other senders' flights stay out.
-
-A *sender* is a client connection.
+The batches that a lane sends together are a *flight*. Flights from one turn of the event loop share a request if they
+have the same leader and the same senders. The response waits for the slowest flight, so mixing senders would let one
+client delay another.
 """
 
 from __future__ import annotations
@@ -152,7 +154,7 @@ class _Lane:
     is_connected: bool = True
     tries: int = 0
     timer: asyncio.Handle | None = None
-    """Nothing is sent until it fires."""
+    """While this timer is set, the lane sends nothing."""
 
 
 @dataclass(slots=True)
@@ -325,8 +327,8 @@ class HandOvers:
     def _add_to_request(self, flight: _Flight, load: _Load) -> None:
         """Add a flight to an unsent request of the same senders, or else to a new one.
 
-        Requests are sent in the order in which they were made. So if the lane's previous flight is unsent, this one
-        needs a new request, or it could overtake that one.
+        Requests are sent in the order in which they were made. So if the lane's previous flight is unsent, the new
+        flight needs a new request. In an older request, it could overtake the previous flight.
         """
         lane, senders = flight.lane, frozenset([each.sender for each in flight.batches])
         may_join = self._image.feature_level >= SHARED_HAND_OVERS_LEVEL and (
@@ -381,7 +383,7 @@ class HandOvers:
         return [[error] * len(flight.batches) for flight in flights]
 
     def _judge_answered(self, lane: _Lane) -> None:
-        """Judge a lane's flights in order, although responses come in any order."""
+        """Process the outcomes of a lane's flights in order, although the responses come in any order."""
         while lane.flights and (outcomes := lane.flights[0].outcomes) is not None:
             lane.is_confirmed = True
             for batch, outcome in zip(lane.flights.popleft().batches, outcomes, strict=True):
@@ -418,7 +420,7 @@ class HandOvers:
             self._pause(lane, RETRY_PAUSES_S[lane.tries])
             self.retries += len(refused)
             lane.tries += 1
-        else:  # each of the others would take as long, and hold up its connection's other answers
+        else:  # the retries are used up
             # Fail all waiting batches. Retrying each in turn would delay the other responses on their connections.
             self.failures[lane.leader] += not lane.is_connected
             self._refuse_waiting(lane, NotLeaderOrFollower(str(refused[0][1])))
@@ -452,7 +454,7 @@ class HandOvers:
         self._gaps.setdefault(lane.key, {}).setdefault(place[0], gap)
 
     def _is_behind_gap(self, lane: _Lane, batch: QueuedBatch) -> bool:
-        """Whether the batch would overtake one of its producer that has failed. If not, the gap is forgotten.
+        """Whether the batch would overtake a failed batch of its producer. If not, that failure is forgotten.
 
         On a direct connection, such batches would be dropped when the connection broke. Forwarded ones would instead
         reach the leader once it is back, ahead of the retry.
@@ -480,7 +482,7 @@ def _place_in_sequence(batch: QueuedBatch) -> tuple[tuple[int, int, int], int] |
 
 
 def _request_for(flights: list[_Flight]) -> HandOverBatchesRequest:
-    """A single flight goes in the request's own fields, which nodes of any feature level read."""
+    """Build a request. A single flight goes in the top-level fields, which nodes of any feature level can read."""
     if len(flights) == 1:
         return _part(HandOverBatchesRequest, flights[0])
     return HandOverBatchesRequest(partitions=[_part(PartitionBatches, flight) for flight in flights])

@@ -61,7 +61,10 @@ class _ReadOnlyFiles(OsFiles):
 
 
 def logs_behind_journal(path: Path) -> list[Path]:
-    """The logs at or below ``path`` that lack records which the next start takes from the journal. Raises OSError."""
+    """List the logs at or below ``path`` that lack records which are in the journal. Raises OSError.
+
+    The node's next start writes those records to the logs.
+    """
     files, path = _ReadOnlyFiles(), path.absolute()
     behind = []
     for topics in (path / TOPICS_FOLDER, path, *path.parents[:2]):
@@ -163,7 +166,8 @@ class Inspection:
         decoded = decode_aborts(data)
         if data and decoded is None:
             self.problems.append(f"the .{ABORTS} file is unusable: the node rebuilds it")
-        # the node may have written it since the log's size was taken
+        # Ignore the file if it covers more than `size_bytes` of the log. A running node may have written it after that
+        # size was read.
         return decoded if decoded is not None and decoded[1] <= self.size_bytes else (NO_ABORTS, 0)
 
     def _load_index(self, suffix: str, columns: Columns) -> None:

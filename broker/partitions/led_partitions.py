@@ -150,16 +150,16 @@ class LedPartitions:
         return partition
 
     def leads(self, partition: PartitionImage) -> bool:
-        """Whether this node leads the open segment, and that isn't fenced."""
+        """Whether this node leads the open segment, and the segment isn't fenced."""
         return partition.open.leader == self._me.node_id and not self._image.is_fenced(partition)
 
     @property
     def earlier(self) -> EarlierBatches:
-        """The batches that this node has passed on or turned away."""
+        """The batches that this node has forwarded or refused."""
         return self.hand_overs.earlier
 
     def must_wait(self, sender: int) -> bool:
-        """Whether the sender's next batches must wait for the outcome of its forwarded ones.
+        """Whether the next batches of a sender (a client connection) must wait for its forwarded batches to finish.
 
         If this node leads the partition again, new batches could overtake the forwarded ones. Senders also wait while
         forwarded batches use too much memory.
@@ -184,7 +184,7 @@ class LedPartitions:
         if partition.may_be_deposed:
             raise NotLeaderOrFollower(f"no controller answers, so another node may lead {partition} by now")
         if current_leader_epoch < NO_EPOCH:
-            # as in Kafka, Fetch treats any negative epoch as unset, and so does the partition itself
+            # Check this here, because `check_leader_epoch` treats any negative epoch as unset, as Kafka's Fetch does.
             raise FencedLeaderEpoch(f"{current_leader_epoch} isn't a valid leader epoch")
         partition.check_leader_epoch(current_leader_epoch)
         return partition
@@ -319,7 +319,7 @@ class LedPartitions:
         self._close_topic(topic.id)
         self.traffic.forget(topic.name)
         self.moves.forget(topic.id)
-        # this node may hold segments of them
+        # This node may also hold segments of the partitions that aren't open here.
         self._for_each(elsewhere, lambda index: self._store.remove(topic.id, index), "removing a topic's segments")
 
     def _close_topic(self, topic_id: bytes) -> None:
@@ -427,7 +427,7 @@ class LedPartitions:
             partition.notify()  # a reader may wait for a damaged copy to be mended
 
     def _follow_heir(self, partition: Partition, segment_id: int) -> None:
-        """Update the segment before a removed one, which may have inherited its list of aborted transactions."""
+        """Update the segment before a removed segment. It may have inherited the removed one's aborted transactions."""
         sealed = self._image.partition(partition.topic_id, partition.index).sealed
         place = bisect_left(sealed, segment_id, key=attrgetter("id"))
         known = place_of(partition.chain.sealed, sealed[place - 1].id) if place else None
@@ -469,8 +469,8 @@ class LedPartitions:
         if topic.name == SCHEMAS_TOPIC and self.is_reserved(topic.name):
             configs = {**configs, "cleanup.policy": "compact"}  # retention would delete schemas
             if self._settings.remote_storage_url and self._settings.remote_storage_seal_ms:
-                # Seal segments by age, so that new schemas reach the object store. The node that writes backups doesn't
-                # request that seal unless it runs the registry too.
+                # Seal segments by age, so that new schemas reach the object store. The controller, which stores the
+                # metadata snapshots, doesn't request that seal unless it runs the registry too.
                 configs = {"segment.ms": str(self._settings.remote_storage_seal_ms), **configs}
         own = self.is_reserved(topic.name), frozenset(configs.items())
         config = self._configs.get(own)

@@ -68,7 +68,10 @@ class Monitor:
             await self._warn_of_single_copies()
 
     async def _warn_of_single_copies(self) -> None:
-        """Topics from before an upgrade keep one copy, and nothing else would show that until a disk is lost."""
+        """Warn of topics that have only one copy.
+
+        Topics from before an upgrade keep their single copy, and nothing else would show that until a disk is lost.
+        """
         names = []
         for count, topic in enumerate(list(self._image.topics.values()), 1):
             names += [topic.name] if topic.partitions[0].copies == 1 else []

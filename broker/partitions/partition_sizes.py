@@ -19,7 +19,7 @@ class Held(NamedTuple):
 
 
 def held_of(topic: TopicImage, index: int, store: SegmentStore) -> Held | None:
-    """Measure this node's copies of a partition's segments. None if it is a replica of none of them."""
+    """Measure this node's copies of a partition's segments. Returns None if the node has no copy."""
     partition = topic.partitions[index]
     here = [segment for segment in partition.sealed if store.holds(segment)]
     if not here and store.node_id not in partition.open.members:

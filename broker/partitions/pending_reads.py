@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 Key = TypeVar("Key", bound=Hashable)
 
 MAX_READS_PER_PARTITION = 16
-"""The limit on a partition's unfinished reads. When one ends, its waiting fetches try again."""
+"""The limit on a partition's unfinished reads. When a read ends, the partition's waiting fetches try again."""
 RETRY_S = 0.5
 """How long a failed read's error is returned to consumers, before the read is tried again."""
 LOOK_AGAIN_S = 0.1

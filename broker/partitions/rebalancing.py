@@ -46,7 +46,8 @@ class Rebalancing:
         self._requested = requested
         self._slicer = slicer
         self._balance: Balance | None = None
-        # The first pause spans a check, so that other nodes get their partitions while one node keeps refusing.
+        # The first pause is longer than the interval between checks, so that other nodes get their partitions while one
+        # node keeps refusing.
         first_s = max(SHORTEST_RETRY_S, 2 * settings.monitor_check_ms / 1000)
         self._backoff = Backoff(first_s, max(first_s, LONGEST_RETRY_S))
         self._retry_at_s = math.inf

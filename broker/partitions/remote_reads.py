@@ -35,7 +35,7 @@ MAX_RANGE_BYTES = 1 << 22
 MAX_KEPT_BYTES = 1 << 26
 """The total limit on prefetched data."""
 MAX_READS_PER_HOLDER = 16
-"""How many reads a node is asked for at a time. It keeps each answer in memory until it is sent."""
+"""The limit on concurrent reads from one set of holders. A holder keeps each answer in memory until it is sent."""
 KEEP_S = 10.0
 """How long prefetched data waits. Its consumer may have left, or followed the partition to another node."""
 READ_TIMEOUT_MS = 5_000
@@ -176,7 +176,7 @@ class RemoteReads:
         self._keep(key, _Kept(_records_of(response), response.next_offset))
 
     async def _ask_holders(self, holders: tuple[int, ...], request: Any) -> Any:
-        """Return the first successful response from a holder. Raises KafkaStorageError with the last one's error."""
+        """Return the first successful response from a holder. Raises KafkaStorageError if all holders fail."""
         unasked = sorted(holders, key=lambda each: (not self._is_live(each), each in self._slow))
         asked: dict[asyncio.Task[Any], int] = {}
         error = KafkaStorageError("nobody holds it")

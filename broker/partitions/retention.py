@@ -26,7 +26,7 @@ logger = logging.getLogger("walrusmq.retention")
 
 
 class _FileTimes:
-    """The ages of a partition's segments that have no timestamps, during one check."""
+    """Finds the ages of segments without timestamps from their files' modification times, for one retention check."""
 
     def __init__(self, partition: Partition, now_ms: int, unreachable: set[tuple[int, ...]]) -> None:
         """``unreachable`` collects the sets of nodes that didn't answer in this check. They aren't asked again."""
@@ -41,7 +41,8 @@ class _FileTimes:
     async def written_ms(self, segment: SealedSegment) -> int:
         """Return the latest time at which a segment can have been written. Ask for segments from oldest to newest.
 
-        If its file is lost or out of reach, the next file gives the time. An empty segment counts as infinitely old.
+        If the segment's file is lost or unreachable, the time of the next segment's file is used. An empty segment
+        counts as infinitely old.
         """
         if not segment.size_bytes:
             return 0

@@ -157,7 +157,7 @@ class Rollovers:
                 if not self._is_wanted(partition, segment_id):
                     return
                 if isinstance(error, StaleIncarnation) and (stale_tries := stale_tries + 1) <= MAX_STALE_TRIES:
-                    continue  # a node that it names has just died or restarted
+                    continue  # a node that the command names has just died or restarted
                 if not has_failed:
                     has_failed = True
                     self._report_failure(partition, error)
@@ -250,7 +250,7 @@ def _urgency(partition: Partition, reason: str) -> Urgency:
 async def propose_rollover(proposer: Proposer, command: RolloverSegment, partition: Partition | None) -> None:
     """Propose a rollover. ``partition`` is None in a failover. Raises KafkaError.
 
-    The next leader may apply it long before this node does, even if the proposal times out here.
+    The next leader may apply the command long before this node does, even if the proposal times out here.
     """
     if partition is None or command.next_leader == command.leader or partition.may_have_moved:
         await proposer.propose_batched(command)

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 class BeforeCopies:
-    """Works with nodes and commands of the releases without copies. Callers ask `can_transfer` before they pull."""
+    """Works with nodes and commands of releases without replication. Call `can_transfer` before a pull."""
 
     def __init__(self, parts: NodeParts, store: SegmentStore, transfers: Transfers, call_peer: CallPeer) -> None:
         self._parts = parts
@@ -41,8 +41,8 @@ class BeforeCopies:
         """Whether a live node knows HoldSegment and ReadCopy. Raises RequestTimedOut.
 
         An old node would close the connection on these requests. The feature level doesn't identify an old node,
-        because ``feature.level.max`` can lower it. So the node is probed with an empty CopySegment, which only new
-        nodes accept.
+        because ``feature.level.max`` can lower a new node's level. So the node is probed with an empty CopySegment,
+        which only new nodes accept.
         """
         node = self._parts.image.nodes[node_id]
         if node.highest_feature_level >= COPIES_LEVEL:
@@ -63,7 +63,7 @@ class BeforeCopies:
 
         Index files are ignored, and rebuilt. Raises KafkaError.
         """
-        if not any(request.topic_id):  # the question of `can_transfer`
+        if not any(request.topic_id):  # the empty probe that `can_transfer` sends
             return CopySegmentResponse()
         transfers, name = self._transfers, SegmentName(request.topic_id, request.partition, request.segment_id)
         current = await transfers.caught_up(name, request.applied_index)

@@ -94,8 +94,8 @@ class HolderChanges:
         name, image = name_of(current), self._image
         last = max(self.transfers.kept_generations(name) | {current.segment.generation})
         if image.feature_level >= COPIES_LEVEL and image.applied_index <= last:
-            # An earlier attempt has used this number. Raise the segment's version, which advances the index, and makes
-            # the metadata refuse that attempt's command if it still arrives.
+            # An earlier attempt has used this number. Record the same holders again, which advances the log index. It
+            # also raises the segment's version, so the earlier attempt's command is refused if it still arrives.
             await self.record(current, current.segment.holders)
             current = replace(current, segment=replace(current.segment, version=current.segment.version + 1))
         if find_sealed(image, name) != current:

@@ -77,7 +77,7 @@ class _Findings:
 class Inventory:
     """Keeps the files of the sealed segments that the cluster needs from this node, and reports the damaged ones.
 
-    While the node runs, it never touches the files of an open segment or a later one.
+    While the node runs, it never touches the files of the open segment, or of a segment with a higher id.
     """
 
     def __init__(
@@ -110,7 +110,7 @@ class Inventory:
 
     @property
     def is_checking(self) -> bool:
-        """Whether checks are still running, so that the metadata may list this node for copies that it has lost."""
+        """Whether checks are still running. Until they end, the metadata may list copies that this node has lost."""
         return bool(len(self._listings) or self._mismatched)
 
     def catch_up(self) -> None:
@@ -215,8 +215,9 @@ class Inventory:
                 if sizes or size != segment.size_bytes:
                     self._mismatched.add(name := SegmentName(topic_id, index, segment.id))
                     self._add(name, sizes, URGENT)
-        # Only a partition with one copy can have segments that restored metadata doesn't know. With more, the other
-        # members have kept the metadata current, so a segment that it lacks was compacted away.
+        # Only a partition with one copy can have segments that restored metadata doesn't know. In a replicated
+        # partition, the other replicas have kept the metadata current. So there, a segment that the metadata lacks was
+        # removed by compaction.
         is_doubted = (
             self._is_first_listing and self._store.is_restored and not topic.partitions[index].open.is_replicated
         )

@@ -120,7 +120,7 @@ class Mending:
         is_leaving = self._image.nodes[me].is_leaving
         if self.is_lost(name, segment) and not is_leaving:
             return
-        try:  # a node that was a holder, or a member, may have what is missing
+        try:  # a node that was a holder, or a follower, may still have the missing batches
             await self._transfers.complete(held, [node.id for node in self._image.live_nodes if node.id != me])
         except CorruptMessage:
             if await salvage_copy(self._changes, self._image, self._store.files, held, spare_generation):

@@ -96,12 +96,12 @@ class Reconciler:
         await self._tasks.end()
 
     def catch_up(self) -> None:
-        """Look at everything: at the start, and after a snapshot has replaced the image."""
+        """Check all segments, for example at startup, or after a snapshot has replaced the metadata."""
         self._nodes = None
         self._follow_nodes()
 
     def follow(self, index: int, command: Any, result: Any) -> None:
-        """Look at what an applied command concerns."""
+        """Check the segments that an applied metadata command may affect."""
         match command:
             case RolloverSegment() if result.sealed.leader != result.open.leader:
                 if result.open.leader == self._parts.me.node_id:
@@ -179,7 +179,7 @@ class Reconciler:
         self._repairs[segment.size_bytes > PART_BYTES].add(name, len(live_holders(self._image, segment)))
 
     def _needing_repair(self, name: SegmentName) -> LocalSegment | None:
-        """The segment, if it is this node's job to change its holders, and that is possible."""
+        """Return the segment if this node leads its partition, and its holders should and can be changed."""
         current = find_sealed(self._image, name)
         if current is None:
             return None
@@ -215,7 +215,10 @@ class Reconciler:
             self.problem = None
 
     async def _change(self, current: LocalSegment) -> None:
-        """Ask the wanted nodes, and others in place of those that refuse. Then record them. Raises KafkaError."""
+        """Ask the wanted nodes to hold the segment, and record the new holders. Raises KafkaError.
+
+        If a node refuses, another node is asked in its place.
+        """
         image, present = self._image, current.segment.holders
         for node_id in (*present, *self._wanted(current)) if image.feature_level < COPIES_LEVEL else ():
             if image.is_live(node_id) and not await self._changes.before_copies.can_transfer(node_id):
@@ -242,7 +245,7 @@ class Reconciler:
                 raise ReplicaNotAvailable(refusals(answers))  # another node would do no better
         else:
             raise StaleMove("the segment has changed")
-        if any(each in refusing for each in wanted):  # a holder may lack its file, so no other is dropped
+        if any(each in refusing for each in wanted):  # a refusing holder may lack its file, so drop no holder
             wanted += [each for each in present if each not in wanted and each in image.nodes]
         confirmed = sum(isinstance(answers.get(each), Confirmation) for each in wanted)
         if leaves_store and confirmed >= min_insync(image, topic.partitions[current.index], config):

@@ -22,7 +22,7 @@ logger = logging.getLogger("walrusmq.repair")
 T = TypeVar("T")
 
 SPREAD = 2_654_435_761
-"""A large prime, so that consecutive starts of a node begin their passes far apart."""
+"""A large prime, so that consecutive starts of a node begin scrubbing at very different segments."""
 PAUSE_BYTES = 1 << 30
 """Before each pass, the scrubber pauses for as long as reading this much would take.
 
@@ -90,7 +90,7 @@ class Scrubber:
             if damage is not None and find_sealed(image, name) == held:
                 if transfers.is_serving:
                     self._store.resources.report_damage(folder, held.segment, damage)
-                elif not copy.is_unreadable:  # a read error may pass, and `ReadErrors` logs it
+                elif not copy.is_unreadable:  # a read error may be temporary, and `ReadErrors` logs it
                     self._store.salvage(held, copy.position)
             await self._throttle.spend(max(copy.position - begin, MIN_READ_BYTES))
             if damage is not None:

@@ -1,8 +1,8 @@
 """Copies sealed segments to this node. It verifies the bytes that are already here, and fetches the rest.
 
 A *holder* is a node that the metadata lists as having a copy. A new copy isn't listed yet, so `Inventory` would remove
-it. It is therefore marked as *kept* until the segment's metadata changes. The mark can stay in memory, because the
-command that lists this node is refused if the node has restarted.
+it. It is therefore marked as *kept* until the segment's metadata changes. The mark needn't survive a restart, because
+the command that makes this node a holder is refused if the node has restarted.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ class StoredLogs(Protocol):
         """The next part of the log. Empty if the object ends too soon."""
 
     async def is_intact(self, segment: SealedSegment) -> bool:
-        """Read the whole object now. If it is missing or damaged, it is repaired, from a file here if need be."""
+        """Verify the whole object now. A missing or damaged object gets repaired, possibly from a local file."""
 
     async def written_ms(self, segment: SealedSegment) -> int:
         """When the log's file was written."""
@@ -227,7 +227,7 @@ class Transfers:
         await self._outcome(kept, None)
 
     async def is_mended(self, held: LocalSegment) -> bool:
-        """Verify this node's copy. Returns whether it is damaged, and will be mended. Raises OSError."""
+        """Verify this node's copy. Returns True if it is damaged and a repair will follow. Raises OSError."""
         try:
             if self.is_serving:
                 await self.verified(held)
@@ -356,7 +356,7 @@ class Transfers:
     async def begin_copy(self, held: LocalSegment) -> LogCopy:
         """Get ready to write a copy, if there is room for it. Raises StaleMove, NotLeaderOrFollower, OSError."""
         store = self._store
-        # this node may have followed the segment, and still be writing
+        # This node may have been a follower of the segment, so wait for its pending writes.
         await store.resources.file_thread(self.folder_of(held)).drained()
         await self.set_aside_surplus(name_of(held))
         self._check_wanted(held)
@@ -373,7 +373,7 @@ class Transfers:
     def register_folder(self, held: LocalSegment) -> None:
         """Tell the store that a transfer may have created the partition's folder.
 
-        Remove it if the topic was deleted.
+        The folder is removed if the topic was deleted.
         """
         self._store.register_folder(held.topic_id, held.index)
         if held.topic_id in self._image.deleted_topics:

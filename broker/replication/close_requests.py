@@ -61,7 +61,7 @@ MAX_SENT_QUESTIONS = 50
 TRAVEL_MS = 100
 """The allowance for the network, on top of ``replica.lag.time.max.ms``."""
 REPORTS = 4
-"""How often a busy node reports its progress before the asking node would give up on it."""
+"""How many progress reports a busy node can send within the asking node's timeout."""
 ASK_AGAIN_S = 0.005
 """The pause before a question is repeated. Without it, a stopping node, which answers at once, would be flooded."""
 
@@ -167,7 +167,7 @@ class CloseHandler:
         if (known := store.followed.get(key)) is not None and known.log.sync_error is not None:
             await known.written()
             if store.followed.get(key) is known:
-                store.followed.end(key)  # the recovery writes it again
+                store.followed.end(key)  # close the copy, so that `recover_copy` rewrites and syncs it
             self._open(question)
         follower = await store.recover_copy(topic.name, key, partition.sealed, partition.open, self._log_config(topic))
         follower.stop()
@@ -177,7 +177,8 @@ class CloseHandler:
     async def borrow_producers(self, key: PartitionKey, segment: OpenSegment) -> Snapshot | None:
         """The producer state at a segment's first offset, from a live member that still has its file.
 
-        This node may close the segment. Without that state, a retry of an earlier batch would be stored twice.
+        This node needs that state in case it becomes the closer. Without the state, a retry of an earlier batch would
+        be stored twice.
         """
         name, me = LogName(*key, segment.id), self._parts.me.node_id
         for node_id in (each for each in segment.members if each != me and self._image.is_live(each)):
@@ -232,12 +233,15 @@ class CloseRequests:
         self._handler = handler
         self._max_lag_ms = max_lag_ms
         self._batchers = {int(step): NodeBatcher(self._send, MAX_SENT_QUESTIONS) for step in Step}
-        """By step, so that a slow step doesn't hold up a quick one."""
+        """Each step has its own batcher, so that a slow step doesn't hold up a quick one."""
         self._advanced_s: dict[int, float] = {}
         """When each node last reported that its disk gets work done."""
 
     async def ask(self, node_id: int, question: Question) -> Answer:
-        """Ask any node, even this one. The answer is REQUEST_TIMED_OUT if it makes no progress within the lag limit."""
+        """Ask any node, even this one.
+
+        The answer is REQUEST_TIMED_OUT if that node makes no progress within ``replica.lag.time.max.ms``.
+        """
         asked_s = self._awake.monotonic()
         while (left_s := self._deadline_s(node_id, asked_s) - self._awake.monotonic()) > 0:
             try:

@@ -3,8 +3,8 @@
 A segment's replicas are its *members*. When the metadata log records that the leader has died or restarted, the segment
 is *fenced*: members acknowledge no more batches. One live member, the *closer*, then takes these steps:
 
-1. It asks the members for the sizes of their copies. Each applies the fence before it answers, so the old leader can't
-   get anything acknowledged beyond that size.
+1. It asks the members for the sizes of their copies. Each member applies the fence before it answers, so the old leader
+   can't get anything acknowledged beyond that size.
 2. It picks the segment's end, by the rule in ``failover_end.py``.
 3. It completes its own copy. Only then does it know the producer state and the open transactions at that end.
 4. `Seals` has enough nodes store the whole segment, and records the seal and the next leader.
@@ -69,8 +69,8 @@ BUSY_S = 10.0
 class Failover:
     """Closes the fenced segments of which this node is a member.
 
-    It has one task for each, which retries until some node has sealed the segment. It seals only at an end that
-    `safe_end` allows.
+    It runs one task for each segment, which retries until some node has sealed the segment. It seals only at an end
+    that `safe_end` allows.
     """
 
     def __init__(

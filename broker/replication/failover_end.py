@@ -2,13 +2,13 @@
 
 An open segment is written by its *members*: its leader and its followers. When the leader's session ends, the segment
 is *fenced*, and takes no more records. A live member then asks all members how long their copies are. The segment ends
-where the longest copy does, even if that is empty. The question is how many answers it takes to be sure.
+where the longest copy does, even if that copy is empty. The question is how many answers it takes to be sure.
 
 A record was acknowledged only if all members had it. But a disk can lose records without its node noticing, so what an
 answer is worth depends on where it comes from:
 
 - A *witness* has run since the segment opened, and knows its end from memory. Its answer is enough.
-- A *trusted* member has restarted, and knows of no loss. It takes ``min.insync.replicas`` such answers.
+- A *trusted* member has restarted, and knows of no loss. ``min.insync.replicas`` such answers are enough.
 - A member that knows of a loss counts only if all members have answered.
 
 Without a witness, every live member is waited for. If the answers still aren't enough, the partition stays without a
@@ -30,7 +30,7 @@ WAY_OUT = (
 
 
 class Members(NamedTuple):
-    """A fenced segment's members, as the image had them before any was asked."""
+    """A fenced segment's members, according to the metadata from before any member was asked for its size."""
 
     all: Collection[int]
     registered: Collection[int]
@@ -45,7 +45,7 @@ class Members(NamedTuple):
 
 
 class End(NamedTuple):
-    """The longest copy."""
+    """Where a failover ends the segment: the member with the longest copy, and that copy's size."""
 
     node_id: int
     size_bytes: int

@@ -29,7 +29,10 @@ logger = logging.getLogger("walrusmq.replication")
 CATCH_UP_S = 5.0
 """How long frames wait for this node to start, or to learn of their segments."""
 MAX_BACKLOG = 32
-"""The limit on one leader's waiting frames. It exceeds `MAX_FRAMES`, so only abandoned frames can reach it."""
+"""The limit on one leader's waiting frames.
+
+A leader has at most `MAX_FRAMES` in flight, so this limit is only reached with frames that it has given up on.
+"""
 
 Answer = Callable[[StreamBatchesResponse], None]
 
@@ -101,7 +104,8 @@ class Followers:
     def _is_ready_for(self, request: StreamBatchesRequest) -> bool:
         """Whether a frame can be stored now. This node's metadata may lag, as long as it knows the frame's segments.
 
-        Missing a fence that way is safe: the size that this node later reports to the failover includes these batches.
+        The node may then not know yet that a segment is fenced. That is safe, because the size that this node later
+        reports to the failover includes these batches.
         """
         if not self._has_opened.is_set():
             return False

@@ -124,7 +124,7 @@ class MemberChanges:
         parts, image = self._parts, self._image
         begun: list[asyncio.Task[None]] = []
         known: dict[object, tuple[Change | None, bool]] = {}
-        """The results of `_judge`, by placement: thousands of partitions share a few of those."""
+        """The results of `_judge`, cached by members, assignment and settings. Many partitions have the same ones."""
         applied_index = image.applied_index
         led = sorted(image.partitions_led_by(parts.me.node_id), key=lambda each: not is_internal(each[0].name))
         async for topic, index, partition in parts.slicer.each(led):
@@ -156,8 +156,8 @@ class MemberChanges:
                 # a partition that has lost a member acknowledges nothing until it rolls over, so don't wait
                 is_stalled = change is not None and change[0] == "replica_lost"
                 await asyncio.wait(begun, timeout=0 if is_stalled else PATIENCE_S)
-                # Wait for a free slot before starting more. A partition that waits for a slot takes no records, and its
-                # priority wouldn't rise when a producer comes.
+                # Wait for a free slot before starting more. A rollover that waits for a slot has already stopped its
+                # partition's appends, and its priority doesn't rise when a producer sends records.
                 async with self._rollovers.slots.hold(Urgency.IDLE):
                     begun.clear()
 

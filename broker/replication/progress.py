@@ -105,7 +105,7 @@ class FollowerProgress(Generic[Segment, Mark]):
     def excuse(self, now_s: float, is_pending: Callable[[Segment, Mark], bool]) -> None:
         """Reset the lag of the frames that the leader hasn't synced either.
 
-        Both nodes may use the same slow storage.
+        The follower isn't to blame for that delay, because both nodes may use the same slow storage.
         """
         for frame in self._in_flight:
             if any(is_pending(run.segment, run.end) for run in frame.runs):

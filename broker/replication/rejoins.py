@@ -8,13 +8,14 @@ from collections.abc import Callable
 MAX_DOUBLINGS = 5
 """With the default ``replica.rejoin.ms``, a node that keeps failing is tried about every five minutes."""
 FORGIVEN_S = 600.0
-"""A node that has kept up for this long begins with the shortest wait again."""
+"""If a node doesn't fail for this long after a rest, its next rest has the shortest length again."""
 
 
 class Rejoins:
     """Tracks which nodes have recently started, or failed as followers of this node.
 
-    A node that fails *rests* for ``replica.rejoin.ms``. Each further failure doubles that time, up to a limit.
+    A node that fails *rests* for ``replica.rejoin.ms``, which means that it is avoided as a follower. Each further
+    failure doubles that time, up to a limit.
     """
 
     def __init__(self, rejoin_s: Callable[[], float]) -> None:

@@ -40,7 +40,7 @@ from walrusmq.segments.segment import OpenTransaction, SealedSegment
 logger = logging.getLogger("walrusmq.rollovers")
 
 REASSIGNING = frozenset({RolloverReason.MANUAL, RolloverReason.REBALANCE})
-"""For these reasons, the next leader becomes the first of the assigned nodes."""
+"""A rollover for one of these reasons also changes the assignment: the next leader becomes its first node."""
 
 
 @dataclass(slots=True)
@@ -63,7 +63,10 @@ class Seal:
     leaders: Sequence[int]
     """The candidates to lead the next segment, best first. If none accepts, this node leads it."""
     rotates: bool = False
-    """Whether the next followers are the nodes that come after the next leader by id, instead of the assigned nodes."""
+    """Whether the followers rotate with the leader.
+
+    If so, they are the nodes that come after the next leader by id. Otherwise the assigned nodes are preferred.
+    """
     relies_on: Sequence[int] = ()
     """In a failover, the nodes whose answers determined the segment's end."""
     failed: dict[int, str] = field(default_factory=dict)
@@ -157,7 +160,7 @@ class Seals:
     async def _offer(self, seal: Seal, partition: PartitionImage, needed: int) -> tuple[list[int], bool]:
         """Offer the next segment until enough nodes accept.
 
-        Returns them, leader first, and whether they sync each batch.
+        Returns those nodes, leader first, and whether they sync each batch.
         """
         me, answers = self._me.node_id, dict[int, Answer]()
         stays = seal.reason is not RolloverReason.LEADER_LOST

@@ -25,9 +25,12 @@ from walrusmq.segments.leader.partition import Mark, Partition
 logger = logging.getLogger("walrusmq.replication")
 
 CHECK_S = 0.05
-"""How often the lag is checked while bytes wait. If this node stalls, at most twice this time counts as lag."""
+"""How often the followers' lag is checked while batches are unacknowledged.
+
+If this node itself stalls, at most twice this time is added to their lag.
+"""
 CONNECT_GRACE_S = 0.1
-"""How long bytes wait for a connection, which may be on its way to a node that has just started."""
+"""How long batches wait for a connection to their follower. A node that has just started may not be connected yet."""
 SHORTEST_LAG_MS = 100
 WARNINGS_PER_S = 5
 
@@ -153,8 +156,7 @@ class Stream:
         self._awake = AwakeClock(self._loop.time, 2 * CHECK_S)
         """A clock that ignores pauses of this process.
 
-        It detects shorter pauses than the node's clock of the same kind, because the lag limit may be as low as
-        `SHORTEST_LAG_MS`.
+        It detects shorter pauses than `NodeParts.awake` does, because the lag limit may be as low as `SHORTEST_LAG_MS`.
         """
         self._awake_s = self._awake.monotonic()
         """The time of the last check, or at which bytes began to wait."""

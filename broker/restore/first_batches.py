@@ -125,7 +125,7 @@ class StoredGroups:
                 state, lowered = state_of(value), None
                 if key.partition < len(topic.partitions):
                     opened = topic.partitions[key.partition].open
-                    leader_epoch = min(state.leader_epoch, opened.leader_epoch)  # or it would fence the new leader
+                    leader_epoch = min(state.leader_epoch, opened.leader_epoch)  # a higher one fences the new leader
                     lowered = state.cut_at(opened.first_offset)._replace(leader_epoch=leader_epoch)
                 if lowered != state:
                     yield state_record(key.group_id, (key.topic_id, key.partition), lowered)

@@ -94,7 +94,10 @@ async def stored_as(downloads: Downloads, old: SealedSegment, unnamed: Unnamed) 
 
 
 def append(partition: PartitionImage, segment: SealedSegment, still_open: Iterable[OpenTransaction]) -> None:
-    """Append a segment to a partition. A gap before it gets a placeholder that aborts the open transactions."""
+    """Append a segment to a partition.
+
+    If segments are missing before it, a placeholder segment covers their offsets, and aborts the open transactions.
+    """
     opened = partition.open
     if segment.id > opened.id and segment.first_offset > opened.first_offset:
         aborts = tuple(Abort(each.producer_id, each.first_offset, opened.first_offset) for each in opened.transactions)

@@ -18,9 +18,9 @@ MAX_PRODUCER_EPOCH = 2**15 - 1
 
 
 def drop_transactions(image: ClusterImage) -> list[bytes]:
-    """Forget the transactional ids, or a producer could commit a transaction whose records are lost.
+    """Forget the transactional ids. Otherwise a producer could commit a transaction whose records are lost.
 
-    Returns the ids of the topics that are gone.
+    Returns the ids of the internal topics that were removed.
     """
     names = image.topics_by_name.keys() & (set(INTERNAL_TOPICS) - {OFFSETS_TOPIC})
     return [image.topics.pop(image.topics_by_name.pop(name).id).id for name in sorted(names)]

@@ -60,7 +60,10 @@ class Folder(NamedTuple):
     origins: Collection[Origin] = ()
     former_folder: str = ""
     restored_ms: int = 0
-    """When the cluster was restored, derived from its leader epochs. Needed for releases that recorded no origins."""
+    """When the cluster was restored, derived from its leader epochs.
+
+    It is needed for snapshots of older releases, which have no `origins`.
+    """
     last_upload: int = -1
     """The log index of the folder's last upload. Read only if a cluster was restored from the newest snapshot."""
 

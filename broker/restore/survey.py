@@ -50,11 +50,15 @@ class Missing(NamedTuple):
 class Survey:
     """Compares a snapshot with the objects in the store, and adds the segments that were stored after it.
 
-    After `run`, the source's image has only segments that can be read, and `missing` lists the others.
+    After `run`, the restored metadata (`source.image`) has only segments that can be read, and `missing` lists the
+    others.
     """
 
     def __init__(self, source: Source, downloads: Downloads, slicer: TimeSlicer, *, reads_all: bool) -> None:
-        """With ``reads_all``, all objects are verified. Otherwise only their indexes and the committed offsets are."""
+        """With ``reads_all``, every object is verified in full.
+
+        Otherwise only the objects of ``__consumer_offsets`` are verified in full, and only the index of the others.
+        """
         self.source = source
         self._image = source.image
         self._downloads = downloads
@@ -62,7 +66,7 @@ class Survey:
         self._reads_all = reads_all
         self.missing: list[Missing] = []
         self.groups: list[StoredGroups] = []
-        """By partition of ``__consumer_offsets``."""
+        """The groups in each partition of ``__consumer_offsets``."""
         self.later_segments = 0
         self.last_upload = -1
         """The index of the metadata log at which the newest upload began. The survey may have missed later ones."""

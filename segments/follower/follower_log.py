@@ -68,7 +68,7 @@ class FollowerLog:
         self.is_stopped = False
         """Whether the segment is being sealed, so that nothing more may be acknowledged to the leader."""
         self.failure: KafkaError | None = None
-        """The error for which appends are ignored, or None. After a failed write, `retry` clears it."""
+        """The error that makes `append` ignore batches, or None. After a failed write, `retry` clears it."""
         self.on_failed_sync = on_failed_sync
         self.written_s = 0.0
         """When the last batches arrived, by `perf_counter`."""
@@ -132,7 +132,7 @@ class FollowerLog:
             self.failure, self.received_position = None, self.log.position
 
     async def finish(self, size_bytes: int) -> None:
-        """Make the log ready to be sealed at this size, which it has reached. Raises KafkaStorageError."""
+        """Make the log ready to be sealed at this size. It must be at least that long. Raises KafkaStorageError."""
         log = self.log
         assert log.position >= size_bytes, "a holder has the whole segment"
         log.has_final_end = True
@@ -145,7 +145,7 @@ class FollowerLog:
                     raise KafkaStorageError(str(failure))
         error = log.sync_error if log.synced_position < size_bytes else await self._resources.commit.sync_file(log)
         if error is not None:
-            self.sync_soon()  # it reports a failure that happened after the journal's acknowledgement
+            self.sync_soon()  # its callback reports the failure, which this follower may not have seen yet
             raise KafkaStorageError(f"a sync of {self} has failed: {error}")
         if log.position == size_bytes and log.index_files.are_behind(size_bytes):
             blocks = log.index_files.next_blocks(log.indexes, size_bytes, log.end_offset)

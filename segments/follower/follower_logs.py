@@ -164,7 +164,8 @@ class FollowerLogs:
 
     async def _report(self, log: OpenLog) -> None:
         logger.error("%s (%s) is damaged or missing: other copies replace it", log.file.path, log.folder.topic)
-        # One report covers all logs from before this start. Each report makes the node register again.
+        # Report only once, because each report makes the node register again. One report covers all logs from before
+        # this start.
         if not self._has_reported:
             await self._callbacks.report_loss()
             self._has_reported = True
@@ -208,7 +209,7 @@ class FollowerLogs:
         folder = follower.log.folder
         if folder.is_made:
             self._register_folder(key)
-        if folder.is_made and not folder.is_durable:  # the store relies on it from now on
+        if folder.is_made and not folder.is_durable:  # from now on, the store assumes that the folder is durable
             self._resources.file_thread(folder).start(f"syncing the name of {folder.path}", folder.sync_name)
 
     def tidy_up(self, folder: PartitionFolder, segment_id: int) -> None:

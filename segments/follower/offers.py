@@ -29,7 +29,7 @@ class Offers:
     def __init__(self, resources: StoreResources) -> None:
         self._resources = resources
         self._offers: dict[PartitionKey, list[RecoveryPoint]] = {}
-        """By partition: the offers for its next segment. Only the last one's producer state is on the disk."""
+        """By partition: the offers for its next segment. Only the last offer's producer state is on the disk."""
 
     async def accept(
         self, key: PartitionKey, folder: PartitionFolder, segment_id: int, first_offset: int, producers: bytes

@@ -63,7 +63,7 @@ ROOM_FOR_NEWCOMERS = 2
 MAX_EARLY_S = 0.1
 """How long a batch waits for its producer's earlier ones. After that, the producer has to retry."""
 MAX_TICKETS = 3
-"""How many tickets are requested for one batch. The first may belong to its producer's previous transaction."""
+"""The limit on tickets for one batch. The first ticket may be useless, if it is for the previous transaction."""
 MAX_THREADS = 4
 """The limit on threads that unpack batches. Each keeps one batch in memory, both compressed and decompressed."""
 
@@ -104,7 +104,7 @@ class AppendQueue:
         """Created by `stop`, and completed when the last queued batch has its outcome."""
         self.waiting_bytes = 0
         self.waiting_batches = 0
-        """Like `waiting_bytes`, the sum over all queues. `_wait` adds each batch once, and `_release` subtracts it."""
+        """Both counts are sums over all queues. `_wait` adds each batch once, and `_release` subtracts it."""
         self._max_waiting_bytes = MAX_WAITING_BYTES
         self._ask_about_earlier = ask_about_earlier
         self.tickets = tickets

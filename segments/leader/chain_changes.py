@@ -57,7 +57,7 @@ def switch_holders(partition: Partition, segment: SealedSegment) -> None:
 
 
 def _remove_segments(files: Files, log: OpenLog, segments: Sequence[SealedSegment]) -> None:
-    """On the file thread, remove sealed segments that lie before the open one. Raises OSError."""
+    """On the thread for removals, remove sealed segments that lie before the open one. Raises OSError."""
     if log.unwritten_producers is not None:  # save the producer state: only these logs can rebuild it
         save_producers(files, log, log.unwritten_producers)
     log.folder.remove_segments((segment.id, segment.generation) for segment in segments)

@@ -100,7 +100,7 @@ class Appended(NamedTuple):
     For a duplicate, it is the original's largest timestamp, as in Kafka.
     """
     acknowledged: bool
-    """Whether it is already as durable as the topic requires. If not, see `Partition.when_acknowledged`."""
+    """Whether the batch is already as durable as the topic requires. If not, see `Partition.when_acknowledged`."""
 
 
 ValidatedBatch = tuple[int, int, int, int, int, int, int]
@@ -352,7 +352,7 @@ class Partition:
     def append_fields(
         self, batch: memoryview, now_ms: int, sender: int, origin: Origin | None
     ) -> tuple[int, int, int, bool]:
-        """Like `append`, for the hot path. Returns a plain tuple, and the caller has checked `takes_directly`."""
+        """Like `append`, for the hot path. Returns a plain tuple. The caller must check `takes_directly` first."""
         validated = self.validate(batch, now_ms, origin)
         if type(validated) is Appended:
             return validated
@@ -806,7 +806,7 @@ class Partition:
         if sync.error is not None:
             self._sync_failed(sync.error)
             return
-        if sync.end_offset < log.synced_offset:  # an urgent sync has overtaken it
+        if sync.end_offset < log.synced_offset:  # a later, more urgent sync has finished first
             return
         log.synced_to(sync.end_offset, sync.position, sync.max_timestamp)
         if self.followers is not None:
@@ -842,8 +842,9 @@ class Partition:
             log.synced_offset,
             log.end_offset,
         )
-        # Expect retries only of the lost batches that weren't acknowledged. Producers never resend the others, so their
-        # later batches must not wait for them. This comes before the seal rebuilds the producer state.
+        # Expect retries only of the lost batches that weren't acknowledged. Producers never resend an acknowledged
+        # batch, so their later batches must not wait for it. This step must run before the seal rebuilds the producer
+        # state.
         unanswered = log.synced_offset + 1 if self._syncs_each else self.acknowledgements.first_unanswered_end
         if unanswered is not None:
             self.producers.refuse_lost(unanswered - 1, self.unacknowledged(), self.resources.clock.now_ms())

@@ -39,10 +39,10 @@ _NOTHING = CommittedRead(None)
 def read_records(partition: Partition, offset: int, max_bytes: int, minimum_one: bool) -> FileRegion | bytes | None:
     """Read whole batches below the high watermark, from the one that holds `offset`, up to `max_bytes`.
 
-    Returns None if there is nothing yet. Without `minimum_one`, it also does so if the first batch exceeds
+    Returns None if there is nothing yet. Without `minimum_one`, it also returns None if the first batch exceeds
     `max_bytes`, or while many files are pinned. The region's handle is pinned, and the caller must unpin it. Raises
-    OffsetOutOfRange, KafkaStorageError, and NotLeaderOrFollower for an offset past the end while another node may
-    have appended it.
+    OffsetOutOfRange or KafkaStorageError. If the lease has expired, an offset past the end raises NotLeaderOrFollower,
+    because a new leader may have appended it.
 
     Batches are verified unless they were just written. A read may end early, to limit the time spent on verifying.
     """

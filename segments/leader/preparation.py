@@ -60,7 +60,7 @@ def needs_preparation(batch: memoryview, config: LogConfig) -> bool:
 
 
 def is_out_of_time(batch: memoryview, config: LogConfig, now_ms: int) -> bool:
-    """Whether an append would refuse the timestamps in the header. Preparing the batch finds the records at fault."""
+    """Whether an append would refuse the timestamps in the header. If so, `prepared` finds the records at fault."""
     if len(batch) < HEADER_BYTES:
         return False
     header, (minimum, maximum) = parse_header(batch), _times(config, now_ms)

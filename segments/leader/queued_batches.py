@@ -87,7 +87,7 @@ class HandedOver(NamedTuple):
 
 
 def size_of(batch: memoryview, origin: Origin | None) -> int:
-    """The bytes that a waiting batch counts for. A transactional id may be far longer than its batch."""
+    """A batch's size for the queue limits. It includes the transactional id, which may be longer than the batch."""
     return len(batch) if origin is None else len(batch) + len(origin.transactional_id)
 
 

@@ -64,9 +64,9 @@ async def _seal(partition: Partition) -> SealedSegment:
         log.has_final_end = True
         resources.commit.request(log, lambda sync: None)
     if not log.has_final_end:
-        await resources.commit.sync_file(log)  # if it fails, the journal keeps what was acknowledged
+        await resources.commit.sync_file(log)  # if the sync fails, the journal keeps the acknowledged batches
     if log.segment.is_replicated and log.sync_error is not None:
-        partition.sync_soon()  # it reports the failure, which may have happened after the journal's acknowledgement
+        partition.sync_soon()  # its callback reports the failure, which the partition may not have seen yet
         raise SegmentGone(f"a sync of {partition} has failed, so another member seals it")
     now_ms = resources.clock.now_ms()
     if log.is_rewound:
@@ -99,7 +99,7 @@ async def _wait_for_sync(partition: Partition) -> None:
 
 
 async def _run(partition: Partition, work: Callable[[], T]) -> T:
-    """Run `work` on the file thread. Raises SegmentGone, before or after it."""
+    """Run `work` on the file thread. Raises SegmentGone if the partition is gone before or after the work."""
     if partition.is_gone:
         raise SegmentGone(f"{partition} is gone")
     result = await partition.resources.file_thread(partition.log.folder).run(work)

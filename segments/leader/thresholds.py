@@ -11,8 +11,10 @@ from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log_config import LogConfig
 
 MAX_ENTRIES = 2**31 - 1
-"""The entry count at which a rollover is urgent, regardless of settings. Offset indexes use 32 bits, and one batch may
-double the count."""
+"""The number of records at which a segment stops taking appends, regardless of the settings.
+
+Offset indexes use 32 bits. The limit is half of their range, because one more batch may double the count.
+"""
 AT_ONCE = 0
 """A time that is always in the past."""
 

@@ -30,7 +30,10 @@ logger = logging.getLogger("walrusmq.segments")
 MAX_CHECK_BYTES = 1 << 20
 """How much log is checked for one consumer. It covers several batches, since many in a row may be bad."""
 MAX_CHECK_S = 0.1
-"""The time limit for unpacking records; the first batch is always unpacked. After it, only checksums are verified."""
+"""The time limit for unpacking records. Once it has passed, only checksums are verified.
+
+The first batch is always unpacked.
+"""
 
 
 class Unreadable(NamedTuple):
@@ -114,7 +117,7 @@ def _find(read: Read, start: int, limit: int, offset: int) -> Unreadable | None:
             end = header.last_offset + 1
             if perf_counter() > stops_s:
                 break
-        for _ in batches:  # a damaged length further on sends a consumer to a random offset
+        for _ in batches:  # verify the rest too: a damaged length there can send a consumer to a random offset
             pause()
     except DamagedLog:
         if not reason:

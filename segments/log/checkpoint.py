@@ -42,7 +42,7 @@ class RecoveryPoint:
     started_ms: int
     producers: bytes
     transactions: bytes = b""
-    """The result of `Transactions.encode`. At position 0, the segment's metadata is used instead."""
+    """The result of `Transactions.encode`. At position 0, the transactions come from the segment's metadata."""
 
     def is_about(self, segment: OpenSegment) -> bool:
         return (self.segment_id, self.first_offset) == (segment.id, segment.first_offset)

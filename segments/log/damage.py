@@ -117,8 +117,8 @@ def may_be_unwritten(read: Read, bad: ByteRange) -> bool:
 def next_whole_batch(read: Read, position: int, end: int, next_offset: int, place: LogPlace) -> int | None:
     """The start of the next intact batch after the damaged one at `position`, or `end` if the search gave up.
 
-    A record's value may itself contain a batch. So a match inside the damaged batch counts only if that batch's length
-    was wrong: its checksum, which doesn't cover the length, must be valid up to the match.
+    A record's value may itself contain a batch. So a match inside the damaged batch counts only if the damage is in
+    that batch's length field. The checksum doesn't cover that field, so it is then valid for the bytes up to the match.
     """
     damaged = parse_header(read(HEADER_BYTES, position)) if end - position >= HEADER_BYTES else None
     claimed_end = position

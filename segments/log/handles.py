@@ -93,7 +93,7 @@ class LogFile:
 
     @property
     def may_be_pinned(self) -> bool:
-        """Whether an optional pin is allowed. False while many files are pinned."""
+        """Whether a read that could be postponed may pin this file. False while many files are pinned."""
         return self._pool.pinned < self._pool.max_pinned
 
     def close(self) -> None:

@@ -140,7 +140,7 @@ class IndexFiles:
         return position - self.covered > SMALL_REST_BYTES
 
     def next_blocks(self, indexes: SegmentIndexes, covered: int, end_offset: int) -> IndexBlocks:
-        """Encode the entries that aren't in the files yet, up to the batch at position `covered` and `end_offset`."""
+        """Encode the entries that aren't in the files yet, up to position `covered`, which is at `end_offset`."""
         offsets, times = indexes.offsets, indexes.times
         entries = offsets.count_before(covered)
         time_entries = times.count_before(end_offset)

@@ -243,11 +243,11 @@ class JournaledLog:
 
     @property
     def synced_bytes(self) -> int:
-        """How much of the log was durable. An entry is made only once everything before it is."""
+        """How much of the log was durable. An entry is made only once the log's earlier bytes are durable."""
         return max((position + len(data) for position, data in self.runs), default=0)
 
     def replay(self, files: Files, topics_folder: str, *, is_copy: bool = False) -> None:
-        """Write the bytes to the log and sync it, along with its name. Raises OSError.
+        """Write the bytes to the log, and sync it. For a new log, sync its folders too. Raises OSError.
 
         Bytes that the file seems to have are written too: after a failed sync, they may be only in the page cache. If
         the log ends before the journal's bytes begin, this leaves a hole, which recovery treats as damage. In a
@@ -264,7 +264,7 @@ class JournaledLog:
                 if is_copy and position > files.size(fd):  # a backup may have copied the log long before the journal
                     logger.warning("%s ends before byte %d, where the journal continues it", path, position)
                     break
-                if position > files.size(fd):  # its recovery must not begin behind the hole
+                if position > files.size(fd):  # recovery must not start at a checkpoint after the hole
                     folder.remove_checkpoints()
                 write_exactly(files, fd, data, position)
             files.fdatasync(fd)

@@ -105,7 +105,7 @@ class OpenLog:
         self.has_leftover = False
         """Whether a failed write may have left bytes past the end."""
         self.is_rewound = False
-        """Whether a sync has failed, and the log was rewound to the last successful one."""
+        """Whether a sync has failed, and the log was rewound to its end at the last successful sync."""
         self.has_final_end = False
         """Whether the log is being sealed at its present end.
 
@@ -134,9 +134,9 @@ class OpenLog:
         return point.is_about(self.segment) and (self._files.size_of(self.file.path) or 0) == point.position
 
     def skip_to(self, offset: int) -> None:
-        """Advance to at least `offset`, because earlier entries were deleted and their offsets can't be reused.
+        """Advance the end offset to at least `offset`, so that the offsets before it aren't used again.
 
-        This is needed when a crash has lost unsynced records, so that the log ends before its own start offset.
+        For example, a crash may lose unsynced records, so that the log ends before the partition's log start offset.
         """
         if offset > self.end_offset:
             self.end_offset = self.synced_offset = self.flush_offset = offset

@@ -187,7 +187,7 @@ class PartitionFolder:
     def create(self, log_path: str) -> tuple[str, ...]:
         """Create the folder, its first log and the topic name file. Returns the folders that need a sync.
 
-        Does nothing if the folder already exists. Raises OSError.
+        Creates nothing if the folder is durable, or if an earlier call has succeeded. Raises OSError.
         """
         if self.is_durable:
             return (self.path,)
@@ -196,7 +196,7 @@ class PartitionFolder:
         self.is_made = True
         name = self.topic.encode()
         self._files.mkdir(self.path)
-        self._files.close(self._files.open(log_path, create=True))  # before the name, see `had_log`
+        self._files.close(self._files.open(log_path, create=True))  # before the name file, see `had_log`
         fd = self._files.open(f"{self.path}/{TOPIC_NAME_FILE}", create=True)
         try:
             write_exactly(self._files, fd, name, 0)
@@ -262,8 +262,8 @@ class PartitionFolder:
         """Remove files of segments that the partition no longer has, and unfinished files. Raises OSError.
 
         A log with records is removed only if it was replaced or dropped, and every file in the metadata exists.
-        Otherwise it is set aside, as is a log after the open segment, whose rollover wasn't recorded. Segments that
-        have copies elsewhere are skipped, because `Inventory` decides about their files.
+        Otherwise it is set aside. A log after the open segment is set aside too, because its rollover wasn't recorded.
+        Segments that have copies elsewhere are skipped, because `Inventory` decides about their files.
         """
         generations = {segment.id: segment.generation for segment in sealed}
         shared = {segment.id for segment in sealed if not holds_alone(segment)}

@@ -42,7 +42,7 @@ def write_producers(
 
 
 def save_producers(files: Files, log: OpenLog, snapshot: Snapshot) -> None:
-    """Write the open segment's `.producers` file. If that fails, keep the snapshot in the log for a later retry."""
+    """Write the open segment's `.producers` file. If that fails, keep the snapshot in memory for a later retry."""
     try:
         write_producers(files, log.folder, log.segment.id, log.segment.first_offset, snapshot)
         files.sync_folder(log.folder.path)

@@ -22,8 +22,8 @@ def up_to(snapshot: Snapshot, end_offset: int) -> Snapshot:
             tuple(each for each in producer.batches if each.end_offset <= end_offset),
             producer.transactions,
         )
-        # The last marker is lost, so its transaction is open again. The one before it had ended, since a producer has
-        # only one at a time.
+        # The last marker is lost, so its transaction is open again. The previous transaction had ended, since a
+        # producer has only one transaction at a time.
         if known.marker_end_offset > end_offset:
             known = TransactionState(True, max(known.closed_number - 1, NO_NUMBER), end_offset, known.marker_ms)
         if batches or known.marker_end_offset >= 0:

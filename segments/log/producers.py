@@ -1,8 +1,8 @@
 """A partition's idempotent producer state (KIP-98). It detects duplicate batches and gaps.
 
 This module does no I/O. Its rules and error codes match Kafka 4.4. A retry of one of a producer's last five batches is
-recognised by its sequence numbers. An older retry is refused as out of order. The one exception is
-`check_after_marker`.
+recognised by its sequence numbers. An older retry is refused as out of order. Only `check_after_marker` has a rule that
+Kafka lacks.
 
 Kafka remembers any number of producers until they expire. Here the number is limited. Eviction picks the address with
 the most producers, and then that address's connection with the most. So one client can't evict the others. A producer
@@ -34,7 +34,7 @@ REMEMBERED_BATCHES = 5
 MAX_PRODUCERS = 5_000
 """The limit on producers per partition. It bounds the size of a snapshot.
 
-An evicted producer may start at any sequence number, so a late retry would be stored.
+An evicted producer may start at any sequence number, so a late retry would be stored twice.
 """
 MAX_PRODUCERS_IN_ALL = 500_000
 """The limit on producers in all partitions of a node (about 250 MB).
@@ -42,7 +42,7 @@ MAX_PRODUCERS_IN_ALL = 500_000
 Over this limit, a partition must evict a producer to add another, unless it has fewer than the average.
 """
 EVICT_ONE_IN = 10
-"""At the limit, one in this many producers is evicted: few enough to do little harm, and enough to happen rarely."""
+"""At the limit, one in this many producers is evicted. Evicting several at once keeps evictions rare."""
 MARKER_KEPT_MS = 60_000
 """How long a producer is safe from eviction after a marker.
 
@@ -302,9 +302,9 @@ class Producers:
     def refuse(self, producer_id: int, epoch: int, base_sequence: int, error: KafkaError, now_ms: int) -> None:
         """Record a temporary refusal. Until the batch is resent, its producer's later batches get the same error.
 
-        They would get OUT_OF_ORDER_SEQUENCE_NUMBER otherwise, on which librdkafka begins a new epoch and resends
-        records that other partitions have stored. An unknown producer may start at any sequence number, so its later
-        batches would be stored.
+        Otherwise the later batches would get OUT_OF_ORDER_SEQUENCE_NUMBER. On that error, librdkafka begins a new
+        epoch, and resends records that other partitions have stored. And if the producer is unknown, it may start at
+        any sequence number, so its later batches would be stored ahead of the refused batch.
         """
         refusal = self._refusals.get(producer_id)
         if refusal is not None and refusal.epoch == epoch and now_ms < refusal.until_ms:
@@ -333,7 +333,7 @@ class Producers:
     def record(
         self, producer_id: int, epoch: int, batch: ProducerBatch, now_ms: int, sender: int = UNKNOWN_SENDER
     ) -> None:
-        """Remember a batch that was appended. `sender` is who sent it, as `sender_id`."""
+        """Remember a batch that was appended. `sender` is the `sender_id` of the client's connection."""
         state = self._states.get(producer_id)
         if self._refusals:
             self._clear_refusal(producer_id, epoch, batch.base_sequence)

@@ -102,8 +102,8 @@ class LogRecovery:
         """With `has_lost_power`, unsynced writes may have reached the disk only in part, and out of order.
 
         `synced_bytes` is how much of the log was synced, according to the journal or the last shutdown. The log may
-        have skipped ahead to `log_start_offset`. Any other gap before its last batch is damage, unless its folder
-        `allows_gaps`.
+        have skipped ahead to `log_start_offset`. Any other gap before its last batch is damage, unless
+        `PartitionFolder.allows_gaps` is true for the log.
         """
         self._log_start_offset = log_start_offset
         self._synced_bytes = synced_bytes
@@ -133,7 +133,7 @@ class LogRecovery:
             self._files.close(fd)
 
     def check_size(self) -> Verdict:
-        """Whether the log is missing or short. This reads none of it. Raises OSError."""
+        """Whether the log is missing or short. The log's content isn't read. Raises OSError."""
         size = self._files.size_of(self._path)
         self._gather_proofs()
         return self._judge(size, size or 0)
@@ -158,8 +158,8 @@ class LogRecovery:
     def scan(self, limit: int | None = None) -> None:
         """Find out where the log ends, deal with what is torn or damaged, and sync it.
 
-        With `limit`, a sync failed after that position. Only the log before it is scanned, and nothing is changed.
-        Raises OSError.
+        With `limit`, only the log before that position is scanned, and the log's file isn't changed. That is used after
+        a failed sync, and by `scan_prefix`. Raises OSError.
         """
         log, size, point = self._log, self._files.size_of(self._path), self._gather_proofs()
         end = min(size or 0, sys.maxsize if limit is None else limit)
@@ -269,9 +269,9 @@ class LogRecovery:
     def _unusable(self, read: Read, damage: list[ByteRange], end: int) -> list[ByteRange]:
         """The ranges to set aside. If the last one reaches the end, the offsets in it won't be used again.
 
-        Batches behind a hole that a power loss has left were never acknowledged, so their producers resend them. They
-        are removed too, which keeps the records in order. They aren't deleted, because a sector that was zeroed after a
-        sync looks the same as such a hole.
+        Batches behind a hole that a power loss has left were never acknowledged, so their producers resend them. Those
+        batches are removed from the log too, which keeps the records in order. They are set aside instead of deleted,
+        because a sector that was zeroed after a sync looks the same as such a hole.
         """
         start, segment_id = self._log.position, self._log.segment.id
         if not damage and self.recovery.verdict is Verdict.DAMAGED:
@@ -439,7 +439,7 @@ class LogRecovery:
 
 
 def started_ms(first_timestamp: int, now_ms: int) -> int:
-    """A segment's start time. If that wasn't recorded, use its first batch's timestamp, as Kafka does."""
+    """Estimate when a segment began from its first batch's timestamp, as Kafka does."""
     return now_ms if first_timestamp == NO_TIMESTAMP else min(first_timestamp, now_ms)
 
 

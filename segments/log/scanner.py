@@ -1,7 +1,7 @@
 """Verifies the batches of a log. Reads, recovery, replication, repair and compaction all use this one scan.
 
 A batch's checksum leaves out its offset, its length and its leader epoch. A wrong length makes the checksum fail. The
-other two are compared with what the metadata says about the log, which is its `LogPlace`.
+offset and the epoch are compared with what the metadata says about the log, which is its `LogPlace`.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ class LogPlace(NamedTuple):
     """None accepts any epoch, for a reader without metadata."""
     end_offset: int = sys.maxsize
     size_bytes: int = 0
-    """A scan that ends sooner may read this far, to compare its last batch with the next."""
+    """The log's size. A scan of only a part may read up to here, to compare its last batch with the next batch."""
     gaps: Gaps | None = None
     """The legal gaps between batches. If None, any gap is accepted as long as no two batches overlap."""
     max_other_epoch: int = -1
@@ -132,7 +132,8 @@ def _may_have_other_epoch(read: Read, at: int, end: int, header: BatchHeader, pl
     epoch, first = header.partition_leader_epoch, header_at(read, 0, end) if at else None
     if first is not None and first.partition_leader_epoch == epoch:
         return True
-    # A marker at the start proves nothing: `salvage` may have recreated it with the segment's present epoch.
+    # If the log's first batch is a transaction marker, its epoch proves nothing: `salvage` may have recreated the
+    # marker with the segment's present epoch.
     may_be_early = first is None or first.partition_leader_epoch != place.leader_epoch or first.is_control
     if may_be_early and 0 <= epoch <= place.max_other_epoch:
         return True

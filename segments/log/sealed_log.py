@@ -37,12 +37,15 @@ from walrusmq.segments.segment import SealedSegment
 logger = logging.getLogger("walrusmq.segments")
 
 INLINE_REBUILD_BYTES = 256 << 10
-"""Up to this size, an index is rebuilt while the read waits. Larger ones are rebuilt in the background."""
+"""If at most this much log must be scanned, an index is rebuilt during the read. Otherwise a thread rebuilds it."""
 MAX_INDEX_CACHE_BYTES = 16 << 20
 """Enough for the indexes of several GB of log. Those of a 100 MB segment take up to 0.6 MB."""
 FIRST_SALVAGE_RETRY_S = 1.0
 LONGEST_SALVAGE_RETRY_S = 30.0
-"""The pause after a failed salvage. Each attempt copies the whole log, which would fill a nearly full disk again."""
+"""The first and the longest pause after a failed salvage.
+
+Each attempt copies the whole log, so retries without a pause would keep filling a nearly full disk.
+"""
 
 ENTRY_OVERHEAD_BYTES = 1024
 """The memory that each cached index is charged on top of its entries, so that empty indexes count too."""

@@ -24,7 +24,7 @@ from walrusmq.segments.segment import Abort, OpenTransaction
 MAX_OPEN_TRANSACTIONS = 5_000
 """The limit per partition. A rollover lists them all, in one entry of the metadata log."""
 BLOCK_ABORTS = 256
-"""Aborts are grouped in blocks of this size. A lookup skips a block if all its aborts began after the range read."""
+"""Aborts are grouped in blocks of this size. A read skips a block whose transactions all began after its range."""
 UNKNOWN_EPOCH = -1
 
 _COUNTS = Struct("<QII")  # aborts, open transactions, crossing aborts

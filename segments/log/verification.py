@@ -31,7 +31,8 @@ KEEP_VERDICT_S = 10.0
 class FreshOffsets:
     """Knows which records of an open log were appended within `FRESH_S`, at no cost to the appends.
 
-    Reads record the log's end now and then. Any record beyond a recorded end must have been appended after that time.
+    Now and then, a read notes the log's end offset and the time. Any record beyond that offset must have been appended
+    after that time.
     """
 
     __slots__ = ("_newer_offset", "_newer_s", "_older_offset", "_older_s")

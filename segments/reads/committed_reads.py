@@ -1,8 +1,8 @@
 """Reads for read_committed consumers: they end at the last stable offset, and name the aborted transactions in them.
 
-A client skips a producer's records from where an abort begins until it meets the marker, within one response. So a
-response must not list an aborted transaction whose marker comes before its first record: the client would skip
-committed records.
+A client skips a producer's records from the start of an aborted transaction up to its abort marker, within one
+response. So a response must not list an aborted transaction whose marker comes before the response's first record: the
+client would skip committed records.
 """
 
 from __future__ import annotations
@@ -106,7 +106,7 @@ def cut_remote(records: bytes, stable_offset: int, end_offset: int, leader_epoch
     if stable_offset >= end_offset:
         return Cut(records, list(aborts), end_offset)
     size = 0
-    with suppress(DamagedLog):  # what follows damage may be unstable
+    with suppress(DamagedLog):  # stop at damage, because later batches may be past the last stable offset
         for position, header in scan_headers(lambda count, at: records[at : at + count], 0, len(records)):
             if header.last_offset >= stable_offset:
                 if not size:

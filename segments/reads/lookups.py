@@ -4,8 +4,8 @@ A lookup finds the segment by its metadata, a starting point by the time index, 
 batch is unpacked, on a thread, since it may hold a million records.
 
 A producer can put a later timestamp in a header than any of its records has, which makes a lookup unpack that batch in
-vain. So each lookup has a cost limit. Beyond the limit, the answer is the first batch that claimed the time. All
-matching records are in or after that batch.
+vain. So each lookup has a cost limit. Beyond the limit, the answer is the first batch whose header has a late enough
+timestamp. All matching records are in or after that batch.
 """
 
 from __future__ import annotations

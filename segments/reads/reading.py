@@ -95,12 +95,14 @@ def cut_region(
     max_bytes: int,
     minimum_one: bool,
 ) -> FileRegion | None:
-    """Batches from the one with `offset` on, up to `max_bytes` and the position `limit`, with the file pinned.
+    """Find the region that starts with the batch that holds `offset`, and pin its file.
 
-    `start` is that batch's position where it is known already. If `max_bytes` doesn't reach `limit`, the region ends at
-    the last index entry that fits, or else after the last batch that fits. If the first batch doesn't fit, the result
-    is that batch with `minimum_one`, and None without. Without `minimum_one`, it is also None while many files are
-    pinned. Raises OffsetInGap, KafkaStorageError or DamagedLog if the log is damaged, OSError if it can't be read.
+    `start` is that batch's position, if the caller knows it. The region ends at the position `limit` if `max_bytes`
+    allows that. Otherwise it ends at the last index entry that fits, or else after the last batch that fits.
+
+    With `minimum_one`, the first batch is returned even if it is too large. Without `minimum_one`, the result is None
+    if that batch doesn't fit, or if many files are pinned. Raises OffsetInGap, KafkaStorageError or DamagedLog if the
+    log is damaged, OSError if it can't be read.
 
     The region is found by unverified headers, so the caller must verify it.
     """
@@ -175,9 +177,10 @@ def read_sealed(
 ) -> tuple[int, FileRegion | bytes | None]:  # fmt: skip
     """Read from the sealed segment that holds `offset`, or from the next one if that offset is in a gap.
 
-    Returns its index in the chain too. The records are None while another node is asked for them, while the log or
-    its index is repaired, and until `when_ready` is called for a large batch. Raises OffsetInGap if nothing is left
-    before the open segment, KafkaStorageError, OSError.
+    Returns the segment's index in the chain, and the records. The records are None while another node is asked for
+    them, or while the log or its index is repaired. They are also None while a thread verifies a large batch, after
+    which `when_ready` is called. Raises OffsetInGap if nothing is left before the open segment, KafkaStorageError,
+    OSError.
     """
     for place in range(max(chain.at_offset(offset), 0), len(chain)):
         segment = chain.sealed[place]

@@ -31,7 +31,10 @@ class CleanStop:
         self._with_aborts: list[OpenLog] = []
 
     def add(self, key: PartitionKey, log: OpenLog, producers: Producers, unloaded: RecoveryPoint | None = None) -> None:
-        """Record where an open log ends, if that is certain. A log that wasn't used keeps its `unloaded` point."""
+        """Record where an open log ends, if that is certain.
+
+        If the log was never loaded in this run, `unloaded` is its known end, which is recorded unchanged.
+        """
         point = unloaded or _final_point(log, producers, self._now_ms)
         if point is not None:
             self._points[key] = point

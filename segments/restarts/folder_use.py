@@ -87,7 +87,9 @@ class FolderStamps:
         self._lacks_topics = False
 
     def check(self, *, had_lock: bool) -> Restored:
-        """Find out which parts are copies, and mark them as such until `renew`. Call this first. Raises OSError.
+        """Find out which parts are copies, and mark them as such until `renew` is called. Raises OSError.
+
+        Call this before any other method.
 
         ``had_lock`` says whether the folder came with a lock file. A folder of the first release has no stamps, so it
         counts as a backup if it has neither a lock file nor the clean marker.

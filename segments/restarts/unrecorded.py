@@ -28,11 +28,14 @@ from walrusmq.segments.segment import NO_TIMESTAMP, OpenSegment, OpenTransaction
 logger = logging.getLogger("walrusmq.segments")
 
 MAX_UNRECORDED = 10_000
-"""The limit on segments that are added to a partition's metadata, at one command each. Any others are set aside."""
+"""The limit on segments that are added to a partition's metadata, because each takes one command.
+
+Any further segments are set aside.
+"""
 
 
 def set_aside_later_logs(firsts: Iterable[tuple[PartitionFolder, tuple[int, int]]]) -> None:
-    """In each folder, set aside the logs with records, from this id and generation on. Called on a thread."""
+    """In each folder, set aside the non-empty logs from the given (segment id, generation) on. Runs on a thread."""
     for folder, first in firsts:
         try:
             for segment_id, generation in folder.logs(first) if folder.is_made else ():
@@ -93,7 +96,7 @@ class FoundSegments:
     def seal(
         self, sealed: Sequence[SealedSegment], opened: OpenSegment, min_end_offset: int
     ) -> tuple[SealedSegment, Sequence[OpenTransaction]]:
-        """Seal the open segment where its log ends, or else at `min_end_offset`. Raises OSError.
+        """Seal the open segment where its log ends, but no earlier than `min_end_offset`. Raises OSError.
 
         Returns its metadata, and the transactions that are open at its end.
         """
@@ -102,7 +105,7 @@ class FoundSegments:
                 opened.id, opened.leader, opened.leader_epoch, opened.first_offset,
                 max(opened.first_offset, min_end_offset), 0, NO_TIMESTAMP, NO_TIMESTAMP, opened.members,
             ), opened.transactions  # fmt: skip
-        # the oldest generation has every record of later ones, and was completely written
+        # Use the oldest generation: it has every record of the later generations, and was completely written.
         if generation := min(self._generations.get(opened.id, [0])):
             self._folder.rename_log(opened.id, generation, 0)
             self._generations[opened.id] = [0]
@@ -115,7 +118,7 @@ class FoundSegments:
     def other_generation(self, sealed: Sequence[SealedSegment], segment: SealedSegment) -> SealedSegment:
         """The metadata of the generation that is here, for a segment that `list_logs` has returned. Raises OSError."""
         generation = found = min(self._generations[segment.id])
-        if generation < segment.generation:  # the next one to be recorded must have a greater number
+        if generation < segment.generation:  # the metadata accepts only a higher generation number
             generation = segment.generation + 1
             self._folder.rename_log(segment.id, found, generation)
         self._folder.remove_file(segment.id, CHECKPOINT)

@@ -63,8 +63,9 @@ def salvage(
 ) -> tuple[SealedSegment, int]:
     """Write the intact batches of the log of generation ``found`` as a new generation. Raises OSError.
 
-    Returns its metadata, and how many bytes of the old log it lacks. With a size of 0, there is no new file.
-    Lost abort markers are written again, or their transactions' records would count as committed.
+    Returns the new generation's metadata, and how many bytes of the old log were left out. If the new size is 0, there
+    is no new file. Lost abort markers are written again, because the aborted records would otherwise count as
+    committed.
     """
     fd = files.open(folder.file(segment.id, LOG, found))
     try:
@@ -151,7 +152,7 @@ class CompactedFiles:
     def __init__(
         self, files: Files, folder: PartitionFolder, rules: CompactionRules, pace: Pace, crossing: Aborts = NO_ABORTS
     ) -> None:
-        """`crossing` has the partition's aborted transactions that span segments, including the open one."""
+        """`crossing` has the partition's aborted transactions that span segments, including the open segment."""
         self._crossing = crossing
         self._outcomes = Outcomes()
         self._files = files
@@ -178,8 +179,8 @@ class CompactedFiles:
     ) -> SealedSegment | None:
         """Write a segment's next generation and return its metadata. Size 0 means empty, and None means unchanged.
 
-        If the segment must not be dropped, its last batch is kept, even without records. Call this for each
-        segment in turn, starting with the partition's oldest.
+        Unless `may_leave` allows the segment to be dropped, its last batch is kept, even without records. Call this for
+        each segment in turn, starting with the partition's oldest.
         """
         writer = _Writer(self._files, self._folder, segment, generation, self._enter(segment))
         unchanged_bytes = 0

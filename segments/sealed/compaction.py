@@ -37,7 +37,7 @@ from walrusmq.segments.segment import NO_TIMESTAMP, Abort, SealedSegment
 HASH_BYTES = 16
 """The size of a key's hash. At 128 bits, collisions are negligible. Shorter keys are stored as they are."""
 DEFAULT_MAX_KEYS = 1_000_000
-"""Keys that one round remembers: about 150 MB. A log with more is compacted in several rounds."""
+"""How many keys one round of compaction remembers (about 150 MB). A log with more keys takes several rounds."""
 
 
 class CleaningPlan(NamedTuple):
@@ -65,7 +65,9 @@ def plan_cleaning(sealed: Sequence[SealedSegment], cleaned_offset: int, now_ms: 
 
 
 class NewestOffsets:
-    """The newest offset of each key in a stretch of log. Knows at most `max_keys` keys, or those of one batch.
+    """The newest offset of each key in a stretch of log.
+
+    It holds at most `max_keys` keys, unless a single batch has more.
 
     Call `add_keys` for each batch in order, and then `settle`. After that, it answers queries about any batch.
     """
@@ -164,7 +166,7 @@ class Outcomes:
     def __init__(self) -> None:
         self._aborts: dict[int, tuple[array[int], array[int]]] = {}
         self.have_records: set[int] = set()
-        """The producers that have kept transactional records since their last marker."""
+        """The producers of which this round has kept a transactional record since their last marker."""
 
     def enter(self, aborts: Iterable[Abort]) -> None:
         """Begin the next segment.
@@ -218,7 +220,7 @@ def compacted(
             is_needed = header.producer_id in outcomes.have_records
             outcomes.have_records.discard(header.producer_id)
             kept = Kept(data, header, True) if is_needed else _kept_marker(data, rules)
-        # most of a log with many updates is superseded, which shows without unpacking it
+        # In a log with many updates, most batches are superseded. The header shows that, so they aren't unpacked.
         elif not (outcomes.is_aborted(header) or (newest.knows_all_of(header) and newest.are_all_superseded(header))):
             try:
                 kept = _kept(data, newest, rules, pause)
@@ -289,7 +291,10 @@ def _with_horizon(header: BatchHeader, records: bytes, codec: Codec, rules: Comp
 
 
 def _emptied(header: BatchHeader) -> Kept:
-    """The batch without its records; it keeps its largest timestamp. It belongs to no transaction, and ends none."""
+    """Return the batch without its records, but with its largest timestamp.
+
+    The result is neither part of a transaction nor a marker.
+    """
     after = header._replace(record_count=0, attributes=header.attributes & LOG_APPEND_TIME, base_timestamp=NO_TIMESTAMP)
     if header.is_control:
         after = after._replace(producer_id=-1, producer_epoch=-1)

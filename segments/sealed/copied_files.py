@@ -37,7 +37,7 @@ from walrusmq.segments.segment import SealedSegment
 logger = logging.getLogger("walrusmq.segments")
 
 PART_BYTES = 1 << 20
-"""What is read, sent or verified at a time."""
+"""How many bytes are read, sent or verified at a time."""
 MAX_BATCH_BYTES = 1 << 28
 """A batch is verified in memory before it is written. A header that claims more than this counts as damaged."""
 COPIED = (*OF_A_LOG, PRODUCERS)
@@ -144,7 +144,7 @@ class LogCopy:
         self.is_unreadable = False
         """Whether `check` has met a read error."""
         self._pending = bytearray()
-        """Another node's bytes starting at `position`, until they make a whole batch."""
+        """Bytes from another node that don't form a whole batch yet. They begin at `position`."""
         self.path = folder.log_of(segment)
         self.position = 0
         """The file is intact up to here."""
@@ -240,7 +240,8 @@ class LogCopy:
         if self._copied_gaps:
             write_whole(files, folder.file(segment.id, GAPS, segment.generation), self._copied_gaps)
         folder.remove_file(segment.id, CHECKPOINT)
-        # the mark doesn't say which generation's sync failed, and this pass has only rewritten its own
+        # Remove the mark of a failed sync only if the segment has a single log. The mark doesn't name a generation, and
+        # only this generation was rewritten.
         if self._is_unsynced and [each for each, _ in folder.logs()].count(segment.id) == 1:
             folder.unmark_unsynced(segment.id)
         folder.sync()

@@ -49,7 +49,7 @@ class BatchRange(NamedTuple):
     records: bytes
     next_offset: int
     aborts: Sequence[Abort] = ()
-    """The aborted transactions among them whose markers are in this segment."""
+    """The aborted transactions in these batches whose markers are in this segment."""
 
 
 class LocalSegments:
@@ -85,10 +85,10 @@ class LocalSegments:
     async def _read_region(
         self, log: SealedLog, region: FileRegion, index: OffsetIndex, place: LogPlace, offset: int
     ) -> BatchRange:
-        """Read a region and its aborts.
+        """Read a region (a byte range of the log), and find the aborted transactions in it.
 
-        All of the region is verified even if less is sent, because a damaged header could put the cut-off in the
-        wrong place.
+        A region with aborted transactions may be shortened first, based on its batch headers. The original region is
+        still verified in full, because a damaged header could have put the new end in the wrong place.
         """
         end, cut = region.position + region.size, None
         try:

@@ -80,16 +80,16 @@ class CommitThread:
         self._queue: SimpleQueue[_Handed | None] = SimpleQueue()
         """Carries syncs to the thread. None is always the last item, and ends the thread."""
         self._requested: dict[OpenLog, SyncDone] = {}
-        """The logs of `request`. While there are any, `_hand_over` is scheduled."""
+        """The logs that were passed to `request`. While there are any, `_hand_over` is scheduled."""
         self._dirty: dict[OpenLog, SyncDone] = {}
-        """The logs of `request_later`. While there are any, `_timer` is running."""
+        """The logs that were passed to `request_later`. While there are any, `_timer` is running."""
         self._timer: asyncio.TimerHandle | None = None
         self._timers: dict[OpenLog, asyncio.TimerHandle] = {}
-        """The logs of `request_within`, each with its own timer."""
+        """The logs that were passed to `request_within`, each with its own timer."""
         self._pinned = 0
-        """How many syncs in the thread's hands keep a file open. It never exceeds `MAX_PINNED`."""
+        """How many of the syncs that were handed to the thread keep a file open. It never exceeds `MAX_PINNED`."""
         self._recent_bytes = 0
-        """The total size of the copied batches that the syncs in the thread's hands hold."""
+        """The total size of the batches that were copied for the journal, in all syncs that were handed over."""
         self._is_stopping = False
         """Set before `stop` hands over the last requests, so that the thread syncs them all in one round."""
         self._is_closed = False
@@ -213,7 +213,7 @@ class CommitThread:
         self._queue.put((syncs, need))
 
     def _report(self, finished: list[LogSync], journal_s: float) -> None:
-        """On the loop, report the results of syncs of files, or of one sync of the journal that took `journal_s`."""
+        """On the loop, report finished syncs. `journal_s` is how long their shared sync of the journal took, or 0."""
         for sync in finished:
             if sync.handle is not None:
                 sync.handle.unpin()

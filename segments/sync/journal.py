@@ -1,8 +1,9 @@
 """The journal: one sync makes small appends to any number of logs durable.
 
 Batches are always written to their logs, and read from there. The journal holds a second copy until the log's own file
-is synced. The journal has two files: while one gets new entries, `flush` syncs the logs named in the other, and clears
-it. After a crash, the node *replays* the journal: it writes the entries to their logs again, before any log is read.
+is synced. The journal has two files: while one gets new entries, `flush` syncs the logs named in the other file, and
+then clears that file. After a crash, the node *replays* the journal: it writes the entries to their logs again, before
+any log is read.
 
 The journal only saves time. If it is full, or the disk refuses it, the commit thread syncs each file instead.
 """
@@ -49,7 +50,7 @@ MAX_FILE_BYTES = 32 << 20
 FLUSH_BYTES = 24 << 20
 """A flush is due at this size. A flush syncs each busy log once, so a smaller journal would cost more syncs."""
 MIN_STOP_FLUSH_S = 0.2
-"""A stop syncs logs for at least this long, even if its other steps have used up the time."""
+"""A shutdown syncs logs for at least this long, even if its other steps have used up the time."""
 LOGS_PER_SYNC_THREAD = 16
 
 Appended = tuple[OpenLog, int, Buffer, tuple[str, ...]]
@@ -57,7 +58,7 @@ Appended = tuple[OpenLog, int, Buffer, tuple[str, ...]]
 
 
 class _OutOfTime(Exception):
-    """A stop has no time left to sync more logs."""
+    """A shutdown has no time left to sync more logs."""
 
 
 class _DriveFlushFailed(OSError):
@@ -100,7 +101,9 @@ class Journal:
         self, topics_folder: str, *, is_outdated: bool = False, is_copy: bool = False, has_lost_power: bool = True,
         on_loss: Callable[[], None] = lambda: None,
     ) -> None:  # fmt: skip
-        """Replay what the last run left, unless the logs have been used after that run. Raises OSError.
+        """Replay the entries that the last run left in the journal. Raises OSError.
+
+        With ``is_outdated``, nothing is replayed, because the logs have been used since that run.
 
         If the journal has lost entries, any log may lack its last batches. ``on_loss`` must then record that durably.
         """
@@ -112,9 +115,9 @@ class Journal:
         found = load_journal(self._turns)
         if not is_outdated and self._set_aside_damage(has_lost_power=has_lost_power):
             on_loss()
-            is_copy = False  # what follows a hole is replayed too
+            is_copy = False  # so that the entries after a hole in a log are replayed too
             for log in found.values():
-                log.topic = log.topic or ""  # the entry that makes its file may be among the lost ones
+                log.topic = log.topic or ""  # the entry that creates the log's file may have been lost
         replayed: set[bytes] = set()
         if found and not is_outdated:
             for log in () if is_copy else found.values():
@@ -128,7 +131,7 @@ class Journal:
             finally:
                 self._turns[1].close()
             return
-        for file in self._turns:  # the older one first: the other may make some of its entries void
+        for file in self._turns:  # the older file first, because the newer file may cancel entries in the older one
             file.remove()
         self._turns[1].begin(1)
         self.is_in_use, self._needs_replay = True, False
@@ -210,7 +213,7 @@ class Journal:
         with self._lock:
             logs, self.has_files = self._logs[self._turns[1]], True
             for log, position, data, folders in appended:
-                logs.add(log)  # even a frame whose sync fails may be replayed
+                logs.add(log)  # add the log first, because its entry may be replayed even if the sync fails
                 if folders and not (log.has_file and log.folder.is_durable):
                     self._folders[log] = folders
                     topic = log.folder.topic.encode()
@@ -347,7 +350,10 @@ class Journal:
                     synced_folders.add(folder)
 
     def _rewrite_failed(self, logs: Collection[OpenLog]) -> None:
-        """A failed sync may have dropped acknowledged batches from the page cache: replay them. Raises OSError."""
+        """Replay the journal into those logs whose sync has failed. Raises OSError.
+
+        A failed sync may have dropped acknowledged batches from the page cache.
+        """
         failed = [log for log in logs if log.sync_error is not None and self._files.exists(log.file.path)]
         if failed:
             found = journaled_logs(frame for file in self._turns for frame in file.frames())

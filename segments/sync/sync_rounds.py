@@ -62,7 +62,7 @@ def _is_first(sync: LogSync) -> bool:
     """Whether this sync has made the first log in its folder durable.
 
     Only a folder's first log goes into `ExpectedFiles`, the list by which a start detects missing files. Each later log
-    has a companion file, which already proves that the log existed.
+    has a `.producers` file, which already proves that the log existed.
     """
     return sync.error is None and (sync.log.segment.id == 1 or len(sync.folders) > 1)
 
@@ -103,7 +103,7 @@ class SyncRounds:
         per_thread = 2 if self._last_sync_s >= SLOW_SYNC_S else LOGS_PER_SYNC_THREAD
         try:
             in_parallel(self._sync_file, list(last.values()), per_thread)
-        except OSError as error:  # the flush that they share has failed
+        except OSError as error:  # the syncs share one flush of the drive's cache, and that flush has failed
             for log in last:
                 log.sync_error = log.sync_error or error
                 self._record_failure(log)
@@ -121,7 +121,7 @@ class SyncRounds:
         self.journal.list_new_files(new)
 
     def _small_appends(self, syncs: list[LogSync], last: dict[OpenLog, LogSync]) -> list[Appended]:
-        """Return the appends that go to the journal. Returns none if the journal has no room for all of them."""
+        """Return the appends that go to the journal. The list is empty unless the journal has room for them all."""
         recent: dict[OpenLog, list[bytearray]] = {}
         if len(syncs) > len(last):
             for sync in syncs:
@@ -145,7 +145,7 @@ class SyncRounds:
         return small if small and self.journal.has_room(total, len(small)) else []
 
     def _read_back(self, sync: LogSync, start: int) -> bytes | None:
-        """The log's bytes at or after `start`. None if they can't be read, so that its file is synced instead."""
+        """The log's bytes at or after `start`. None if they can't be read, so that the log's file is synced."""
         size = sync.position - start
         with suppress(OSError), self._opened(sync) as fd:
             data = read_exactly(self._files, fd, size, start)
@@ -186,7 +186,7 @@ class SyncRounds:
     def _record_failure(self, log: OpenLog) -> None:
         """Count a failed sync, and record it for the next start, in case this process is killed."""
         self._counters.failed_syncs += 1
-        if not isinstance(log.sync_error, FileNotFoundError):  # a new file would stop the removal of its folder
+        if not isinstance(log.sync_error, FileNotFoundError):  # the mark file would block the folder's removal
             log.folder.mark_unsynced(log.segment.id)
 
     @contextmanager
