@@ -92,7 +92,10 @@ class Pause:
     now_ms: int
 
     def extend(self, deadline_ms: int, timeout_ms: int) -> int:
-        """Postpone a deadline by the pause, to at most one timeout from now: it may be newer than the pause."""
+        """Postpone a deadline by the length of the pause.
+
+        The deadline may have been set after the pause, so it is never moved to more than one timeout from now.
+        """
         return max(deadline_ms, min(deadline_ms + self.length_ms, self.now_ms + timeout_ms))
 
 

@@ -1,7 +1,7 @@
 """Snapshots in a coordinator's log, so that loading time depends on the size of the state and not on its history.
 
 A snapshot has the `LiveRecords` before some offset, its *start*. It is appended to the same log, in parts, so it is
-replicated like any other record. The other records from its start on are its *tail*.
+replicated like any other record. Its *tail* is the ordinary records from that start offset on.
 
 A snapshot is computed from the log alone, and the log stays complete without it. So a snapshot that is unfinished, or
 may not match the log, can safely be ignored.

@@ -284,7 +284,10 @@ def _read_piece(partition: Partition, offset: int) -> bytes | None:
 
 
 def _batches(partition: Partition, offset: int, data: bytes) -> Iterator[RecordBatch]:
-    """Decode batches and check their offsets, since older releases send reads unverified. Raises CorruptMessage."""
+    """Decode batches and check their offsets, since older releases don't verify the batches that they send.
+
+    Raises CorruptMessage.
+    """
     next_offset = 0
     for batch in decode_batches(data):
         if batch.header.base_offset < next_offset or batch.header.last_offset >= partition.log_end_offset:
@@ -296,7 +299,7 @@ def _batches(partition: Partition, offset: int, data: bytes) -> Iterator[RecordB
 
 
 async def _durable(partition: Partition) -> None:
-    """Sync what was read: a killed process may have written it without doing so. Raises KafkaError."""
+    """Sync the records that were read, since a killed process may have left them unsynced. Raises KafkaError."""
     outcome: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
     partition.when_durable(partition.log_end_offset, settles(outcome))
     if (error := await outcome) is not None:

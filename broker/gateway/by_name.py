@@ -41,7 +41,7 @@ async def ask_coordinator(
 ) -> Any:
     """Send a request to the coordinator of ``key``. If that node dies, retry once at its successor.
 
-    The client would retry too, but only after a second. Its later requests wait meanwhile.
+    The client would retry too, but only after a second. The client's later requests wait meanwhile.
 
     A request that ``needs_client`` isn't sent once its client has hung up.
     """

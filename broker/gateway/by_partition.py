@@ -17,7 +17,7 @@ from walrusmq.protocol.messages import delete_records, describe_producers, list_
 from walrusmq.runtime.time_slicer import Steps
 
 Refusal = Callable[[PartitionKey], ErrorCode | None]
-"""The error for a partition that the client may not use, where no guard has checked that."""
+"""Returns the error if the client may not use a partition. It is for checks that no guard has already made."""
 
 
 class Shape(NamedTuple):

@@ -38,7 +38,10 @@ class NodeSession:
 
 @dataclass(slots=True)
 class Relayed:
-    """The sessions with nodes behind one client's share session. ``turn`` rotates which node is asked first."""
+    """The gateway's sessions with the nodes, for one client's share session.
+
+    ``turn`` rotates which node is asked first.
+    """
 
     nodes: dict[int, NodeSession] = field(default_factory=dict)
     turn: int = 0

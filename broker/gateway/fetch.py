@@ -1,4 +1,4 @@
-"""Forwards a Fetch: reads from all leaders, and below ``min_bytes`` waits for the first leader with more records.
+"""Forwards a Fetch: reads from all leaders, and waits for more records if it has less than ``min_bytes``.
 
 The client's fetch session stays on this node, so it survives whatever happens to the leaders. No records are kept
 between requests. A fetch that still waits at another leader ends when the next request arrives on the same connection.

@@ -86,7 +86,7 @@ def _route(module: str, api_key: int, version: int) -> Route:
     if forward is not None:
         route.function = route.long_function = partial(_collect, forward)
         route.remember = None
-        route.decode = codec(route.request, version).decode  # each element is forwarded, so packing saves nothing
+        route.decode = codec(route.request, version).decode  # decode all elements now, since each one is forwarded
     if api_key in (FETCH_KEY, SHARE_FETCH_KEY):
         route.encode_parts = partial(encode_in_slices, route.encode_parts)
     return route

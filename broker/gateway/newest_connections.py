@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 
-#: For how many producers the newest connection is remembered. Each takes about 200 bytes.
+#: The limit on producers whose newest connection is remembered. Each takes about 200 bytes.
 MAX_KEPT = 10_000
 
 

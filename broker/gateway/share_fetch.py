@@ -3,8 +3,8 @@
 The gateway holds the client's share session, and opens a further session with each leader.
 
 A leader locks the records that it returns. So the gateway can neither drop a leader's response, nor keep it for a later
-request while the locks expire. When one node has records, the other nodes are told to stop waiting, and all answers go
-into the same response.
+request, because the locks could expire meanwhile. When one node has records, the other nodes are told to stop waiting,
+and all answers go into the same response.
 """
 
 from __future__ import annotations

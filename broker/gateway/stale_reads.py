@@ -60,7 +60,10 @@ class StaleReads(Forwarder):
         return results
 
     async def _run(self, forward: Callable[[ForwardingContext], Awaitable[Any]], context: Context) -> Any:
-        """Run ``forward`` with the client's links. They count as a waiting fetch, so that a shutdown closes them."""
+        """Run ``forward`` with the client's *links*, its connections to the leaders.
+
+        The links count as a waiting fetch, so that a shutdown closes them.
+        """
         connection = context.connection
         links, account = self.admit(connection)
         if connection.is_closing or context.node.is_ending_waits:

@@ -133,8 +133,8 @@ class Upstreams:
     def _rank(self, key: str) -> tuple[bool, bool, bool]:
         """A sort key that puts the preferred listener first.
 
-        Listeners with TLS come first if TLS is preferred. Next counts having the gateway's protocol, and then being
-        encrypted exactly if the gateway is.
+        Listeners with TLS come first if TLS is preferred. Ties go to a listener with the gateway's protocol, and then
+        to one that matches the gateway in using TLS or not.
         """
         protocol = protocol_of_key(key)
         is_encrypted = protocol.endswith("SSL")

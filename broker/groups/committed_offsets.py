@@ -107,7 +107,10 @@ class CommittedOffsets:
         await self._remove(shard, [Removal(group_id, key) for key in keys if key in held])
 
     async def remove_group(self, group_id: str) -> None:
-        """Remove a group with its offsets, if it still has no members then. Raises as `remove`."""
+        """Remove a group with its offsets, unless members join meanwhile.
+
+        In that case only the offsets are removed. Raises the same errors as `remove`.
+        """
         shard = self._shards.of(group_id)
         await self._remove(
             shard, [*(Removal(group_id, key) for key in shard.keys_of(group_id)), Removal(group_id, None)]

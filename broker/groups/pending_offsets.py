@@ -18,7 +18,7 @@ class _Pending:
     is_overtaken: bool = False
     """Whether a later record in the log has already set this offset.
 
-    The later record wins, even if this one commits.
+    The later record wins, even if this offset's transaction commits.
     """
 
 

@@ -56,7 +56,7 @@ from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.leader.tickets import Origin
 
-#: For how many producers a shard remembers the newest connection.
+#: The limit on producers whose newest connection a shard remembers.
 MAX_CONNECTIONS_KEPT = 1000
 
 
@@ -94,7 +94,7 @@ class GroupShard:
         self._commits_in_flight: Counter[str] = Counter()
         """Each group's unacknowledged commits.
 
-        Nothing of such a group expires, or the tombstone could erase a commit.
+        While a group has any, neither the group nor its offsets expire, because the tombstone could erase a commit.
         """
         self._reserved: Counter[str] = Counter()
         """The memory reserved for the unacknowledged commits, by client address."""

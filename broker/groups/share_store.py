@@ -199,14 +199,14 @@ class ShareStore:
         return ChangeShareStatesResponse(answers=answers)
 
     async def void(self, request: VoidShareStatesRequest) -> VoidShareStatesResponse:
-        """As a leader, tell a coordinator where the partitions begin and end."""
+        """As a leader, drop the states that the coordinator has reset or deleted."""
         for topic_id, index, epoch in zip(request.topic_ids, request.indexes, request.state_epochs, strict=False):
             if (queues := self._queues()) is not None:
                 queues.void(ShareKey(request.group_id, topic_id, index), epoch)
         return VoidShareStatesResponse()
 
     async def describe_ends(self, request: DescribeEndsRequest) -> DescribeEndsResponse:
-        """Answer a coordinator."""
+        """As a leader, tell a coordinator where each partition begins and ends."""
         response = DescribeEndsResponse()
         async for topic_id, index in self._slicer.each(zip(request.topic_ids, request.indexes, strict=False)):
             partition = self._led.get(topic_id, index)

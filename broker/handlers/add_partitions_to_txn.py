@@ -32,7 +32,7 @@ Code = Callable[[str, int], int]
 async def add_partitions_to_txn(request: AddPartitionsToTxnRequest, context: Context) -> AddPartitionsToTxnResponse:
     """Add all partitions of a transaction, or none."""
     if context.api_version >= FIRST_VERSION_WITH_SEVERAL:
-        if error := context.access.refusal(CLUSTER_ACTION, CLUSTER):  # these versions are for brokers
+        if error := context.access.refusal(CLUSTER_ACTION, CLUSTER):  # only brokers send these versions
             return AddPartitionsToTxnResponse(error_code=error.code)
         results = [
             AddPartitionsToTxnResult(transactional_id=each.transactional_id, topic_results=await _add(each, context))

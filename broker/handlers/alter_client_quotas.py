@@ -23,7 +23,7 @@ from walrusmq.protocol.messages.describe_client_quotas import EntityData
 
 KEYS = (PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE)
 MAX_NAME_LENGTH = 1000
-#: Kafka holds a rate in a long. The wire has a double, so Long.MAX_VALUE arrives as this.
+#: Kafka holds a rate in a long. The request carries a double, which rounds Long.MAX_VALUE to this value.
 MAX_RATE = 2.0**63
 
 

@@ -1,7 +1,8 @@
 """AlterPartitionReassignments: move partitions to other nodes, change their replica count, or cancel (KIP-455).
 
 The response only confirms that the reassignment is recorded. The leader then starts a new segment on the new nodes, and
-moves the older, sealed segments in the background. If a single node is assigned, it leads before the response is sent.
+moves the older, sealed segments in the background. If a single node is assigned, that node becomes the leader before
+the response is sent.
 """
 
 from __future__ import annotations

@@ -39,7 +39,8 @@ UNCHECKED_NODE = -1
 IDENTIFY_TIMEOUT_MS = 2000
 #: A client's software name is truncated to this length. All names that the node recognizes are shorter.
 MAX_KEPT_SOFTWARE_LENGTH = 64
-#: Most wrappers of librdkafka name it in their version. Confluent's for Go and .NET don't, and neither does ClickHouse.
+#: Most wrappers of librdkafka mention it in their software version. Confluent's Go and .NET clients and ClickHouse
+#: don't, so they are recognized by these names.
 BUILT_ON_LIBRDKAFKA = ("confluent-kafka", "ClickHouse")
 #: librdkafka 2.1 to 2.9 validate a consumer's position at a new leader, and then fail to wake the fetching thread.
 _STALLING_LIBRDKAFKA = re.compile(r"v?2\.[1-9]\.")

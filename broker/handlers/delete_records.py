@@ -104,8 +104,8 @@ async def _move(node: Services, move: _Move) -> int:
 async def _make_durable(partition: Partition, offset: int) -> None:
     """Sync the records first, so that a failed sync can't truncate the log to before its start offset.
 
-    New records would then get offsets that count as deleted. The sync is needed even with ``fsync=never``, because that
-    config can change later.
+    After such a truncation, new records would get offsets that count as deleted. The sync is needed even with
+    ``fsync=never``, because that config can change later.
     """
     log = partition.log
     if offset <= log.synced_offset or log.has_final_end:

@@ -93,7 +93,7 @@ def _spared(result: DeletableTopicResult, context: Context) -> DeletableTopicRes
     if result.error_code or result.name != SCHEMAS_TOPIC or not context.node.led.is_reserved(SCHEMAS_TOPIC):
         return result
     topic = context.node.image.topics_by_name.get(SCHEMAS_TOPIC)
-    # The registry needs exactly one partition, so deleting such a topic is the only way to repair it.
+    # The registry needs exactly one partition, so a topic with more can only be repaired by deleting it.
     if topic is not None and len(topic.partitions) != 1:
         return result
     return _failed(result.name, result.topic_id, InvalidRequest(f"{SCHEMAS_TOPIC} belongs to the schema registry"))

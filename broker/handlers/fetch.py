@@ -95,7 +95,10 @@ def _entries(topics: list[Any], has_ids: bool) -> Iterator[tuple[TopicKey, Any]]
 
 
 def _subscription_of_connection(context: Context) -> Subscription:
-    """The subscription of the connection's last fetch, or a new one. Its kept bytes only fit one version."""
+    """The subscription of the connection's last fetch, or a new one.
+
+    A subscription caches encoded bytes, so it can't be reused with another API version.
+    """
     kept = context.node.kept_subscriptions.pop(id(context.connection))
     if kept is not None:
         if kept.version == context.api_version:
@@ -240,7 +243,10 @@ class Fetch:
             resume()
 
     def _forward(self, plan: FetchPlan) -> Coroutine[Any, Any, FetchResponse]:
-        """Have the leaders answer within the time that is left, since the client wouldn't look for them."""
+        """Forward the fetch to the leaders, since the client wouldn't look for them.
+
+        They get the remaining wait time.
+        """
         if self._timer is not None:
             self._request.max_wait_ms = max(0, round((self._timer.when() - asyncio.get_running_loop().time()) * 1000))
         plan.subscription.invalidate()  # the leaders' answers change what the client knows

@@ -158,8 +158,8 @@ def _refusal(partition: AnyPartition, topic: TopicImage, node: Services) -> int:
 def _owner(request: AnyCommit, context: Context) -> str:
     """Return the key of the memory budget that pays for these offsets.
 
-    Commits from non-members are charged separately, so that they can't stop groups from forming, even at the same
-    address.
+    Commits from non-members are charged separately, so that they can't use up the memory that clients at the same
+    address need to form groups.
     """
     host = f"/{context.connection.client_host}"
     return sys.intern(host if request.generation_id_or_member_epoch >= 0 else f"{host} without members")

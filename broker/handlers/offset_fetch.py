@@ -54,8 +54,8 @@ def response_or_close(
     """The response, or CLOSE_CONNECTION if it would stall the client.
 
     A librdkafka 2.16 consumer doesn't retry after NOT_COORDINATOR or COORDINATOR_NOT_AVAILABLE, and reads nothing until
-    the next rebalance. It does retry after a lost connection. ``require_stable`` tells its consumer from its admin
-    client.
+    the next rebalance. It does retry after a lost connection. ``require_stable`` is used to distinguish librdkafka's
+    consumer from its admin client.
     """
     error_code = response.groups[0].error_code if response.groups else response.error_code
     if error_code in COORDINATOR_IS_ELSEWHERE and request.require_stable and context.connection.is_librdkafka:
@@ -87,7 +87,8 @@ async def _group(
 ) -> OffsetFetchResponseGroup:
     """Fetch one group's offsets.
 
-    ``stable_by_s`` is the event loop's time until which to wait for offsets in open transactions. None ignores them.
+    ``stable_by_s`` is the deadline, in the event loop's time, for waiting on offsets in open transactions. If it is
+    None, those offsets are ignored.
     """
     response = OffsetFetchResponseGroup(group_id=requested.group_id)
     try:

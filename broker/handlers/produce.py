@@ -83,7 +83,7 @@ MAX_CACHED_ID_LENGTH = 256
 MAX_RECORD_ERRORS = 100
 
 ProduceOutcome = ProduceResponse | Unanswered | Deferred
-"""The response, what acks=0 gets in its place, or a `Deferred` of either while batches are still waiting."""
+"""A response, or `Unanswered` for acks=0. While batches are still waiting, it is a `Deferred` of one of those."""
 
 
 @handles(ProduceRequest, needs=(on_transactional_id(WRITE), each_topic(WRITE)))
@@ -91,7 +91,7 @@ def produce(request: ProduceRequest, context: Context) -> ProduceOutcome | Corou
     """Append each batch whose partition this node leads. The others are forwarded, or get an error."""
     led = context.node.led
     if led.hand_overs.forwarded and led.must_wait(context.connection.sender):
-        copy_batches(request)  # they wait, or they could overtake this connection's forwarded batches
+        copy_batches(request)  # the batches must wait, so that they don't overtake earlier, forwarded ones
         return produce_in_turns(request, context)
     response = PendingProduce(request, context)
     for _ in append_each(request, response, context):
@@ -148,7 +148,7 @@ def append_each(request: ProduceRequest, answer: PendingProduce, context: Contex
                 refuse_unread(part, ErrorCode.INVALID_REQUIRED_ACKS)
             elif partition is None:
                 answer.forward_or_refuse(topic.topic_id if has_ids else topic.name, data, part)
-            elif forwarded and answer.has_forwarded(partition):  # it has come back between two slices
+            elif forwarded and answer.has_forwarded(partition):  # this node became its leader between two slices
                 answer.forward(partition.topic_id, data, part)
             else:
                 batch = data.records
@@ -165,7 +165,7 @@ def append_each(request: ProduceRequest, answer: PendingProduce, context: Contex
 def produce_fast_path_of(
     request: ProduceRequest, frame: memoryview, context: Context, route: Route
 ) -> ProduceFastPath | None:
-    """Create the fast path for requests with the same prefix, when the second one arrives.
+    """Return the fast path for requests with the same prefix. It is created when the second such request arrives.
 
     None for a request that is decoded each time.
     """
@@ -256,7 +256,7 @@ class PendingProduce:
         refuse_unread(part, led.why_not_led(topic, data.index).code)
 
     def forward(self, topic_id: bytes, data: PartitionProduceData, part: PartitionProduceResponse) -> None:
-        """Send the batch to its leader. Until that has answered, it counts as the memory of its connection."""
+        """Send the batch to its leader. The batch counts towards its connection's memory until the leader answers."""
         node, connection = self._context.node, self._context.connection
         try:
             batch = memoryview(bytes(checked(data.records, node.image.topics[topic_id].name, self._context)))
@@ -291,10 +291,10 @@ class PendingProduce:
         self._finish_if_done()
 
     def outcome(self, timeout_ms: int) -> ProduceOutcome:
-        """What the handler returns: the response, a Deferred of it, or what acks=0 gets.
+        """Return the handler's result: the response, `Unanswered` for acks=0, or a `Deferred` of either.
 
-        With acks=0 a queued or forwarded batch counts as unanswered too. Otherwise nothing would hold back a producer
-        that never waits.
+        Even with acks=0, the request stays pending while a batch is queued or being forwarded. Otherwise nothing would
+        hold back a producer that never waits.
         """
         if not self._waits:
             return self._finished()

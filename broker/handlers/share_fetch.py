@@ -37,7 +37,7 @@ from walrusmq.runtime.time_slicer import Steps
 
 #: How long a fetch waits for its partitions' state, even if it doesn't wait for records.
 LOAD_WAIT_S = 5.0
-#: How long errors are held back if the last fetch had some too. Some clients retry without a pause.
+#: How long errors are delayed if the previous fetch also had errors. Some clients retry without a pause.
 ERROR_WAIT_MS = 100
 
 

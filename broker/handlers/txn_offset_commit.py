@@ -61,7 +61,7 @@ async def txn_offset_commit(request: TxnOffsetCommitRequest, context: Context) -
 
 
 async def _commit(request: TxnOffsetCommitRequest, accepted: list[Accepted], context: Context) -> None:
-    """Verify the transaction with its coordinator, which issues a *ticket*, and then store the offsets.
+    """Get a *ticket*, the coordinator's confirmation that the transaction is open, and then store the offsets.
 
     The member is checked only after the wait for the ticket, so that no rebalance can come between check and write.
     """

@@ -48,7 +48,7 @@ def lacking_on(node_id: int, image: ClusterImage, config_of: ConfigOf) -> Steps[
     for topic in list(image.topics.values()):
         config = config_of(topic)
         answers: dict[object, tuple[bool, dict[tuple[int, ...], bool]]] = {}
-        """A cache by placement, since thousands of partitions have the same.
+        """A cache by placement, since thousands of partitions can have the same placement.
 
         Each value is the result of `_is_wanted`, and the results of `_is_owed` by the segment's holders.
         """
@@ -85,7 +85,7 @@ def _is_owed(
 ) -> bool:
     """Whether the node must get a copy of this sealed segment before it is ready.
 
-    A copy that only replaces a dead node's doesn't count. Otherwise all nodes might be unready at once.
+    A copy that only replaces a dead node's copy doesn't count. Otherwise all nodes might be unready at once.
     """
     if not live_holders(image, segment):
         return False

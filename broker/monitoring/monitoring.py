@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.transactions.coordinator import TransactionCoordinator
     from walrusmq.runtime.lifecycle import Lifecycle
 
-#: Under a low limit on open files, one HTTP login may be in progress for this many of ``max.open.files``.
+#: The HTTP logins in progress are limited to ``max.open.files`` divided by this number.
 FILES_PER_LOGIN = 8
 
 

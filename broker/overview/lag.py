@@ -17,7 +17,10 @@ logger = logging.getLogger("walrusmq.groups")
 BEHIND_S = 30
 """A group counts as behind at this lag. Clients commit every 5 seconds by default."""
 CAUGHT_UP_S = 15
-"""A group has caught up below this lag. The gap keeps a group near the limit from filling the log."""
+"""A group has caught up below this lag.
+
+It is lower than `BEHIND_S`, so that a group whose lag hovers around that limit doesn't fill the log.
+"""
 MAX_BEHIND = 100
 """The limit on lagging group and topic pairs that are tracked for the log."""
 MAX_TIMED_PARTITIONS = 32

@@ -57,7 +57,10 @@ MAX_GROUPS = 500
 HIDDEN_PROBLEMS = "The cluster has a problem. Its details need the right DESCRIBE on the cluster."
 MAX_TRANSACTIONS = 20
 NOTHING = -2
-"""The picture number of a viewer that has seen none yet. It is never one below the current number."""
+"""The last picture number of a viewer that hasn't seen any picture.
+
+It never directly precedes the current number, so such a viewer gets the whole picture and not just a change.
+"""
 
 
 class LivePicture:

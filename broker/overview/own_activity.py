@@ -61,7 +61,7 @@ LONG_TRANSACTION_MS = 1000
 MAX_TRANSACTIONS = 100
 MAX_TRANSACTION_TOPICS = 20
 MAX_TRANSACTION_PARTITIONS = 100
-"""The limits on transactions in one response, on the topics of each, and on its partitions of each topic."""
+"""The limits on transactions per response, topics per transaction, and partitions per topic."""
 MAX_HIDDEN_RUNS = 20_000
 """The limit on runs of markers and aborted records in one response. The partitions share it equally."""
 
@@ -175,7 +175,10 @@ class OwnActivity:
                 )  # fmt: skip
 
     def _add_repairs(self, described: DescribeActivityResponse, sealed: RepairServices) -> None:
-        """Report the missing segments that are being copied here. Transfers of segments that are here don't count."""
+        """Report the missing segments that are being copied here.
+
+        A transfer is left out if this node already holds the segment.
+        """
         if sealed.reconciler.is_stuck and sealed.reconciler.problem:
             described.repair_problems = [sealed.reconciler.problem]
         described.repairs = [

@@ -14,7 +14,10 @@ if TYPE_CHECKING:
 MAX_CHARACTERS = 1_000
 """``/records`` truncates each key and value to this length."""
 CONTROLS = bytes(set(range(32)) - set(b"\t\n\r\x1b"))
-"""Data with any of these control characters is shown as binary, even if it is valid UTF-8, as small integers are."""
+"""Data with any of these control characters is shown as binary, even if it is valid UTF-8.
+
+For example, a small integer in binary form is valid UTF-8.
+"""
 
 
 class Room(NamedTuple):

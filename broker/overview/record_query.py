@@ -80,7 +80,7 @@ class RecordQuery:
 
 
 def wanted_versions(given: Mapping[str, str]) -> dict[str, int | None]:
-    """The versions that ``/schemas`` is asked for, of ``value`` and ``key``. None is the latest. Raises BadQuery."""
+    """Parse which ``value`` and ``key`` versions ``/schemas`` should show. None means the latest. Raises BadQuery."""
     if unknown := given.keys() - {"topic", "value", "key"}:
         raise BadQuery(f"There is no parameter {min(unknown)!r}")
     return {part: _number(f"{part}'s version", given[part], 1) if part in given else None for part in ("value", "key")}

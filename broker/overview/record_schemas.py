@@ -83,7 +83,10 @@ class Memory:
 
 
 class Decoder:
-    """Decodes the records of one page. ``rights`` identifies the viewer, so that no other gets its cached schemas."""
+    """Decodes the records of one page.
+
+    ``rights`` identifies the viewer, so that viewers with different rights don't share cached schemas.
+    """
 
     def __init__(self, registry: SchemaRegistry, memory: Memory, rights: object) -> None:
         self._registry, self._memory, self._rights = registry, memory, rights

@@ -22,7 +22,10 @@ from walrusmq.schemas.sources import FORMS, Sources
 MAX_STORED_BYTES = 256 << 20
 """The limit on the memory for all schemas. Over this limit, only deleting works."""
 MAX_BODY_VALUES = 5000
-"""The limit on JSON values in a body, which the event loop has to process. A schema is one, and a reference four."""
+"""The limit on JSON values in a body, which the event loop has to process.
+
+A schema's text counts as one value, and each reference as four.
+"""
 
 T = TypeVar("T")
 
@@ -113,7 +116,7 @@ class Call:
         return self.may(Operation.DESCRIBE, subject)
 
     async def imported(self, versions: Iterable[Version]) -> list[Version]:
-        """Return the versions that the client may read because a subject that it may read refers to them.
+        """Return the versions that a readable subject refers to. The client may read those versions too.
 
         Indirect references count too.
         """

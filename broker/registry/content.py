@@ -1,4 +1,4 @@
-"""A schema's *content*, which the registry gives an id: its text, references, metadata and rules."""
+"""A schema's *content*: its text, references, metadata and rules. The registry gives each distinct content an id."""
 
 from __future__ import annotations
 

@@ -31,7 +31,7 @@ MAX_THREAD_BYTES_PER_S = 64 << 10
 RESTART_AFTER_S = 10.0
 """If the worker process can't be started, the thread does its work for this long before the next attempt."""
 MAX_ATTEMPTS = 2
-"""How often work is tried if the worker process dies, which may have had nothing to do with that work."""
+"""The limit on attempts if the worker process dies. A retry is worthwhile, since the work may not be the cause."""
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -119,7 +119,11 @@ class Parser:
         return method(self._sources, *arguments)
 
     def _call_process(self, method: Callable[..., Any], arguments: tuple[Any, ...], attempts: int) -> Any:
-        """Run work in the process. If it crashes repeatedly, refuse it: on the thread, it could crash the node."""
+        """Run work in the process.
+
+        Work that crashes the process repeatedly is refused. It isn't moved to the thread, where it could crash the
+        node.
+        """
         try:
             if self._process is None:
                 self._process, self._sources = WorkerProcess(Sources), Sources()

@@ -30,7 +30,7 @@ MAX_CONNECTIONS = 512
 MAX_BUFFERED_BYTES = 128 << 20
 #: An answer up to this size is always sent.
 SHORT_ANSWER_BYTES = 64 << 10
-#: Under a low limit on open files, the port allows one connection for this many of ``max.open.files``.
+#: The port's connections are also limited to ``max.open.files`` divided by this number.
 FILES_PER_CONNECTION = 8
 
 

@@ -38,7 +38,7 @@ def key_of(kind: str, subject: str, version: int | None = None) -> bytes:
 def schema_record(
     subject: str, version: int, schema_id: int, guid: str, content: Content, *, is_deleted: bool = False
 ) -> StateRecord:
-    """One version of a subject. The GUID is stored only if it doesn't follow from the content."""
+    """One version of a subject. The GUID is stored only if it can't be computed from the content."""
     value = {"subject": subject, "version": version, "id": schema_id, **content.fields(), "deleted": is_deleted}
     if content.schema_type == "AVRO":
         del value["schemaType"]

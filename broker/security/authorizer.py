@@ -1,4 +1,4 @@
-"""Decides what a principal may do, with the meaning of Kafka's StandardAuthorizer (KIP-801). It has no I/O.
+"""Decides what a principal may do, in the same way as Kafka's StandardAuthorizer (KIP-801). It has no I/O.
 
 A super user may do everything. For other principals, a rule (an ACL) that denies wins over any that allows. If no rule
 matches a resource at all, ``allow.everyone.if.no.acl.found`` decides.

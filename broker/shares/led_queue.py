@@ -36,7 +36,7 @@ from walrusmq.segments.sync.commit import Acknowledged, settles
 
 logger = logging.getLogger("walrusmq.shares")
 
-#: The pause after a failed write of the state, or of dead letters. It doubles up to the longest.
+#: The pause after a failed write of the state, or of dead letters. It doubles up to `LONGEST_PAUSE_S`.
 FIRST_PAUSE_S = 0.05
 LONGEST_PAUSE_S = 2.0
 #: A write waits this many turns of the loop, so that requests which have already arrived share it.
@@ -270,7 +270,7 @@ class LedQueue:
             self._parts.node.slicer.schedule(self._offer)
 
     def _offer(self) -> None:
-        """Offer records to the oldest waiting fetch. If that stops waiting, schedule an offer to the next."""
+        """Offer records to the oldest waiting fetch. If that fetch ends, schedule an offer to the next one."""
         self.is_due = False
         if self.waiters and next(iter(self.waiters)).acquire_from(self) and self.waiters:
             self._wake()

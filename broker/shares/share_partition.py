@@ -24,7 +24,7 @@ from walrusmq.protocol.messages.share_fetch import AcknowledgementBatch
 MAX_WINDOW = 10_000
 """The largest window that the settings allow."""
 MAX_BATCH_REACH = 4000
-"""A batch is acquired whole even if it exceeds the window, up to this many unfinished records.
+"""The limit on unfinished records when a batch is acquired whole although it extends past the window.
 
 More would hold up the event loop: each separately acknowledged record costs four microseconds.
 """
@@ -142,7 +142,7 @@ class SharePartition:
         self.has_changed = False
         """Whether there is something new to store. The caller clears it."""
         self.has_dead = False
-        """Whether records wait for their dead letters."""
+        """Whether any records still have to be written to the dead-letter topic."""
         self.given_up: list[tuple[int, int]] = []
         """The (first, last) ranges that have reached the delivery limit. The caller logs and clears them."""
         self._counts = counts
@@ -161,7 +161,10 @@ class SharePartition:
         self._tidy()
 
     def stored(self) -> list[StoredRun]:
-        """The runs to store with the start offset. Locks aren't stored, so a delivery counts once it has ended."""
+        """The runs to store with the start offset.
+
+        Locks aren't stored, so a locked record is stored as available, and its current delivery isn't counted.
+        """
         stored: list[StoredRun] = []
         for run in self._runs:
             state, deliveries = (0, run.deliveries - 1) if run.state is ACQUIRED else (abs(run.state), run.deliveries)

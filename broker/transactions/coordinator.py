@@ -313,8 +313,8 @@ class TransactionCoordinator:
     async def _evict(self, refusal: NoRoom) -> None:
         """Evict the ids that have been idle longest. Addresses that use less memory than the refused one are spared.
 
-        An id is also kept if its producer has fenced an earlier instance. If it were forgotten, that zombie could
-        initialize it again.
+        An id is also kept if its producer has fenced an earlier instance. If the id were forgotten, the fenced instance
+        could initialize the id again.
         """
         oldest: list[tuple[int, str, int]] = []
         """A heap whose first id is the newest."""

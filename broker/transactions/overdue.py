@@ -51,7 +51,10 @@ MAX_EPOCH = 2**15 - 1
 
 
 class _Open(NamedTuple):
-    """An open transaction as seen at one moment. Two sightings are equal only if the producer wrote nothing between."""
+    """An open transaction as seen at one moment.
+
+    Comparing two of these shows whether the producer has written to the partition in between.
+    """
 
     partition: Partition
     producer_id: int
@@ -119,7 +122,7 @@ class HangingTransactions:
             await self._abort_hanging(found)
 
     async def claim(self, request: ClaimTransactionsRequest) -> ClaimTransactionsResponse:
-        """Say which of the transactions this node coordinates. Raises a KafkaError while it can't know."""
+        """Say which of the transactions this node coordinates. Raises a KafkaError until all its state is loaded."""
         topic = self._parts.image.topics_by_name.get(TRANSACTIONS_TOPIC)
         if topic is None:
             return ClaimTransactionsResponse(are_claimed=[False] * len(request.transactions))

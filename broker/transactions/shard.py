@@ -35,7 +35,7 @@ MARKERS_WAIT_MS = 200
 CONCURRENT_WAIT_MS = 1000
 MAX_WAITING_PER_ID = 1000
 #: How long the record of a completed transaction is put off. It isn't needed if the next transaction begins first, and
-#: losing it only makes the markers be sent again. This is also the delay before the shard retries a write of its own.
+#: if it is lost, the markers are simply resent. This is also the delay before the shard retries a write of its own.
 STORE_LATER_MS = 500
 #: The limit on a transaction's topics and partitions in its record. Each change writes all of them again.
 MAX_PARTITIONS_BYTES = 1 << 17

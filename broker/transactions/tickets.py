@@ -56,7 +56,10 @@ MAX_QUESTIONS = 32
 MAX_REQUESTS = 32
 """The limit on requests in flight to one node. It leaves room for metadata commands on the same connection."""
 ANSWER_WITHIN_S = 1.5
-"""When a coordinator counts as unavailable. It may itself wait a second for the previous transaction to end."""
+"""A coordinator that takes longer than this counts as unavailable.
+
+This allows for the second that a coordinator may wait for the previous transaction to end.
+"""
 TIMEOUT_MS = 3_000
 RETRY_PAUSES_S = doubling_pauses_s(0.002, 0.4, count=9)
 """The pauses between tries while the coordinator moves. After the last, the producer has to retry."""

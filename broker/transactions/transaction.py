@@ -1,4 +1,4 @@
-"""The state of one transactional id, and the rules that change it, before and with KIP-890.
+"""The state of one transactional id, and the rules that change it. They cover clients with and without KIP-890.
 
 Each rule returns the next state, or the same object if there is nothing to store. It raises Kafka's error for a request
 that it refuses. ConcurrentTransactions means that the request may succeed once the markers are written.
@@ -89,7 +89,7 @@ class Transaction(NamedTuple):
     is_first_instance: bool = False
     """Whether the producer is known never to have fenced another instance.
 
-    Otherwise, evicting the transactional id could let that zombie back in.
+    Only then may the transactional id be evicted, because eviction would let a fenced instance back in.
     """
 
     @property

@@ -45,7 +45,7 @@ STEPS_PER_TURN = 30_000
 #: A turn takes no more requests once the changed members use this much memory. Encoding their records takes a few
 #: milliseconds.
 BYTES_PER_TURN = 300_000
-#: The delay before a member is removed again, if its removal couldn't be stored.
+#: The delay before retrying a member's removal that couldn't be stored.
 RETRY_MS = 1000
 #: The memory that a consumer group needs beyond that of an empty classic group, measured with Python 3.11.
 CONSUMER_GROUP_BYTES = 2000

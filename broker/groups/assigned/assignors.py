@@ -77,7 +77,7 @@ def uniform(subscribers: Sequence[Subscriber], sizes: Mapping[bytes, int]) -> St
 def by_range(subscribers: Sequence[Subscriber], sizes: Mapping[bytes, int]) -> Steps[list[set[PartitionId]]]:
     """Give each member a range of each topic: the same range in topics with the same size and subscribers.
 
-    Members keep their order, so that a range only shifts. Newcomers are last.
+    Members keep their order, so that a member's new range stays close to its old one. New members come last.
     """
     starts: list[dict[bytes, int]] = []
     for subscriber in subscribers:

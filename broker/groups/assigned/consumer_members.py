@@ -20,7 +20,7 @@ AWAY_EPOCH = -2
 
 #: A member that wants more topics can use a pattern.
 MAX_SUBSCRIBED_TOPICS = 20_000
-#: An id that the broker hands out is a name and a UUID.
+#: This leaves room for the ids that the broker generates, which consist of a name and a UUID.
 MAX_MEMBER_ID_LENGTH = MAX_NAME_LENGTH + 100
 
 #: Object overhead, excluding strings, measured with Python 3.11.

@@ -48,7 +48,7 @@ class TopicChanges:
         self.image = image
         self.version = 0
         self.may_see = may_see
-        """When its answers change, `add_unknown` must be called."""
+        """The ACL check for topics. Call `add_unknown` whenever the ACLs change."""
         self._names: deque[str] = deque(maxlen=MAX_REMEMBERED_CHANGES)
 
     def add(self, name: str) -> None:

@@ -1,8 +1,8 @@
 """The state machine of a classic-protocol group: its members and generations.
 
 It has no I/O: messages and the time go in, answers and state to store come out of ``pop_effects``. The rules are those
-of Kafka's coordinator, with static members (KIP-345), member ids that are handed out first (KIP-394) and checks of
-protocol type and name (KIP-559).
+of Kafka's coordinator, with static members (KIP-345), member ids that are issued before the join (KIP-394) and checks
+of protocol type and name (KIP-559).
 """
 
 from __future__ import annotations
@@ -98,7 +98,7 @@ class ClassicGroup(Generations):
         now_ms: int,
         can_skip_assignment: bool = False,
     ) -> None:
-        """Let a member join or rejoin. The answer, or the refusal, comes as a Reply.
+        """Let a member join or rejoin. The response is queued as a `Reply` to ``to``, even if it is an error.
 
         ``needs_member_id`` is true for JoinGroup v4+, and ``can_skip_assignment`` for v9+ (KIP-814).
         """
@@ -207,7 +207,10 @@ class ClassicGroup(Generations):
         return self.members.subscribed_topics(self.protocol)
 
     def topics_in_use(self) -> set[str] | None:
-        """The topics whose offsets mustn't expire. None means all: the group is rebalancing, or isn't of consumers."""
+        """The topics whose offsets mustn't expire.
+
+        None means all: the group is rebalancing, or its members aren't consumers.
+        """
         if self.protocol_type is None or not self.has_members:
             return set()
         return self.subscribed_topics() if self.state is GroupState.STABLE else None

@@ -252,7 +252,7 @@ class Generations:
             self.leader = next(iter(self.members), None)
 
     def _remove_largest(self, assignments: Mapping[str, bytes], excess_bytes: int) -> None:
-        """Take out the members that make the group too large to store or to describe to its leader."""
+        """Remove the largest members to save ``excess_bytes``, so that the group isn't too large to store."""
         for member_id in self.members.largest(assignments, excess_bytes) if excess_bytes > 0 else ():
             self._remove(member_id, GroupMaxSizeReached(f"group {self.group_id} is too large to be stored"))
 

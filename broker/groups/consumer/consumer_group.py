@@ -202,7 +202,7 @@ class ConsumerGroup(AssignedGroup):
                 self.connections.pop(member_id, None)
 
     def _shorten_replaced_sessions(self) -> Steps[None]:
-        """Shorten the sessions of members that new members seem to replace, to just enough time for a reconnect.
+        """Shorten the session of each member that seems replaced, leaving it just enough time to reconnect.
 
         librdkafka sends its request to leave at most once, so that request is lost while the coordinator moves or is
         down. A member seems replaced if it has no connection, and a newcomer has its client id and host. A static

@@ -56,7 +56,7 @@ class Client(NamedTuple):
 
 
 def check_heartbeat(request: ConsumerGroupHeartbeatRequest, assignors: Collection[str]) -> None:
-    """Raise InvalidRequest or UnsupportedAssignor for a heartbeat that is invalid whatever its group."""
+    """Raise InvalidRequest or UnsupportedAssignor for a heartbeat that is invalid regardless of its group's state."""
     texts = {
         "MemberId": request.member_id,
         "GroupId": request.group_id,

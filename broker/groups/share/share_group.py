@@ -106,7 +106,7 @@ class ShareGroup(AssignedGroup):
         return set().union(*{member.subscription.names for member in self.members.values()})
 
     def topic_created(self, name: str, topic_id: bytes) -> None:
-        """If a member is waiting for this topic, read it from its first record: all of them are new to the group."""
+        """Have the group read a new topic from its first record, if a member subscribed before the topic existed."""
         if any(name in member.subscription.names for member in self.members.values()):
             self._awaited = {each for each in self._awaited if each in self.rules.image.topics} | {topic_id}
 

@@ -25,7 +25,7 @@ MAX_MEMBER_ID_LENGTH = 36
 
 
 def check_heartbeat(request: ShareGroupHeartbeatRequest) -> None:
-    """Raise InvalidRequest for a heartbeat that is invalid whatever its group."""
+    """Raise InvalidRequest for a heartbeat that is invalid regardless of its group's state."""
     for name, text in {"MemberId": request.member_id, "GroupId": request.group_id, "RackId": request.rack_id}.items():
         if text is not None and not text.strip():
             raise InvalidRequest(f"{name} can't be empty.")

@@ -1,7 +1,7 @@
 """The stored progress of a share group in one partition, and the rules for changing it. Record locks aren't stored.
 
-A partition's leader first *claims* the state. That gives it a new state epoch, which its writes must carry. So a later
-claim, like a change by an administrator, makes the writes of all earlier leaders fail.
+A partition's leader first *claims* the state. The claim starts a new state epoch, which the leader's writes must carry.
+So a later claim, like a change by an administrator, makes the writes of all earlier leaders fail.
 """
 
 from __future__ import annotations

@@ -28,7 +28,8 @@ def node_addresses(context: Context, topic_ids: Iterable[bytes] = ()) -> list[No
 
     Nodes without such an address are left out.
 
-    Nodes that have just died follow, such as the former leaders of ``topic_ids``. ``listed_nodes.py`` explains why.
+    The list ends with nodes that have just died, such as the former leaders of ``topic_ids``. ``listed_nodes.py``
+    explains why.
     """
     if only := context.only_broker():
         return [only]

@@ -18,8 +18,10 @@ from walrusmq.runtime.time_slicer import TimeSlicer
 MAX_WAIT_S = 0.8
 """The longest wait. It counts from the last change in any node's state, so a lasting outage delays no responses."""
 REFUSE_LISTINGS_S = 10.0
-"""How long after a node's start or death a listing may be refused. A failover that takes longer is an outage, during
-which a listing has what is available, as in Kafka."""
+"""How long after a node's start or death a listing may be refused.
+
+A failover that takes longer is an outage. Listings then return whatever is available, as in Kafka.
+"""
 RECHECK_S = 0.1
 """How often a wait checks its partition again. It can also end without a failover, as when the leader reconnects."""
 
@@ -91,9 +93,9 @@ class FailoverWaits:
     def check_listable(self, topic_name: str) -> None:
         """Raise CoordinatorLoadInProgress while a partition of this coordinator's topic is between two leaders.
 
-        A client lists groups or transactions by asking every node for its own. No node would report those of such a
-        partition, and the list would look complete. A crashed leader that isn't fenced yet needs no check: it is still
-        among the brokers, so the client's request to it fails.
+        A client lists groups or transactions by asking every node for the ones that it coordinates. No node would
+        report the ones in a leaderless partition, and the list would look complete. A crashed leader that isn't fenced
+        yet needs no check: it is still among the brokers, so the client's request to it fails.
         """
         image, topic = self._image, self._image.topics_by_name.get(topic_name)
         if topic is None or self._monotonic() >= self._sessions_changed_s + REFUSE_LISTINGS_S:

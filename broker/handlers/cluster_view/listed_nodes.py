@@ -11,7 +11,7 @@ from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
 
 LISTED_S = 2.0
 """How long a lost leader stays among the brokers. librdkafka looks for new leaders once a second, and loses another
-second if the old one vanishes in the same answer."""
+second if the response that names the new leader no longer lists the old leader."""
 LISTED_WITH_TRANSACTIONS_S = 20.0
 """How long any dead node stays among the brokers for librdkafka, once transactions are in use.
 

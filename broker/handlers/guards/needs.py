@@ -2,9 +2,9 @@
 
     @handles(OffsetCommitRequest, needs=(on_group(READ), each_topic(READ)))
 
-Needs are checked in their order. ``on_…`` refuses the whole request. ``each_…`` takes the refused items out of it, and
-adds their errors to the handler's response. So the handler never sees them, and can't reveal whether they exist. A
-handler whose rights depend on what it finds says so with `in_handler`, and asks ``context.access`` itself.
+Needs are checked in their order. ``on_…`` refuses the whole request. ``each_…`` removes only the refused items, and
+adds their errors to the handler's response. So the handler never sees those items, and can't reveal whether they exist.
+A handler whose rights depend on what it finds says so with `in_handler`, and asks ``context.access`` itself.
 
 A node without an authorizer has no guards.
 """

@@ -16,7 +16,7 @@ from walrusmq.protocol.schema import Field, is_declared, schema_of
 from walrusmq.runtime.time_slicer import Steps
 
 #: The fields that identify an item. They have the same name in requests and responses. ``producer_id`` is copied too,
-#: unless the response assigns a new one, which shows in its having a ``producer_epoch``.
+#: unless the response assigns a new id. Such a response is recognized by its ``producer_epoch`` field.
 IDENTIFYING = frozenset({
     "name", "topic", "topic_name", "topic_id", "partition", "partition_index", "index", "group_id", "transactional_id",
     "resource_type", "resource_name", "entity",

@@ -206,7 +206,7 @@ class FetchReader:
             if not is_fetch_redirected(self._context, epoch):
                 epoch = epoch_to_check(self._context, wanted.topic, wanted.index, epoch)
             partition.check_leader_epoch(epoch)
-            # @platformatic/kafka names the epoch of its metadata here, and not that of its last record
+            # @platformatic/kafka sends the epoch from its metadata here, instead of the epoch of its last record
             last_epoch = epoch_to_check(self._context, wanted.topic, wanted.index, last_epoch)
         if partition.may_have_moved and wanted.fetch_offset > partition.log_end_offset:
             raise NotLeaderOrFollower(f"the next leader of {partition} may have more records by now")

@@ -31,7 +31,8 @@ from walrusmq.runtime.time_slicer import Steps
 FIRST_VERSION_WITH_LEADERS = 16
 ERRORS_WITH_LEADER_HINT = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.FENCED_LEADER_EPOCH)
 #: librdkafka reads the new leader from any response, but backs off for 500 ms after an error. So when a new segment has
-#: moved the leader, the error is hidden. If the client keeps asking until its delay exceeds this, it gets the error.
+#: moved the leader, the error is hidden. Each repeat of the failing fetch is delayed longer (``fetch_errors.py``). Once
+#: that delay exceeds this limit, the client gets the error.
 MAX_HIDING_HOLD_MS = 128
 
 
@@ -100,7 +101,10 @@ def _track_progress(wanted: WantedPartition, context: Context) -> None:
 
 
 def _check_last_served(wanted: WantedPartition, context: Context) -> None:
-    """Check the records that a consumer got before it jumped out of range. Damage may have sent it there."""
+    """Check the records that a consumer got before it jumped out of range.
+
+    A damaged batch may have given the consumer a wrong offset.
+    """
     progress = context.fetch_progress
     if progress is not None and (offset := progress.last_served((wanted.topic, wanted.index))) is not None:
         _check_records(wanted, offset)

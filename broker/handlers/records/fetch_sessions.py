@@ -118,8 +118,8 @@ class KeptSubscriptions:
 class FetchSessions:
     """All sessions of a node, bounded in number and partitions.
 
-    When the cache is full, a long-idle session is evicted, or else one of the client address that has the most
-    partitions. An evicted client starts a new session.
+    When the cache is full, a long-idle session is evicted. If there is none, the client address with the most
+    partitions loses a session. An evicted client starts a new session.
     """
 
     __slots__ = ("_held", "_max_sessions", "_partitions", "_random", "_sessions")

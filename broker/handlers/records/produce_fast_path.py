@@ -37,7 +37,7 @@ _NO_TAGS = (FLEXIBLE_SUFFIX,)
 _unpack_suffix = struct.Struct(f"{len(FLEXIBLE_SUFFIX)}s").unpack_from
 SIZE_BYTES = 4
 INDEX_BYTES = 4
-#: The size and the correlation id, before what a flexible header adds.
+#: The length of a response's size field and correlation id. In a flexible header, tagged fields follow them.
 FRAME_START_BYTES = 8
 #: Placeholders that occur nowhere else in a response. They mark where the real values go.
 _MARKS = (0x0123_4567_89AB_CDEF, 0x1123_4567_89AB_CDEF, 0x2123_4567_89AB_CDEF)

@@ -5,7 +5,8 @@ to move rarely, and many lose records, leave their group or pause after NOT_LEAD
 normally *forwards* the request to the new one.
 
 A client is *redirected*, with that error and the new leader's address, only if its software is known to cope. The
-request's version doesn't show that: @platformatic/kafka sends Fetch 17, but ignores the leader in the response.
+request's version is no proof that the client copes: @platformatic/kafka sends Fetch 17, but ignores the leader in the
+response.
 """
 
 from __future__ import annotations

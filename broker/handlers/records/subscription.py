@@ -47,7 +47,7 @@ class WantedPartition:
     current_leader_epoch: int
     last_fetched_epoch: int
     row: bytes | None = None
-    """The bytes that asked for this in the last full request, if they are known."""
+    """This partition's encoded entry in the last full request, or None if it isn't known."""
 
     sent_high_watermark: int = -1
     """In a session: the value that the consumer knows. It is -1 at first, and after an error."""
@@ -56,7 +56,7 @@ class WantedPartition:
     """The partition's element of a response. Without a session, an idle partition keeps an `EncodedElement` here."""
 
     watched: Partition | None = None
-    """The partition that reports its changes. It is always set while this one is idle."""
+    """The `Partition` whose changes the subscription watches. It is always set while this entry is idle."""
     segment_id: int = -1
     """The open segment at the last read. It is -1 if positions in that segment can't tell what a new read would get."""
     position: int = 0
@@ -70,7 +70,8 @@ class WantedPartition:
 class Subscription:
     """One consumer's partitions. It belongs to a fetch session or to a connection, and serves one fetch at a time.
 
-    ``version`` is that of the full requests that fill it. ``slicer`` spreads out the work of closing it.
+    ``version`` is the API version of the consumer's *full* requests, which name all its partitions. ``slicer`` spreads
+    out the work of closing the subscription.
     """
 
     __slots__ = (
@@ -241,7 +242,11 @@ class Subscription:
             self._watched[partition] = wanted
 
     def _changed(self, partition: Partition) -> None:
-        """This runs on the append path. Between fetches one call is enough, so an abandoned session costs no time."""
+        """Mark a changed partition as due.
+
+        This runs on the append path. If no fetch is in progress, it also stops watching the partition, so an abandoned
+        session doesn't slow down later appends.
+        """
         wanted = self._watched.get(partition)
         if wanted is None:  # an earlier watcher of the same change has caused this one's removal
             return
