@@ -91,7 +91,7 @@ class NodeIdentity:
     has_joined: bool = False
     """Whether the node joined a cluster that others had founded."""
     has_zero_epochs: bool = False
-    """Whether the cluster came straight from the first release. See `ClusterImage.has_zero_epochs`."""
+    """Whether the cluster was upgraded directly from WalrusMQ's first release. See `ClusterImage.has_zero_epochs`."""
     replaces: tuple[int, int] | None = None
     """The id and the last incarnation of the dead node that this node replaced when it joined."""
     given_node_id: int | None = None
@@ -101,7 +101,7 @@ class NodeIdentity:
     lost_nodes: tuple[int, ...] = ()
     """The nodes that ``node recover`` dropped from the cluster. Their machines may return with the same id."""
     marks_gaps: bool = field(default=True, compare=False)
-    """Whether intended offset gaps in the open logs are marked, to tell them from damage. False before 0.5.0."""
+    """Whether open logs mark deliberately skipped offsets, which otherwise look like damage. False before 0.5.0."""
     incarnation: int = field(default=-1, compare=False)
     """The index in the metadata log at which this start of the node was registered; -1 before that."""
 

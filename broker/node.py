@@ -145,7 +145,7 @@ class Node:
         #: Whether `stop` has returned while the disk still blocks the shutdown.
         self.is_stuck = False
         self.deadlines = Deadlines(when_needed=self._watch_deadlines)
-        #: Frees reserved space if the disk is full, so that a start can always write its few small files.
+        #: Frees reserved space if the disk is full, so that a starting node can always write its few small files.
         self._urgent_files = Reserve(os.path.join(os.path.abspath(settings.data_dir), "metadata"), self.files).files
         self._folder = DataFolder(settings.data_dir, self._urgent_files)
         self._outvoted = OutvotedMarker(str(self._folder.path), self._urgent_files)
@@ -240,7 +240,7 @@ class Node:
             gateway=lambda: self.gateway, encryption=self.encryption,
             object_store=self.object_store,
         )  # fmt: skip
-        #: Exists only after the start has read the node's identity, which Raft needs.
+        #: Exists only after `start` has read the node's identity, which Raft needs.
         self.log: MetadataLog
         #: Runs only while requests are waiting, so it doesn't wake an idle node.
         self._deadline_timer: asyncio.TimerHandle | None = None
@@ -446,7 +446,7 @@ class Node:
     async def kill(self) -> None:
         """Stop like a killed process: send no responses, and notify no other node.
 
-        The files end up as after a clean stop, unless the injected ``files`` now refuse writes.
+        The files end up as after a clean shutdown, unless the injected ``files`` now refuse writes.
         """
         self.lifecycle.is_killed = True
         self._ports.abort()
@@ -636,7 +636,7 @@ class Node:
             self._ports.follow_rules(has_new_quotas=isinstance(command, SetQuotas))
         elif isinstance(command, DeleteCredential | SetCredentials) and self.services.logins is not None:
             self.services.logins.revoke_removed(command.name)
-            if self.lifecycle.is_serving:  # a change that is replayed at the start is not new
+            if self.lifecycle.is_serving:  # a change that is replayed at startup is not new
                 changed = command.credentials if isinstance(command, SetCredentials) else [command]
                 self.services.logins.credentials_changed(command.name, {each.mechanism for each in changed})
         elif self._has_opened and is_for_nodes and command.name in (ALL_NODES, str(self.me.node_id)):
@@ -655,7 +655,7 @@ class Node:
         await self._ports.stop_forwarding()
 
     def _answer_grace_s(self) -> float:
-        """How much longer the stop waits for clients."""
+        """How much longer the shutdown waits for clients."""
         return max(0.0, self._answer_until_s - asyncio.get_running_loop().time())
 
     def _watch_deadlines(self) -> None:

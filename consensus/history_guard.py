@@ -27,7 +27,7 @@ class HistoryGuard:
 
     Args:
         core: The member's Raft node, which is only read.
-        history: What ``file`` held at the start.
+        history: What ``file`` held at startup.
         file: Where the history is stored.
         is_member_away: Says whether any other member is disconnected. Each change is then synced at once.
     """

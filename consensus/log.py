@@ -37,7 +37,7 @@ logger = logging.getLogger("walrusmq.metadata")
 LOG_FILE_BYTES = 1 << 20
 """The size at which a new file begins.
 
-It is small because a start reads the whole last file, and old entries are only removed a whole file at a time.
+It is small because startup reads the whole last file, and old entries are only removed a whole file at a time.
 """
 
 
@@ -219,7 +219,7 @@ class DurableLog:
         return valid
 
     def _remove_void(self) -> None:
-        """Remove void files. If that fails it does no harm, since a start ignores them."""
+        """Remove void files. If that fails it does no harm, since they are ignored at startup."""
         while self._void:
             path = self._path(self._void[-1])
             try:

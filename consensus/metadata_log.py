@@ -162,7 +162,7 @@ class MetadataLog:
 
     @property
     def sync_count(self) -> int:
-        """How often the log has been synced since the start."""
+        """How often the log has been synced since startup."""
         return self._storage.log.sync_count
 
     @property

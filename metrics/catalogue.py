@@ -153,7 +153,7 @@ RAFT_LEADER = Metric(
     "walrus_raft_leader", Kind.GAUGE, "Whether this node is the controller, which leads the metadata log: 1 or 0."
 )
 RAFT_ROLE = Metric(
-    "walrus_raft_role", Kind.GAUGE, "Whether this node has the role in the metadata log: 1 or 0.", ("role",)
+    "walrus_raft_role", Kind.GAUGE, "1 for this node's current Raft role, and 0 for the others.", ("role",)
 )
 RAFT_ELECTIONS = Metric("walrus_raft_elections_total", Kind.COUNTER, "Elections in which this node was a candidate.")
 RAFT_COMMIT = Metric("walrus_raft_commit_index", Kind.GAUGE, "The last entry of the metadata log that is committed.")
@@ -241,7 +241,7 @@ DISK_SICK = Metric(
 OUTVOTED = Metric(
     "walrus_outvoted",
     Kind.GAUGE,
-    "Whether the node has set aside records that are missing from its cluster's metadata.",
+    "Whether this node has saved records that the cluster lost in a rollback: 1 or 0.",
 )
 
 RETENTION_SEGMENTS = Metric(
@@ -334,7 +334,7 @@ STORE_BACKLOG = Metric(
 STORE_UNSTORED_AGE = Metric(
     "walrus_store_unstored_age_seconds",
     Kind.GAUGE,
-    "The age of the oldest record that a restore would lose: in any sealed segment, or in an open one on this node.",
+    "The age of the oldest record that a restore would lose. Covers all sealed segments and this node's open ones.",
 )
 STORE_UNSTORED_LATE = Metric(
     "walrus_store_unstored_late",
@@ -398,7 +398,7 @@ SHARE_ACKNOWLEDGED = Metric(
 )
 SHARE_EXPIRED = Metric("walrus_share_expired_locks_total", Kind.COUNTER, "Records whose lock ran out.")
 SHARE_EXHAUSTED = Metric(
-    "walrus_share_exhausted_records_total", Kind.COUNTER, "Records that were given up at share.delivery.count.limit."
+    "walrus_share_exhausted_records_total", Kind.COUNTER, "Records abandoned after reaching share.delivery.count.limit."
 )
 SHARE_DELETED = Metric(
     "walrus_share_deleted_entries_total",

@@ -6,7 +6,7 @@
         acks: int = field(Int16, "0+")
 
 The decorated class has slots, keyword arguments with defaults, equality and a repr. Expensive parts are built on first
-use, since a start declares about a hundred classes and uses a few of them.
+use, since a starting node declares about a hundred classes and uses a few of them.
 """
 
 from __future__ import annotations

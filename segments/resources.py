@@ -47,7 +47,7 @@ class RemoteReader(Protocol):
     def read(
         self, partition: Any, segment: SealedSegment, offset: int, max_bytes: int, minimum_one: bool
     ) -> FileRegion | bytes | None:
-        """Read whole batches from `offset` on. Returns `reading.NOTHING_HERE` if the segment has none there.
+        """Read whole batches, starting at `offset`. Returns `reading.NOTHING_HERE` if the segment has none there.
 
         The result is usually bytes. It can be a pinned file region only if the whole segment is below the last stable
         offset, and has no abort markers.

@@ -47,7 +47,7 @@ from walrusmq.segments.stamps import STAMP_FILES, mark_as_copy
 logger = logging.getLogger("walrusmq.segments")
 
 STOP_REMOVALS_S = 0.5
-"""How long a stop keeps removing the folders of deleted topics. The next start removes the rest."""
+"""The time limit for removing deleted topics' folders at shutdown. The rest are removed at the next startup."""
 
 
 class NodeCallbacks(NamedTuple):
@@ -59,7 +59,7 @@ class NodeCallbacks(NamedTuple):
     remote_reader: Callable[[], RemoteReader] | None = None
     """Returns the reader for sealed segments of which this node has no copy."""
     mender: Callable[[], ReportDamage | None] = lambda: None
-    """Returns the function that has a damaged log repaired from other copies, or None until repair has started."""
+    """Returns the callback that requests the repair of a damaged log, or None before the repair service starts."""
     follower: FollowerCallbacks = FollowerCallbacks()
 
 
@@ -128,7 +128,7 @@ class SegmentStore:
         self._has_lost_power = True
         self.is_restored = False
         self.has_lost_journal = False
-        """Whether the start found the journal damaged or missing. The folder then counts as restored."""
+        """Whether the journal was damaged or missing at startup. If so, the folder is treated like a backup."""
         self._expected = resources.commit.journal.expected
         self._found: set[str] = set()
         self._found_after_crash: set[str] = set()
@@ -171,11 +171,11 @@ class SegmentStore:
         """Mark the topics folder as restored from a backup, because any log may have lost its last records."""
         self.has_lost_journal = True
         mark_as_copy(self.files, self._topics_folder)
-        for key in sorted(self.partitions_on_disk()):  # a checkpoint may vouch for bytes that only the journal had
+        for key in sorted(self.partitions_on_disk()):  # a checkpoint may cover bytes lost with the journal
             self.folder_of("", *key).remove_checkpoints()
 
     def treat_as_restored(self) -> None:
-        """Trust nothing that the last stop has recorded. No partition may be open yet. Raises OSError."""
+        """Ignore the state saved at the last shutdown. No partition may be open yet. Raises OSError."""
         self.is_restored = True
         self._clean_points.clear()
         self._expected.forget()
@@ -183,7 +183,7 @@ class SegmentStore:
 
     @property
     def has_folders(self) -> bool:
-        """Whether the start found partitions in the data folder."""
+        """Whether the data folder held partitions at startup."""
         return bool(self._found)
 
     def limit_stop(self, seconds: float) -> None:
@@ -249,7 +249,7 @@ class SegmentStore:
         log_start_offset: int,
         on_full: RequestRollover | None = None,
     ) -> Partition:
-        """Open a partition as the cluster image knows it, and recover what the last stop left. Raises OSError."""
+        """Open a partition with the segments that the image lists, and recover its log if needed. Raises OSError."""
         key = (topic_id, index)
         assert key not in self._partitions, "a partition is opened once"
         folder = self.own_folder(topic, topic_id, index)
@@ -359,7 +359,7 @@ class SegmentStore:
         return [*followed, *filter(None, map(parse_folder_name, names))]
 
     def partitions_on_disk(self) -> set[PartitionKey]:
-        """On any thread: the partitions that have a folder. Raises OSError."""
+        """List the partitions that have a folder. Any thread may call this. Raises OSError."""
         return set(filter(None, map(parse_folder_name, self.files.listdir(self._topics_folder))))
 
     async def accept_offer(
@@ -371,7 +371,7 @@ class SegmentStore:
         if in_use is not None:
             log = in_use.log
             folder.is_made |= log.folder.is_made
-            # While the log is in the journal, the folder's entry in its parent may not have been synced yet.
+            # If the journal still holds records of this log, the folder's creation may not be synced yet.
             folder.is_durable |= log.folder.is_durable and not self.resources.commit.journal.has(log)
         await self._offers.accept(key, folder, segment_id, first_offset, producers)
         if folder.is_made:
@@ -454,11 +454,11 @@ class SegmentStore:
             self.resources.file_thread(folder).start(f"tidying up {folder.path}", partial(folder.remove_empty, unused))
 
     async def read_held(self, held: LocalSegment, offset: int, max_bytes: int) -> BatchRange:
-        """Read a sealed segment for the node that leads its partition. Raises as `LocalSegments.read`."""
+        """Read a sealed segment on behalf of the partition's leader. Raises as `LocalSegments.read`."""
         return await self.held.read(held.key, partial(self._make_held_log, held), offset, max_bytes)
 
     async def search_held(self, held: LocalSegment, timestamp: int, start_offset: int) -> tuple[int, int] | None:
-        """Look for a time in a sealed segment for the node that leads its partition. Raises as `search_sealed`."""
+        """Search a sealed segment by timestamp, on behalf of the partition's leader. Raises as `search_sealed`."""
         return await self.held.first_since(held.key, partial(self._make_held_log, held), timestamp, start_offset)
 
     def salvage(self, held: LocalSegment, position: int) -> None:
@@ -529,7 +529,7 @@ class SegmentStore:
         return self.resources.refused_writes.describe(self.folder)
 
     def _remove_deleted(self, path: str) -> None:
-        """On a thread: remove a folder of a deleted topic, unless a stop has run out of time for that."""
+        """Remove a deleted topic's folder, unless the shutdown has used up `STOP_REMOVALS_S`. Runs on a thread."""
         if perf_counter() < self._removes_until_s:
             self.files.remove_tree(path)
 

@@ -431,7 +431,7 @@ class ShareConsumer(Blocking[AsyncShareConsumer], Generic[K, V]):
 
     def stop_processing(self) -> None:
         """Make `process` return once its handlers have finished. Any thread, or a signal handler, may call this."""
-        with suppress(client.Closed):  # a signal may come before the start, or after the end
+        with suppress(client.Closed):  # a signal may come before the consumer starts, or after it closes
             passing_on(AsyncShareConsumer.stop_processing)(self)
             return
         self._client._is_stop_due = True

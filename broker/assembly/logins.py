@@ -49,8 +49,8 @@ def new_logins(settings: Settings, image: ClusterImage, metrics: Metrics) -> Log
 def login_rules(settings: Settings) -> LoginRules:
     """Build the rules for authentication from the current settings.
 
-    The mechanisms can change at run time, but OAUTHBEARER only works if it was enabled at the start, when its keys are
-    set up. If a change leaves no usable mechanism, the mechanisms from the start apply.
+    The mechanisms can change at run time, but OAUTHBEARER only works if it was enabled at startup, when its keys are
+    set up. If a change leaves no usable mechanism, the mechanisms that were set at startup apply.
     """
     from walrusmq.broker.server.login_rules import LoginRules, TokenRules
 

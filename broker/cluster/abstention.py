@@ -43,8 +43,8 @@ class Abstention:
     def drops(self, message: Message) -> bool:
         """Whether to drop an incoming or outgoing message.
 
-        This node stops if its copied metadata lists it as the only voter while another node leads. A sole voter follows
-        no leader, so it could never catch up.
+        This node stops if its metadata came from a backup and lists it as the only voter while another node leads. A
+        sole voter follows no leader, so it could never catch up.
         """
         if not self.is_behind:
             return False

@@ -38,11 +38,11 @@ logger = logging.getLogger("walrusmq.cluster")
 
 BACKLOG = 16
 CATCH_UP_MS = 5_000
-"""How long an admin request waits for a lagging node. A disk that needs longer counts as sick by default."""
+"""How long an admin request waits for a lagging node. A disk that needs longer counts as faulty by default."""
 COPY_WAIT_S = 0.5
-"""How long a node listens for a controller if its copied metadata lists it as the only voter.
+"""How long a node listens for a controller if its metadata came from a backup and names no other voter.
 
-A message from a controller shows that the copy is outdated.
+A message from a controller shows that the backup is outdated.
 """
 
 
@@ -88,15 +88,19 @@ class Cluster:
             self.internal_address = host, port
 
     async def wait_for_call(self, wait_s: float) -> Address | None:
-        """Before `listen`: the address of a member of this node's cluster, if one connects in time. Raises OSError."""
+        """Wait for a cluster member to connect, and return its address or None.
+
+        Call this before `listen`. Raises OSError.
+        """
         parts, self._socket = self._parts, self._bind()
         return await wait_for_member(self._socket, parts.me.cluster_id, parts.encryption.between_nodes, wait_s)
 
     async def join_or_found(self) -> NodeIdentity:
         """Listen, and find an identity for an empty data folder.
 
-        The node joins the cluster in the ``join`` setting, or one that expects it here. Otherwise it founds one. Waits
-        until the cluster is available. Raises JoinRefused, OSError, SecretNeeded.
+        The node joins the cluster in the ``join`` setting. Without that setting, it joins a cluster whose member
+        connects to it, or else founds a new cluster. Waits until the cluster is available. Raises JoinRefused, OSError,
+        SecretNeeded.
         """
         settings = self._parts.settings
         if not settings.join:
@@ -170,7 +174,7 @@ class Cluster:
         await self.registration.report_loss()
 
     def report_disk_fault(self) -> None:
-        """Cut an idle node's pause between heartbeats short, so that the controller soon learns of the sick disk."""
+        """Send an idle node's next heartbeat early, so that the controller soon learns of the disk fault."""
         if self._multi_node is not None:
             self._multi_node.report_disk_fault()
 
@@ -256,9 +260,9 @@ class Cluster:
     async def call(self, node_id: int, request: Any, timeout_ms: float, here: AnswerHere | None = None) -> Any:
         """Ask a node, and return its response unless that is an error.
 
-        If the node is this one, ``here`` answers, without a time limit: a one-node cluster has no transport.
-        Raises the node's KafkaError if it refuses, NotSent if the request certainly had no effect, and OutcomeUnknown
-        if it may have had one.
+        A request to this node itself goes to the callback ``here``, without a time limit, because a one-node cluster
+        has no transport. Raises the node's KafkaError if it refuses, NotSent if the request certainly had no effect,
+        and OutcomeUnknown if it may have had one.
         """
         if here is not None and node_id == self._parts.me.node_id:
             response = await here(request)

@@ -76,7 +76,7 @@ class Heartbeats:
             self._beat_in(HEARTBEAT_S)
 
     def wake_if_needed(self) -> None:
-        """Cut a long pause short if a heartbeat has failed, or the controller, session or disk health has changed."""
+        """End a long pause early if a heartbeat has failed, or the controller, session or disk health has changed."""
         if self._is_resting and not self._is_calm():
             self._beat_in(0.0)
 

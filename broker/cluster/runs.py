@@ -1,10 +1,10 @@
 """Detects whether a node may have lost records since its last *run*. Each registration reports the result.
 
-A run lasts from a start to a stop, and has a random id. Once the id is registered, it is stored in a file beside the
+A run lasts from startup to shutdown, and has a random id. Once the id is registered, it is stored in a file beside the
 records. If the next start finds no id, or an older id than the cluster knows, the records are missing or outdated too.
 Losing the file is always safe, so a one-node cluster doesn't write it.
 
-A node may crash between registering an id and storing it. So a start first writes its id as *pending*. A start that
+A node may crash between registering an id and storing it. So it first writes the id as *pending*. A restarted node that
 finds a pending id uses that id again.
 """
 
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.cluster")
 
 UNSYNCED_MARK = b" unsynced"
-"""Follows the id in the file until a power loss is reported, so that a clean stop in between can't hide the loss."""
+"""Follows the id in the file until a power loss is reported, so that a clean shutdown can't hide the loss."""
 NEXT_MARK = b" next "
 """Precedes the pending id, at the end of the file."""
 
@@ -56,7 +56,7 @@ class NodeRun:
         self._path = os.path.join(store.folder, TOPICS_FOLDER, RUN_FILE)
 
     def detect_loss(self, restored: Restored) -> None:
-        """Find what was lost, before the store removes the marker of a clean stop. Raises OSError."""
+        """Find what was lost, before the store removes the marker of a clean shutdown. Raises OSError."""
         self.has_copied_metadata = restored.metadata
         files, content = self._files, read_whole(self._files, self._path) or b""
         previous, _, noted = content.partition(NEXT_MARK)

@@ -25,7 +25,7 @@ _PREFIX = Struct(">h")
 
 
 class StateRecord(NamedTuple):
-    """One record, as declared messages, or as bytes after `RecordTable.prepare`. A value of None deletes the key."""
+    """A key and a value: message objects, or bytes once `RecordTable.prepare` has run. A None value deletes the key."""
 
     key: Any
     value: Any

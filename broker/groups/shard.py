@@ -90,7 +90,7 @@ class GroupShard:
         self.may_be_stale = False
         """Whether there may be offsets of topics that have been deleted."""
         self._stored: dict[str, GroupMetadataValue | StoredGroup | None] = {}
-        """While loading: each group that the log names, and its last state."""
+        """The last state of each group in the log. Used only while loading."""
         self._commits_in_flight: Counter[str] = Counter()
         """Each group's unacknowledged commits.
 

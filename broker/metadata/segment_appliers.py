@@ -148,7 +148,7 @@ def _compact_segment(image: ImageState, index: int, command: CompactSegment) -> 
 
 
 def _changed_segment(image: ImageState, partition: PartitionImage, place: int, segment: SealedSegment) -> SealedSegment:
-    """Store a changed segment. Its version rises only from `COPIES_LEVEL` on, as older snapshots can't record it."""
+    """Store a changed segment. Its version rises only at `COPIES_LEVEL` or above, as older snapshots lack it."""
     if image.feature_level >= COPIES_LEVEL:
         segment = replace(segment, version=segment.version + 1)
     partition.sealed[place] = segment

@@ -1,6 +1,6 @@
 """What a node tells its operators and supervisors over HTTP.
 
 - ``monitoring`` opens the HTTP port, and serves the ``endpoints`` and the overview behind the guards in ``security/``.
-- ``readiness`` decides what /readyz says. After a start, it waits for ``catching_up``, which counts missing replicas.
+- ``readiness`` decides what /readyz says. After startup, it waits for ``catching_up``, which counts missing replicas.
 - ``node_metrics`` connects each metric to its source. ``share_metrics`` does the same for share groups.
 """

@@ -217,7 +217,7 @@ class StoredReads:
             left -= max(later.size_bytes, BLOCK_BYTES // 2)
 
     def _prefetch(self, segment: SealedSegment, table: Table, first: int, left: int, ahead: int) -> int:
-        """Start to download up to ``left`` bytes from block ``first`` on. Returns how many more may be prefetched."""
+        """Start downloading up to ``left`` bytes at block ``first``. Returns how many more may be prefetched."""
         for number in range(first, len(table.blocks)):
             if left <= 0:
                 break

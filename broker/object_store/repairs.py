@@ -47,7 +47,7 @@ logger = logging.getLogger("walrusmq.store")
 AT_ONCE = 4
 RETRY_S = 5.0
 LASTING_S = 2.0
-"""Damage must last this long before records are given up, because an operator may be replacing the object."""
+"""Damage must last this long before records count as lost, because an operator may be replacing the object."""
 DELAYS_PER_SCRUB = 24
 """The pause between two scrubs, in multiples of ``remote.storage.delete.delay.ms``. By default that is a day."""
 SHORTEST_PAUSE_S = 5.0

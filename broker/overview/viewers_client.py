@@ -1,6 +1,6 @@
 """The Kafka client with which the overview page reads records and groups, under the ACLs of the page's viewer.
 
-It needs no password: this node vouches for the viewer with a token, as a gateway does (``security/gateway_tokens.py``).
+It needs no password: this node identifies the viewer with a token, as a gateway does (``security/gateway_tokens.py``).
 """
 
 from __future__ import annotations

@@ -207,7 +207,7 @@ class LedPartitions:
         self.is_starting = True
 
     def open_all(self) -> None:
-        """At startup: open partitions with files, set aside unknown ones, and seal segments after an unclean stop."""
+        """At startup, open partitions with files, set aside unknown ones, and seal segments after a crash."""
         self.is_starting = False
         self._open_with_files()
         known = {(topic.id, index) for topic, index, _ in self._image.partitions()}

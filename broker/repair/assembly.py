@@ -43,7 +43,7 @@ class RepairServices:
         self.inventory = Inventory(parts, store, self.changes, copy_reads, log_config)
         self.is_running = self._was_started = False
         self.mender: ReportDamage | None = None
-        """Has a damaged log repaired from other copies. None until `start`."""
+        """Requests the repair of a damaged log from other copies. None until `start`."""
 
     def peer_handlers(self) -> dict[type, PeerHandler]:
         """The handlers, by request type."""

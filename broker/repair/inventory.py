@@ -114,7 +114,7 @@ class Inventory:
         return bool(len(self._listings) or self._mismatched)
 
     def catch_up(self) -> None:
-        """Look at all files: at the start, and after a snapshot has replaced the image."""
+        """Check all files. This runs at startup, and after a snapshot has replaced the image."""
         self._state = self._relevant_state()
         self._listings.add(None)
 

@@ -1,7 +1,7 @@
 """Handles a missing, truncated or damaged copy of a sealed segment on this node.
 
 A *holder* is a node that the metadata lists as having a copy. If another holder has the segment, this node removes
-itself from that list, and `Reconciler` then has the segment copied again. If this node is the last holder, it asks all
+itself from that list, and `Reconciler` then arranges for a new copy. If this node is the last holder, it asks all
 live nodes and the object store for the missing batches. If that fails too, it *salvages* the segment: the intact
 batches become a new log, and the others are lost.
 """

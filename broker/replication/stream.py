@@ -85,7 +85,7 @@ class ReplicatedSegment:
         return True
 
     async def caught_up(self) -> None:
-        """Once appends have stopped: wait until each follower has everything, or is lost."""
+        """Wait until each follower has everything, or is lost. Call this once appends have stopped."""
         self._caught_up = asyncio.get_running_loop().create_future()
         self._check_caught_up()
         await self._caught_up

@@ -362,7 +362,7 @@ class Connection(ClientSocket):
         self._pause_if_memory_is_short()
 
     def _frame_grew(self) -> None:
-        """After a read into the partial frame: handle the frame if it is whole, or else make room for more of it."""
+        """Handle the partial frame if the last read completed it. Otherwise make room for more of it."""
         frame = self._frame
         assert frame is not None
         if self._frame_have < self._frame_need:

@@ -29,7 +29,7 @@ class ConfigSource(IntEnum):
     GROUP = 8
 
 
-#: Any other source means that the value was given at the start.
+#: Any other source means that the value was given at startup.
 _LEVELS = {
     Source.DEFAULT: ConfigSource.DEFAULT,
     Source.ALL_NODES: ConfigSource.CLUSTER_AT_RUN_TIME,

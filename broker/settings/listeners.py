@@ -18,7 +18,7 @@ GATEWAY = "GATEWAY"
 CLIENT_LISTENER = "CLIENT"
 """The `ClientListener.key` of the default plaintext listener, the only key that early releases know."""
 PROTOCOL_MAP = "listener.security.protocol.map"
-#: These settings are only read at the start. Kafka lets clients change them at run time, so we accept such a change on
+#: These settings are only read at startup. Kafka lets clients change them at run time, so we accept such a change on
 #: a node where they have no effect (see `is_plain`).
 READ_AT_START = (PROTOCOL_MAP, "ssl.client.auth", "ssl.enabled.protocols", "ssl.key.password")
 #: The settings that one listener can override, as ``listener.name.NAME.SETTING``.

@@ -97,5 +97,5 @@ def mechanisms_in(text: str) -> tuple[str, ...]:
 
 
 def possible_mechanisms(at_start: str) -> tuple[str, ...]:
-    """The mechanisms that can be enabled at run time. OAUTHBEARER needs keys, which are only set up at the start."""
+    """The mechanisms that can be enabled at run time. OAUTHBEARER needs keys, which are only set up at startup."""
     return (*PASSWORD_MECHANISMS, *{TOKEN_MECHANISM}.intersection(mechanisms_in(at_start)))

@@ -52,7 +52,7 @@ class ClientPort(NamedTuple):
 
 
 class Protection(NamedTuple):
-    """A node's access control. It is fixed at the start, so no change at run time can weaken it."""
+    """A node's access control. It is fixed at startup, so no change at run time can weaken it."""
 
     ports: tuple[ClientPort, ...]
     has_acls: bool

@@ -292,7 +292,7 @@ class LedQueue:
         self._changed()
 
     def _changed(self) -> None:
-        """After each change: report, store, write dead letters, wake fetches, or close if nobody uses the queue."""
+        """After each change, report, store, write dead letters, wake fetches, or close if nobody uses the queue."""
         state = self.state
         assert state is not None
         if state.given_up:

@@ -169,7 +169,7 @@ class Reader:
 
 
 def _walk(partition: Partition, piece: _Piece, offset: int, state: SharePartition, limits: FetchLimits) -> _Walk:
-    """Scan the batch headers from ``offset`` on, until the fetch's limits are reached. Raises DamagedLog, OSError."""
+    """Scan the batch headers, starting at ``offset``, up to the fetch's limits. Raises DamagedLog, OSError."""
     walk, reach, covered = _Walk(), state.reach(limits.max_records), offset
     ends, positions, holes = walk.ends, walk.positions, walk.holes
     aborts = _by_producer(piece.aborts)

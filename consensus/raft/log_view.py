@@ -44,7 +44,7 @@ class LogView:
         return self._entries[first - self.prev_index - 1 : last - self.prev_index]
 
     def piece(self, first: int, max_bytes: int) -> tuple[Entry, ...]:
-        """The entries from ``first`` on that fit into one message, but at least one."""
+        """The entries starting at ``first`` that fit into one message, but at least one."""
         piece: list[Entry] = []
         size = 0
         place = first - self.prev_index - 1

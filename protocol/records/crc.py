@@ -18,7 +18,7 @@ _ONE = 1 << 31
 
 
 def _load_extension() -> ModuleType:
-    """Load only the package's C extension. Its `__init__` imports importlib.metadata, which adds 50 ms to a start."""
+    """Load only the package's C extension. Its `__init__` imports importlib.metadata, which adds 50 ms to startup."""
     package = PathFinder.find_spec("crc32c")
     folders = package.submodule_search_locations if package else None
     spec = PathFinder.find_spec("crc32c._crc32c", folders) if folders else None

@@ -165,7 +165,7 @@ class FollowerLogs:
     async def _report(self, log: OpenLog) -> None:
         logger.error("%s (%s) is damaged or missing: other copies replace it", log.file.path, log.folder.topic)
         # Report only once, because each report makes the node register again. One report covers all logs from before
-        # this start.
+        # the node started.
         if not self._has_reported:
             await self._callbacks.report_loss()
             self._has_reported = True

@@ -45,7 +45,7 @@ class _Write:
     seconds: float = 0.0
 
     def run(self, files: Files) -> None:
-        """On the thread: write the batch. Raises OSError."""
+        """Write the batch. Runs on the thread. Raises OSError."""
         started = perf_counter()
         try:
             write_exactly(files, self.handle.fd, self.batch, self.position)

@@ -102,7 +102,7 @@ def _check_ended(
 
 
 def _find(read: Read, start: int, limit: int, offset: int) -> Unreadable | None:
-    """On a thread: the unreadable stretch that begins at `offset`, if there is one. Raises DamagedLog, OSError."""
+    """Find the unreadable range that begins at `offset`, if any. Runs on a thread. Raises DamagedLog, OSError."""
     pause = Pace().step
     stops_s = perf_counter() + MAX_CHECK_S
     end, reason = offset, ""

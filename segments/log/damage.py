@@ -64,7 +64,10 @@ def find_damage(read: Read, position: int, end: int, next_offset: int, place: Lo
 
 
 def describe_missing(read: Read, position: int, end: int, next_offset: int, place: LogPlace) -> str:
-    """Name the offsets that are lost to the damage from `position` on, as in "offsets 3 to 5, 9". Raises OSError."""
+    """Name the offsets that are lost to the damage starting at `position`, as in "offsets 3 to 5, 9".
+
+    Raises OSError.
+    """
     missing = []
     for at, header in _scan_past_damage(read, position, end, next_offset, place, []):
         if at > position and header.base_offset > next_offset:
@@ -163,7 +166,7 @@ def _candidates(
 def _matches(
     read: Read, position: int, end: int, next_offset: int, place: LogPlace, pattern: bytes
 ) -> Iterator[tuple[int, BatchHeader]]:
-    """The plausible headers from `position` on whose epoch and magic match a regular expression."""
+    """The plausible headers at or after `position` whose epoch and magic match a regular expression."""
     search = re.compile(pattern).search
     while end - position >= HEADER_BYTES:
         block = read(min(COPY_BYTES, end - position), position)

@@ -31,7 +31,7 @@ class ExpectedFiles:
         self._files = files
         self._topics_folder = self._path = ""
         self._sizes: dict[str, int] = {}
-        """The synced size of each file as of this start, by its path below the topics folder."""
+        """The synced size of each file when the node started, by its path below the topics folder."""
         self._end = 0
         self._deleted: deque[str] = deque()
         self._has_failed = False
@@ -39,7 +39,7 @@ class ExpectedFiles:
         """Whether the node has handled all missing files. Until then, even a clean shutdown keeps the list."""
 
     def load(self, topics_folder: str, *, is_void: bool) -> None:
-        """Read the list from before this start. With `is_void`, ignore its content. Raises OSError."""
+        """Read the list that the previous run left. With `is_void`, ignore its content. Raises OSError."""
         self._topics_folder, self._path = topics_folder, f"{os.path.dirname(topics_folder)}/{EXPECTED_FILE}"
         content = b"" if is_void else read_whole(self._files, self._path) or b""
         self._sizes = {name.decode(): int(size) for name, size in _LINE.findall(content)}

@@ -103,7 +103,7 @@ class JournalFile:
         return _scan(read_whole(self._files, self.path) or b"").frames
 
     def load(self, *, is_followed: bool = False) -> list[memoryview]:
-        """Read the frames from before this start, and set `verdict`. `append` then continues after them.
+        """Read the frames that the previous run left, and set `verdict`. `append` then continues after them.
 
         ``is_followed`` says that the other file has later frames.
         """

@@ -209,7 +209,7 @@ class OpenLog:
         self.end_offset = offset + entries
 
     def sync(self, fd: int) -> None:
-        """On a thread: sync the file, unless a sync has failed before. Raises OSError, and sets `sync_error`.
+        """Sync the file, unless a sync has failed before. Runs on a thread. Raises OSError, and sets `sync_error`.
 
         The kernel may report a failure only once, so two threads must not sync it at the same time.
         """

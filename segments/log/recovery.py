@@ -287,7 +287,7 @@ class LogRecovery:
         return damage
 
     def _skip_offsets(self, read: Read, position: int, end: int, *, may_be_torn: bool = False) -> None:
-        """Make sure that the offsets of the batches from `position` on aren't reused, judging by their headers."""
+        """Make sure that the offsets of the batches at or after `position` aren't reused, judging by their headers."""
         end_offset, unknown = self._log.end_offset, self._log.end_offset + UNKNOWN_ENTRIES
         try:
             for _, header in scan_headers(read, position, end):

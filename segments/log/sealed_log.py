@@ -166,7 +166,7 @@ class SealedLog:
             self._cache.remove(self)
 
     def repair(self) -> None:
-        """A scan has found damage: verify the whole log, and have it mended or salvaged. Raises OSError."""
+        """After a scan has found damage, verify the whole log and request its repair or salvage. Raises OSError."""
         if not (self._is_rebuilding or self._is_closed):
             self._must_verify, self._is_checked = True, False
             self._cache.remove(self)
@@ -273,7 +273,7 @@ class SealedLog:
         self._is_checked = True
 
     def _rebuild(self, index_files: IndexFiles, indexes: SegmentIndexes) -> _Rebuilt:
-        """On any thread: read the log, and put the indexes on the disk again. Raises OSError."""
+        """Read the log, and rewrite its index files. Any thread may call this. Raises OSError."""
         if not self.size_bytes:
             return _Rebuilt(indexes, self.segment.first_offset, 0)
         if self._must_verify:

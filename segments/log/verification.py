@@ -42,7 +42,7 @@ class FreshOffsets:
         self._older_s = self._newer_s = float("-inf")
 
     def is_fresh(self, offset: int, end_offset: int, now_s: float) -> bool:
-        """Whether a read from `offset` on needs no verification. The log now ends at `end_offset`."""
+        """Whether a read that starts at `offset` needs no verification. The log now ends at `end_offset`."""
         if now_s - self._newer_s >= FRESH_S / 2:
             self._older_offset, self._older_s = self._newer_offset, self._newer_s
             self._newer_offset, self._newer_s = end_offset, now_s

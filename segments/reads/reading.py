@@ -152,7 +152,7 @@ def _read_verified(
     verifier: ReadVerifier, log: SealedLog, offset: int, max_bytes: int, minimum_one: bool,
     when_ready: Callable[[], None],
 ) -> FileRegion | None:  # fmt: skip
-    """Read intact batches from a sealed log. If there is damage, have it repaired, and try once more."""
+    """Read intact batches from a sealed log. If there is damage, request a repair, and try once more."""
 
     def read() -> FileRegion | None:
         index, place = log.indexes().offsets, log.place()

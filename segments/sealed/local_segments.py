@@ -133,7 +133,7 @@ class LocalSegments:
         return log
 
     def _read(self, region: FileRegion, end: int, index: OffsetIndex, place: LogPlace) -> BatchRange:
-        """On the search thread: read a region, and verify the log up to `end`. Raises DamagedLog, OSError."""
+        """Read a region, and verify the log up to `end`. Runs on the search thread. Raises DamagedLog, OSError."""
         read, pace = partial(read_exactly, self._files, region.handle.fd), Pace()
         next_offset, begin = index.floor_position(region.position)
         data = read(end - begin, begin)

@@ -268,7 +268,7 @@ class CommitThread:
         must_end = False
         while not must_end:
             gathered, must_end = self._gather(wait=not (final or later))
-            while self._is_stopping and not must_end:  # the stop is still handing over its logs
+            while self._is_stopping and not must_end:  # the shutdown is still queueing logs
                 more, must_end = self._gather(wait=True)
                 gathered += more
             urgent: list[LogSync] = []

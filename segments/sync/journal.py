@@ -77,7 +77,7 @@ class Journal:
         self._folder = ""
         self.expected = ExpectedFiles(files)
         self._listed: set[JournalFile] = set()
-        """The journal's files that are already listed in `expected`, by which a start detects missing files."""
+        """The journal's files that are already listed in `expected`, which reveals missing files at startup."""
         self._lock = Lock()
         """Held while the journal's files are used. A flush releases the lock while it syncs the logs."""
         self._turns: list[JournalFile] = []

@@ -23,7 +23,7 @@ logger = logging.getLogger("walrusmq.segments")
 SHORTEST_SYNC_S = 1e-9
 """The duration that is reported if the clock is too coarse to time a sync. A duration of 0 would mean failure."""
 MAX_STOP_FILE_SYNCS = 32
-"""Even a slow disk syncs this many logs within the time limit of a stop."""
+"""Even a slow disk syncs this many logs within the time limit of a shutdown."""
 SLOW_SYNC_S = 0.005
 """If a sync takes this long, it is worth starting a thread for every two files."""
 
@@ -61,7 +61,7 @@ Report = Callable[[list[LogSync], float], None]
 def _is_first(sync: LogSync) -> bool:
     """Whether this sync has made the first log in its folder durable.
 
-    Only a folder's first log goes into `ExpectedFiles`, the list by which a start detects missing files. Each later log
+    Only a folder's first log goes into `ExpectedFiles`, the list that reveals missing files at startup. Each later log
     has a `.producers` file, which already proves that the log existed.
     """
     return sync.error is None and (sync.log.segment.id == 1 or len(sync.folders) > 1)

@@ -150,7 +150,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         finally:
             if arguments is None:
                 gc.freeze()  # skip the garbage collection at exit, which takes a fifth of the run time
-            if sys.stdout is not None:  # None if it was closed before the start
+            if sys.stdout is not None:  # None if it was closed before Python started
                 sys.stdout.flush()  # flush now and not at exit, so that errors are handled below
     except (Exit, Interrupted) as end:
         return end.exit_code

@@ -173,7 +173,7 @@ async def sending(producer: Producer, topic: str, unit: str) -> AsyncIterator[De
         causes = dict.fromkeys(str(each).rstrip(".") for each in (error, deliveries.problem) if each is not None)
         raise Failed(f"{'. '.join(causes)}. {deliveries.account(has_more=has_more)}") from None
     finally:
-        # Closing would wait for the records that were given up, and raise the errors that were just reported.
+        # Closing would wait for the abandoned records, and raise the errors that were just reported.
         with contextlib.suppress(*((ClientError, TimeoutError, IndexError) if deliveries.has_gaps else ())):
             async with asyncio.timeout(CLOSE_TIMEOUT_S if deliveries.has_gaps else None):
                 await producer.close()

@@ -44,7 +44,7 @@ class JsonFile:
         shared_files.replace(aside, self.path)
 
     def prepare(self) -> None:
-        """Remove the file that a killed process may have left. Call this before the start.
+        """Remove the file that a killed process may have left. Call this before the node starts.
 
         Raises OSError if the file can't be written later, for example because its folder doesn't exist.
         """

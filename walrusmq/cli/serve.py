@@ -49,7 +49,7 @@ logger = logging.getLogger("walrusmq.serve")
 
 #: The time limit from signal to exit. The node needs less, unless its disk blocks a thread or the event loop.
 MAX_STOP_S = 3.0
-#: The allocator is tuned shortly after the start, because importing ctypes would slow the start down.
+#: The allocator is tuned shortly after startup, which importing ctypes would otherwise slow down.
 ALLOCATOR_DELAY_S = 0.2
 #: How long freed memory is kept for reuse. Without a limit, the process would stay as large as its biggest burst.
 KEEP_FREED_S = 30.0

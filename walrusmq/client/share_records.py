@@ -81,7 +81,7 @@ class Hold:
     is_with_caller: bool = False
     """Whether the caller has got the record outside ``process``, and must answer it."""
     is_reported: bool = False
-    """Whether the log says that the record is given up."""
+    """Whether it has been logged that the record won't be delivered again."""
     is_renewing: bool = False
     is_kept: bool = False
     """Whether the lock is renewed automatically."""

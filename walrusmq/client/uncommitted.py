@@ -9,7 +9,7 @@ MAX_SKIPS = 1000
 
 
 class Uncommitted(NamedTuple):
-    """The records from ``start`` on are uncommitted, except for the ranges that the caller has skipped.
+    """The records at or after ``start`` are uncommitted, except for the ranges that the caller has skipped.
 
     Only a confirmed commit moves ``start`` past a record that was returned. The ranges ascend, and don't overlap.
     """

@@ -216,7 +216,7 @@ class DiskHealth:
         return probing.result()
 
     def _probe(self) -> DiskFault | None:
-        """On the thread: write, sync, read and remove a small file in each folder."""
+        """Write, sync, read and remove a small file in each folder. Runs on the thread."""
         for folder in self._probed:
             try:
                 _use_file(self.files, os.path.join(folder, PROBE_FILE))

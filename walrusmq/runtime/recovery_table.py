@@ -1,6 +1,6 @@
 """Tells a crash from damage, for each file that is appended to: segments' logs, the journal and the metadata log.
 
-    found at a start                                                    it is     what happens
+    found at startup                                                    it is     what happens
     bad bytes, and no proof that they were synced                       TORN      they are cut
     bad bytes that were synced                                          DAMAGED   a loss
     a file that is shorter than it was when it was synced               SHORT     a loss

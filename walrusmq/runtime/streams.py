@@ -79,7 +79,7 @@ def thread_reader(descriptor: int, size_bytes: int) -> ThreadReader | None:
 
 
 async def write_piece(descriptor: int, data: bytes, at: int) -> int:
-    """Write as much from ``at`` on as a pipe takes at once, and return how much that was.
+    """Write the first piece of ``data[at:]``, small enough for one pipe write. Return the number of bytes written.
 
     Small pieces avoid blocking without O_NONBLOCK, which would also affect other processes that share the descriptor. A
     piece ends at a newline if possible, so that a signal doesn't leave half a line.

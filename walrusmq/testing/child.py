@@ -93,7 +93,7 @@ class Log:
                 sys.stderr.write(text)
 
     def since(self, start: int) -> str:
-        """The text from an earlier `position` on."""
+        """The text that follows an earlier `position`."""
         return "".join(text for position, text, _ in self._entries.copy() if start <= position)
 
     def unreported(self) -> str:

@@ -194,7 +194,7 @@ class Server:
         start()
 
     def _stop(self, stop: Callable[[], None], start: Future[None] | None) -> None:
-        if start is not None:  # the start may still be running if Ctrl-C interrupted the test
+        if start is not None:  # startup may be unfinished if Ctrl-C interrupted the test
             wait([start])
         stop()
         with self._surroundings_lock:
@@ -207,7 +207,7 @@ class Server:
             for name in os.environ.keys() - environment.keys() - {"SYSTEMROOT"}:  # Windows' sockets need that one
                 del os.environ[name]
             os.environ.update({name: str(text) for name, text in environment.items() if os.environ.get(name) != text})
-            # The test may turn INFO on after the start, so the parent always gets those records, and filters them.
+            # The test may turn INFO on after startup, so the parent always gets those records, and filters them.
             logging.getLogger("walrusmq").setLevel(min(log_level or logging.DEBUG, logging.INFO))
             tempfile.tempdir = temporary if isinstance(temporary, str) and os.path.isdir(temporary) else None
             pattern = glob.escape(os.path.join(tempfile.gettempdir(), FOLDER_PREFIX)) + "*"

@@ -30,7 +30,7 @@ class WalrusMQContainer(DockerContainer):
 
     def __init__(self, image: str = "walrusmq", **kwargs: Any) -> None:
         super().__init__(image, **kwargs)
-        # Clients are told this port, so it must be known before the start, and stay the same after a restart.
+        # Clients are told this port, so it must be known before startup, and stay the same after a restart.
         self._host_port = _free_port()
         self.with_bind_ports(PORT, self._host_port)
 

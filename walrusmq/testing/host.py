@@ -82,7 +82,7 @@ class Host:
         """The node that is stopping. If `_end` is interrupted, its next call finishes stopping this node."""
         self._starting: asyncio.Task[None] | None = None
         self._started: Future[None] | None = None
-        """The outcome of a start, until somebody has waited for it."""
+        """The outcome of starting the node. It is kept until a caller has waited for it."""
         self.registry_address: Address | None = None
         """Set once a test has asked for the schema registry. A restart reuses it."""
         self._fate = "killed"
@@ -91,7 +91,7 @@ class Host:
 
     @property
     def is_starting(self) -> bool:
-        """Whether a start has begun, and has neither succeeded nor been waited for."""
+        """Whether startup has begun, and has neither succeeded nor been waited for."""
         return self._started is not None and self.node is None
 
     @property
@@ -173,7 +173,7 @@ class Host:
         self._started = thread.submit(self._begin(self.folder.name))
 
     def wait_until_started(self) -> None:
-        """Wait for the end of a start, if one has begun. Raises its error."""
+        """Wait for startup to finish, if it has begun. Raises the error if it fails."""
         if (started := self._started) is not None:
             try:
                 self.own_thread().result(started)
@@ -282,7 +282,7 @@ class Host:
     async def _end(self, end: Callable[[Node], Coroutine[Any, Any, None]]) -> None:
         """Stop or kill the node, if there is one, and return once its files are closed."""
         self.plan.end_delays()
-        if self._starting is not None and not self._starting.done():  # the start was interrupted: let it clean up
+        if self._starting is not None and not self._starting.done():  # startup was interrupted: let it clean up
             if not self._starting.cancelling():
                 self._starting.cancel()
             await asyncio.wait([self._starting])

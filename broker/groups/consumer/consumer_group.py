@@ -79,7 +79,7 @@ class ConsumerGroup(AssignedGroup):
         """The connection of each member's last heartbeat. There is no entry before its first heartbeat to this node."""
         self._predecessor = predecessor
         self._successor: GroupMetadataValue | None = None
-        """During a downgrade: the classic group that is being stored to replace this group."""
+        """The classic group that is being stored to replace this group during a downgrade."""
         self._may_downgrade = rules.may_downgrade
 
     @property

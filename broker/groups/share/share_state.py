@@ -36,7 +36,7 @@ class RecordState(IntEnum):
     AVAILABLE = 0
     ACKNOWLEDGED = 2
     ARCHIVING = 3
-    """The record was given up, and still has to be written to the dead-letter topic."""
+    """The record won't be delivered again, but still has to be written to the dead-letter topic."""
     ARCHIVED = 4
 
 

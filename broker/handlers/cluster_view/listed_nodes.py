@@ -42,7 +42,7 @@ class ListedNodes:
     def has_this_node(self, lease_end_s: float, is_librdkafka: bool) -> bool:
         """Whether this node still lists itself although its lease has expired.
 
-        After a start or a pause of the process, the controller renews the lease within moments.
+        After startup or a pause of the process, the controller renews the lease within moments.
         """
         if not self._may_hang(is_librdkafka):
             return False

@@ -50,7 +50,7 @@ class WantedPartition:
     """This partition's encoded entry in the last full request, or None if it isn't known."""
 
     sent_high_watermark: int = -1
-    """In a session: the value that the consumer knows. It is -1 at first, and after an error."""
+    """The value that the consumer knows from its fetch session. It is -1 at first, and after an error."""
     sent_log_start_offset: int = -1
     answer: Any = None
     """The partition's element of a response. Without a session, an idle partition keeps an `EncodedElement` here."""

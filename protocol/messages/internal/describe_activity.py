@@ -152,7 +152,7 @@ class DescribeActivityResponse:
     groups_left_out: int = field(Int32, "0+")
     """How many groups didn't fit in the response."""
     is_catching_up: bool = field(Bool, "0+", tag=0)
-    """Whether the node is still restoring its replicas after a start."""
+    """Whether the node is still restoring its replicas after startup."""
     repairs: list[Repair] = field(Array(Repair), "0+", tag=1)
     repaired_bytes: int = field(Int64, "0+", tag=2)
     repair_problems: list[str] = field(Array(ErrorText), "0+", tag=3)

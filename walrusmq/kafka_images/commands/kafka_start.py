@@ -4,7 +4,7 @@ Only our container image uses this.
 
 A real shell runs the command. Our image has replacements ("stand-ins") for the start scripts of Apache's, Confluent's
 and Bitnami's images, and they all finally call `kafka_server_start`. Any configuration that the command has prepared
-for Kafka is either applied, or makes the start fail with an explanation.
+for Kafka is either applied, or makes startup fail with an explanation.
 """
 
 from __future__ import annotations

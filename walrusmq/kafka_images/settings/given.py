@@ -14,7 +14,7 @@ from walrusmq.runtime.saved_text import UnreadableText, read_password, read_text
 
 #: Kafka has about 400 settings.
 MAX_ENTRIES = 2000
-#: The log line at the start names at most this many entries for each `Fate`.
+#: The log line at startup names at most this many entries for each `Fate`.
 MAX_NAMED = 60
 #: Variables of the images that aren't named after their setting.
 OTHER_NAMES = {"CLUSTER_ID": "cluster.id", "KAFKA_KRAFT_CLUSTER_ID": "cluster.id"}
@@ -165,7 +165,10 @@ class KafkaSetup:
 
     @staticmethod
     def refusal(entry: Entry, why: str) -> SettingError:
-        """The error for an entry that stops the start. It doesn't show the value, which may be a secret."""
+        """The error for an entry that keeps the node from starting.
+
+        It doesn't show the value, which may be a secret.
+        """
         return SettingError(f"{entry.named} {why}")
 
     @property

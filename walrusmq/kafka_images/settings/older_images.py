@@ -8,7 +8,7 @@ from typing import NamedTuple
 from walrusmq.kafka_images.settings.given import KafkaSetup
 from walrusmq.runtime.saved_text import unquoted
 
-#: This bounds the time of a start, in which each topic is a separate write to the metadata log.
+#: This bounds the startup time, since each topic is a separate write to the metadata log.
 MAX_TOPICS = 1000
 _TOPIC = re.compile(r"([\w.-]{1,249})(?::([0-9]{1,9})(?::([0-9]{1,4})(?::([a-z,]++))?)?)?", re.ASCII)
 

@@ -1,6 +1,6 @@
 """Translates Kafka's settings for TLS, SASL users and the authorizer.
 
-If a translation would admit clients that Kafka would have refused, the start fails with a SettingError.
+If a translation would admit clients that Kafka would have refused, startup fails with a SettingError.
 """
 
 from __future__ import annotations
