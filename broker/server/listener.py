@@ -333,7 +333,7 @@ class Listener:
             self._idle.clear()
 
     def _drop_slowest(self, now_s: float) -> None:
-        """Disconnect the clients that take the longest to send a request, until there is enough memory."""
+        """While memory is short, disconnect each client whose request has stalled for `SHORT_MEMORY_TIMEOUT_S`."""
         for connection in sorted(self.connections, key=lambda each: each.last_request_at):
             if not self.memory.is_short or now_s - connection.last_request_at < SHORT_MEMORY_TIMEOUT_S:
                 return

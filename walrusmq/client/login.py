@@ -88,7 +88,7 @@ class Login:
             token = await _result_of(getattr(self.tokens, "token", self.tokens))
             extensions: Mapping[str, str] = await _result_of(getattr(self.tokens, "extensions", None)) or {}
         except Exception as error:
-            raise NoToken(f"there is no token to log in with: {error or type(error).__name__}") from error
+            raise NoToken(f"there is no token to log in with: {str(error) or type(error).__name__}") from error
         if not isinstance(token, str) or not re.fullmatch(r"[!-~]+", token.strip()):
             raise LoginFailed(f"the token isn't one word of ASCII text; {self.advice}")
         pairs = "".join(
