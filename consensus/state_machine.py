@@ -20,7 +20,7 @@ logger = logging.getLogger("walrusmq.metadata")
 
 Apply = Callable[[int, int, bytes], Any]
 Decided = Callable[[int, int, Any, KafkaError | None], None]
-"""Gets an entry's index and term, and what applying it returned, or the error by which it was refused."""
+"""Gets an entry's index and term, and the result of applying it. For a refused entry, it gets the error instead."""
 
 
 class StateMachine:

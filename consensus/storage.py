@@ -1,4 +1,4 @@
-"""What a member of the group must never forget: its term and its vote (Raft, §5.1 and §5.2)."""
+"""The state that a Raft member must keep on disk: its term and its vote (Raft, §5.1 and §5.2)."""
 
 from __future__ import annotations
 

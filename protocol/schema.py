@@ -169,7 +169,7 @@ class Schema:
 
 
 class Structure:
-    """What all declared classes share; their slots are their fields."""
+    """The base of all declared classes. Their slots are their fields."""
 
     __slots__ = ()
     SCHEMA: Schema

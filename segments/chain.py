@@ -1,6 +1,6 @@
 """A partition's sealed segments in order, with lookups by offset, time and epoch, and with retention.
 
-Lookups bisect over the chain's metadata: their cost hardly grows with its length.
+Lookups bisect over the chain's metadata, so a long chain hardly slows them.
 """
 
 from __future__ import annotations

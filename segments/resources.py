@@ -32,7 +32,7 @@ A failover creates many files at once, but more threads would slow down the sync
 
 
 class SlowWriting(Protocol):
-    """What a partition needs of `SlowWrites`, which is in a higher layer."""
+    """The part of `SlowWrites` that a partition uses. That class is in a higher layer."""
 
     def report_slow(self, partition: Any, seconds: float) -> None: ...
 

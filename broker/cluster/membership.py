@@ -70,7 +70,7 @@ class Joined(NamedTuple):
     replaces: tuple[int, int] | None = None
     """See `NodeIdentity.replaces`."""
     names: Mapping[int, str] = MappingProxyType({})
-    """The names by which the controller dials the members."""
+    """The names that the controller uses to dial the members."""
 
 
 class Joining:

@@ -227,7 +227,7 @@ class Peers:
             self.transport.is_reached_at(Address(host, port))
 
     def own_request(self) -> JoinClusterRequest:
-        """The request with which a member reports its address and checks its membership."""
+        """The request that a member sends to report its address and check its membership."""
         return self._join_request(self._me.node_id, self._me.cluster_id)
 
     def _join_request(self, node_id: int, cluster_id: str | None) -> JoinClusterRequest:

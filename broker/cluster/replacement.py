@@ -56,7 +56,7 @@ def _has_other_name(node: NodeImage, advertised: tuple[str, int] | None) -> bool
 
 
 def _main_address(node: NodeImage) -> list[tuple[str, int]]:
-    """What the node advertises for its main listener, if it has any."""
+    """The address that the node advertises for its main listener, if it has any."""
     return [node.listeners[key] for key in listener_keys(node)[:1]]
 
 

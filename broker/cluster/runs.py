@@ -47,7 +47,7 @@ class NodeRun:
         self.id = uuid.uuid4().bytes
         self.previous_id = ZERO_UUID
         self.loss = Loss.NONE
-        """What the next registration must report."""
+        """The data loss that the next registration must report."""
         self.has_copied_metadata = False
         """Whether the metadata may be older than it was in an earlier run."""
         self._files = Reserve(os.path.join(store.folder, METADATA_FOLDER), store.files).files

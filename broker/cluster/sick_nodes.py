@@ -50,7 +50,7 @@ class SickNodes:
             self._sick[node_id] = _Report(problem, now_s)
 
     def problems(self) -> dict[int, str]:
-        """What the sick nodes have lately reported. Empty unless this node leads."""
+        """The problem that each sick node has recently reported, by node id. Empty unless this node leads."""
         since_s = self._awake.monotonic() - RECENT_S
         self._sick = {node_id: report for node_id, report in self._sick.items() if report.heard_s > since_s}
         return {node_id: report.problem for node_id, report in self._sick.items()}

@@ -61,7 +61,7 @@ class SteppingAside:
 
     @property
     def problem(self) -> str:
-        """What heartbeats say about the disk. A node counts as sick until it is about to return."""
+        """The disk problem to report in heartbeats. A node counts as sick until it is about to return."""
         if self._disk.fault is None and self._registration.is_paused:
             return f"the disk of {self._disk.folder} was sick, and must work for {max(self._rest_s, 1):g} s first"
         return self._disk.problem

@@ -57,7 +57,7 @@ MOVED = (ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.KAFKA_STORAGE_ERROR)
 
 
 class StateTopic(NamedTuple):
-    """What differs between the coordinators' topics."""
+    """The properties that differ between the coordinators' topics."""
 
     name: str
     records: RecordTable

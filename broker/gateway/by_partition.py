@@ -21,7 +21,7 @@ Refusal = Callable[[PartitionKey], ErrorCode | None]
 
 
 class Shape(NamedTuple):
-    """The functions with which `Scatter` builds the requests of one API, and reads its responses."""
+    """The functions that `Scatter` calls to build one API's requests and read its responses."""
 
     topic: Callable[[Any, list[Any]], Any]
     """Makes a request's topic from its name or id and its partitions."""
@@ -31,7 +31,7 @@ class Shape(NamedTuple):
 
 
 class Scatter:
-    """Splits one request among the leaders of its partitions, and gathers their results."""
+    """Splits one request among the partition leaders, and gathers their results."""
 
     def __init__(self, shape: Shape, context: ForwardingContext, refusal: Refusal = lambda key: None) -> None:
         self._refusal = refusal

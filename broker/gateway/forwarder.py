@@ -21,7 +21,7 @@ from walrusmq.runtime.tasks import end_task
 
 
 class Forwarder:
-    """The links and the response memory of one listener's clients. Both are given back when a client leaves."""
+    """The links and the response memory of one listener's clients. Both are released when a client disconnects."""
 
     serves_all_listeners = False
     """Whether the clients come from the node's ordinary ports, where they may use TLS even if the gateway doesn't."""

@@ -106,7 +106,7 @@ class ResponseMemory:
         self.is_short = False
         self.release_sent()
         unread = [each for each in self.accounts if not each.is_collecting]
-        # Requests that hold a part of what they need could all wait for each other, so the oldest may exceed the limit.
+        # Requests that each hold only part of their memory could deadlock, so the oldest may exceed the limit.
         is_read_enough = sum(each.held_bytes for each in unread) <= self.max_bytes * UNREAD_FRACTION
         collecting = (each for each in self.accounts if each.is_collecting)
         if all(self._grant(each, may_exceed=is_read_enough and not place) for place, each in enumerate(collecting)):

@@ -47,7 +47,7 @@ class CommittedOffsets:
         return shard is not None and group_id in shard.offsets
 
     def of(self, group_id: str) -> OffsetsByTopic:
-        """What a group has committed; empty if there is no such group.
+        """A group's committed offsets; empty if there is no such group.
 
         Raises CoordinatorLoadInProgress, NotCoordinator.
         """

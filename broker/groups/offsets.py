@@ -43,7 +43,7 @@ class CommittedOffset(NamedTuple):
     expire_ms: int = NO_EXPIRY_MS
     """The expiry time, which a client can set up to OffsetCommit version 4. Otherwise the node's retention applies."""
     topic_id: bytes = ZERO_UUID
-    """The topic's id, which tells a recreated topic from the old one. All zeros if unknown."""
+    """The topic's id, which distinguishes a recreated topic from the old one. All zeros if unknown."""
     owner: str = ""
     """The client that is charged for its memory. Empty if it was loaded from the log."""
 

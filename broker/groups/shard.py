@@ -269,7 +269,7 @@ class GroupShard:
             self.effects.append(Alarm(group.group_id, group.next_deadline_ms))
 
     def committed(self, group_id: str) -> OffsetsByTopic:
-        """What a group has committed in topics that still exist; empty if there is no such group."""
+        """A group's committed offsets in topics that still exist; empty if there is no such group."""
         held = self.offsets.of(group_id)
         if not self.may_be_stale:
             return held

@@ -200,7 +200,7 @@ class Services:
         return self.authorizer is not None or self.settings.has_logins
 
     def access_of(self, principal: str, host: str) -> Access:
-        """What a principal may do from this address."""
+        """A principal's permissions when it connects from this address."""
         return UNRESTRICTED if self.authorizer is None else self.authorizer.access(principal, host)
 
     def end_waits(self) -> None:
@@ -229,7 +229,7 @@ class Context:
     forwarded_rate: ForwardedRate | None = None
     """How fast records are forwarded for this client. None until any have been forwarded."""
     access: Access = field(init=False)
-    """What the client may do."""
+    """The client's permissions."""
     is_gateway: ClassVar[bool] = False
     """Whether the request came to the gateway's port."""
 

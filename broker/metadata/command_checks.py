@@ -1,4 +1,4 @@
-"""The checks that several commands share. Each raises the KafkaError with which the image refuses a command."""
+"""The checks that several commands share. Each raises a KafkaError if the command must be refused."""
 
 from __future__ import annotations
 

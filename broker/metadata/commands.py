@@ -102,7 +102,7 @@ class Loss(IntEnum):
 
 
 class ResourceType(IntEnum):
-    """What a config belongs to; the numbers are those of Kafka's ConfigResource."""
+    """The kind of resource that a config belongs to; the numbers are those of Kafka's ConfigResource."""
 
     TOPIC = 2
     BROKER = 4
@@ -429,7 +429,7 @@ class CommandBatch:
 
 
 BATCHED = (RolloverSegment, SetHolders, AssignPartition)
-"""What a `CommandBatch` may hold."""
+"""The commands that a `CommandBatch` may hold."""
 
 Command = (
     RegisterNode

@@ -29,7 +29,7 @@ RETRY_S = 1.0
 
 
 def highest_level(held_at: int | None) -> int:
-    """The highest level with which a node registers, given its ``feature.level.max``."""
+    """The highest level that a node offers when it registers, given its ``feature.level.max``."""
     return FEATURE_LEVEL if held_at is None else min(held_at, FEATURE_LEVEL)
 
 

@@ -11,7 +11,7 @@ from walrusmq.segments.log_config import LogConfig
 
 DRAINING = "node.draining"
 USUAL_COPIES = 3
-"""What `AUTO_COPIES` means in a cluster that is large enough."""
+"""The number of copies that `AUTO_COPIES` stands for in a cluster that is large enough."""
 USUAL_MIN_INSYNC = 2
 """The default ``min.insync.replicas`` with three or more copies. One disk may then fail, or one node be down."""
 
@@ -35,7 +35,7 @@ def min_insync(image: ClusterImage, partition: PartitionImage, config: LogConfig
 
 
 def usual_min_insync(copies: int) -> int:
-    """What an unset ``min.insync.replicas`` means for this many copies."""
+    """The default of ``min.insync.replicas`` for this many copies."""
     return USUAL_MIN_INSYNC if copies >= USUAL_COPIES else 1
 
 

@@ -120,7 +120,7 @@ def spread_over_others(image: ClusterImage, node_id: int, topic_id: bytes, index
 
 
 def is_compacted(topic: TopicImage, settings: Settings) -> bool:
-    """Whether the topic is compacted. If so, each leader needs all its segments, to compare their keys."""
+    """Whether the topic is compacted. If so, each leader needs all of a partition's segments to compare keys."""
     return COMPACT in topic.configs.get("cleanup.policy", settings.log_cleanup_policy)
 
 

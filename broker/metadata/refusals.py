@@ -1,4 +1,4 @@
-"""The errors with which the cluster image refuses a command, besides Kafka's own."""
+"""The errors that the cluster image raises to refuse a command, besides Kafka's own."""
 
 from __future__ import annotations
 

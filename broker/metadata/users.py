@@ -81,7 +81,7 @@ class DeleteCredential:
 
 
 class Shape(NamedTuple):
-    """What a SCRAM challenge shows of a credential. ``salt_bytes`` is 0 for a salt in Java's form."""
+    """A credential's parameters, as a SCRAM challenge reveals them. ``salt_bytes`` is 0 for a salt in Java's form."""
 
     iterations: int
     salt_bytes: int

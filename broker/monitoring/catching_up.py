@@ -143,7 +143,7 @@ class CatchingUp:
             await asyncio.sleep(max(LOOK_AGAIN_S, PAUSE_FACTOR * (now_s - began_s)))
 
     async def _find_missing(self) -> tuple[list[str], float]:
-        """What the node waits for, and how many segments that is."""
+        """Return lines that say why the node isn't ready, and the number of segments that it waits for."""
         node, me = self._node, self._node.me.node_id
         if not node.image.is_live(me):
             return [CHECKING], float("inf")

@@ -94,7 +94,7 @@ class LivePicture:
         self._number = 0
         """The number of the current picture."""
         self._change = b""
-        """What has changed since the picture before."""
+        """The changes since the previous picture."""
         self._is_next = asyncio.Event()
         """Wakes the viewers when the next picture is ready. It is then replaced by a new event."""
         self._one_by_one = asyncio.Lock()

@@ -22,7 +22,7 @@ FAILOVER_S = 3.0
 
 
 class Health:
-    """Tracks the cluster's health over time, to tell a brief failover from an outage."""
+    """Tracks the cluster's health over time, to distinguish a brief failover from an outage."""
 
     def __init__(self, image: ClusterImage, activity: ClusterActivity) -> None:
         self._image = image
@@ -30,7 +30,7 @@ class Health:
         self._disturbed_since_s: float | None = None
         self._has_lasted = False
         self.problems: list[str] = []
-        """What affects clients, worst first. Empty if the cluster is healthy."""
+        """The problems that affect clients, worst first. Empty if the cluster is healthy."""
         self.is_failing_over = False
         """Whether something is wrong that should pass by itself in a moment."""
 

@@ -56,7 +56,7 @@ class Step(NamedTuple):
 
 @dataclass(slots=True)
 class Reading:
-    """What the walks of one page share."""
+    """The state that the walks of one page share."""
 
     cluster: Cluster
     is_backward: bool

@@ -1,4 +1,4 @@
-"""The Kafka client with which the overview page reads records and groups, under the ACLs of the page's viewer.
+"""The Kafka client that reads records and groups for the overview page. The viewer's ACLs apply to it.
 
 It needs no password: this node identifies the viewer with a token, as a gateway does (``security/gateway_tokens.py``).
 """

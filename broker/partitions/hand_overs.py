@@ -75,7 +75,7 @@ MAX_BYTES_PER_NODE = 1 << 24
 MAX_HELD_BYTES = 1 << 25
 """While the lanes hold more bytes than this, a sender that has forwarded batches must wait for their outcome."""
 BATCH_OVERHEAD_BYTES = 1_500
-"""What a batch takes in memory besides its records."""
+"""The memory that a batch uses besides its records."""
 MAX_GAPS = 10_000
 """The limit on producers whose failed batch is remembered. Over this limit, tracking starts over."""
 TIMEOUT_MS = 30_000
@@ -96,7 +96,7 @@ Key = tuple[bytes, int]
 """Topic id and partition."""
 Outcome = Appended | KafkaError
 _Answer = HandOverBatchesResponse | PartitionOutcomes
-"""What a leader says about one flight."""
+"""A leader's response to one flight."""
 
 
 class _Gap(NamedTuple):
@@ -159,7 +159,7 @@ class _Lane:
 
 @dataclass(slots=True)
 class _Load:
-    """What is in flight to one node, and the lanes that wait for room."""
+    """The requests that are in flight to one node, and the lanes that wait for room."""
 
     requests: int = 0
     size_bytes: int = 0

@@ -38,7 +38,7 @@ POLL_S = 0.05
 
 
 class UncleanFailover(Protocol):
-    """What an unclean election needs of the failover, which is in the layer above."""
+    """The failover methods that an unclean election calls. The failover is in the layer above."""
 
     unclean: set[tuple[tuple[bytes, int], int]]
     """The segments that may be closed although records may be lost, as (partition, segment id)."""

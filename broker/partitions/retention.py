@@ -26,7 +26,7 @@ logger = logging.getLogger("walrusmq.retention")
 
 
 class _FileTimes:
-    """Finds the ages of segments without timestamps from their files' modification times, for one retention check."""
+    """File modification times for one retention check. They give a segment's age if its records lack timestamps."""
 
     def __init__(self, partition: Partition, now_ms: int, unreachable: set[tuple[int, ...]]) -> None:
         """``unreachable`` collects the sets of nodes that didn't answer in this check. They aren't asked again."""

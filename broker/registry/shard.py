@@ -40,7 +40,7 @@ class Version:
     content: Content
     is_deleted: bool
     digests: dict[bool, bytes] = field(default_factory=dict)
-    """The cached digests by which equivalent schemas are recognized, without and with normalization."""
+    """The cached digests that identify equivalent schemas, without and with normalization."""
 
     @property
     def context(self) -> str:

@@ -100,7 +100,7 @@ def safe_end(
 
 
 def why_waiting(members: Members, answered: Container[int]) -> str:
-    """What to tell an operator while `safe_end` finds no end."""
+    """The explanation for an operator while `safe_end` finds no end."""
     missing = [node_id for node_id in members.registered if node_id not in answered]
     running = [node_id for node_id in missing if node_id in members.running]
     names = ", ".join(map(str, running or missing))

@@ -35,7 +35,7 @@ class BatchRun(Generic[Segment, Mark]):
 
 @dataclass(slots=True, eq=False)
 class Frame(Generic[Segment, Mark]):
-    """What one request carries."""
+    """The batches that one request carries."""
 
     runs: list[BatchRun[Segment, Mark]]
     size_bytes: int

@@ -1,4 +1,4 @@
-"""The batches with which the open segments of a restored cluster begin.
+"""Builds the first batches that a restore writes to each partition's open (active) segment.
 
 - Each transaction that is open at a partition's restored end gets an abort marker, since its outcome is unknown.
 - A committed offset beyond that end is lowered to the end. Otherwise the group would skip new records. A share group
@@ -105,7 +105,7 @@ class StoredGroups:
                 yield StateRecord(key, value)
 
     def lowered(self, image: ClusterImage) -> Iterator[StateRecord]:
-        """The commits and share states that bring all offsets within their partitions."""
+        """The records that move a group's progress back, wherever it is past a partition's restored end."""
         yield from self._lowered_share_states(image)
         for group_id in self.offsets:
             for name, by_index in self.offsets.of(group_id).items():

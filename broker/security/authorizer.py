@@ -58,7 +58,7 @@ OPERATIONS: dict[ResourceType, tuple[Operation, ...]] = {
     ),
     ResourceType.TRANSACTIONAL_ID: (Operation.WRITE, Operation.DESCRIBE, Operation.TWO_PHASE_COMMIT),
 }  # fmt: skip
-"""What can be done with each type of resource."""
+"""The operations that apply to each type of resource."""
 
 _ERRORS: dict[ResourceType, tuple[type[KafkaError], str]] = {
     ResourceType.TOPIC: (TopicAuthorizationFailed, "this topic"),
@@ -126,7 +126,7 @@ class Authorizer:
         self._version = image.acls.version
 
     def access(self, principal: str, host: str) -> Access:
-        """What this principal may do from this address."""
+        """This principal's permissions when it connects from this address."""
         return UNRESTRICTED if principal in self._super_users else _Restricted(self, principal, host)
 
     def allows(self, principal: str, host: str, operation: Operation, kind: ResourceType, name: str | None) -> bool:

@@ -67,13 +67,13 @@ _ADVICE = {
 
 
 class Dispatching(Protocol):
-    """What a connection hands its requests to: the dispatcher, or a tracer in front of it."""
+    """The receiver of a connection's requests: the dispatcher, or a tracer in front of it."""
 
     def handle(self, connection: Connection, view: memoryview, start: int, end: int) -> None: ...
 
 
 class Listening(Protocol):
-    """What a connection needs of its listener."""
+    """The listener's interface, as a connection uses it."""
 
     limits: ConnectionLimits
     max_frame_bytes: int
@@ -333,7 +333,7 @@ class Connection(ClientSocket):
 
     @property
     def is_producing(self) -> bool:
-        """Whether a Produce request is pending or next. It must be served even if the client has left (``acks=0``)."""
+        """Whether a Produce request is pending or next. It must be served even after a disconnect (``acks=0``)."""
         backlog = self._backlog
         is_next = backlog is not None and len(backlog) >= PREFIX_BYTES + 2 and _is_produce(backlog, PREFIX_BYTES)
         return is_next or (bool(self.outgoing.slots) and self.outgoing.is_produce_only)

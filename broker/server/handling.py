@@ -184,7 +184,7 @@ class Route:
         is_flexible = response_header_version(api_key, version) == 1
         self.api_key = api_key
         self.version = version
-        #: What follows the client id in nearly every header: an empty list of tagged fields, in flexible versions.
+        #: The bytes after the client id in nearly every header: an empty list of tagged fields, in flexible versions.
         self.header_tail = b"\0" if request_header_version(api_key, version) == 2 else b""
         self.header_tail_bytes = len(self.header_tail)
         self.function = _functions[api.request]

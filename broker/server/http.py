@@ -374,7 +374,7 @@ class HttpConnection:
         return keeps_alive
 
     async def _stream(self, stream: AsyncGenerator[bytes, None]) -> None:
-        """Send a stream until it ends. It is cancelled as soon as the client leaves."""
+        """Send a stream until it ends. It is cancelled as soon as the client disconnects."""
         serving = asyncio.current_task()
         assert serving is not None
         leaving = asyncio.create_task(self._until_closed())

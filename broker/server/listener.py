@@ -38,7 +38,7 @@ IDLE_CHECK_S = 1.0
 #: `UNREAD_CHECK_S` after a client's socket has filled up.
 UNREAD_BURST_BYTES = 1 << 27
 UNREAD_CHECK_S = 0.1
-#: After this time, a waiting request is dropped if its client has left.
+#: After this time, a waiting request is dropped if its client has disconnected.
 HANG_UP_AFTER_S = 2.0
 #: While only one connection is busy, a response is sent at once if its request came more than this long after the last
 #: request that was answered at once. Other responses are sent together in the next turn of the event loop.

@@ -52,7 +52,7 @@ NO_MECHANISM = "none"
 
 
 class Client(Protocol):
-    """What a login needs of its connection."""
+    """The connection's interface, as a login uses it."""
 
     port: Port
     peer: str

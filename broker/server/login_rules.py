@@ -1,4 +1,4 @@
-"""What the settings say about logins, and what logins need to know about users."""
+"""The login settings, and the information about users that logins need."""
 
 from __future__ import annotations
 

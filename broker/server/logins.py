@@ -106,7 +106,7 @@ class Logins:
         self._sessions: dict[str, set[LoginSession]] = {}
         #: By address: when its failures will be forgotten, at `FAILURES_PER_S`.
         self._forgiven_at: dict[str, float] = {}
-        #: By user: the credential that a password has matched, and a keyed hash by which that password is recognized.
+        #: By user: the credential that a password has matched, and a keyed hash to recognize that password next time.
         self._recognized: dict[str, tuple[Credential, bytes]] = {}
         self._recognizing_key = secrets.token_bytes(32)
         self._lines = LogBudget(LINES_PER_S)

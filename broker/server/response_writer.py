@@ -25,7 +25,7 @@ COPIED_REGION_BYTES = 1 << 15
 REFILL_BYTES = 1 << 17
 #: Small pieces are joined up to about this size.
 JOINED_BYTES = 1 << 20
-#: What handling one piece costs, counted as bytes against the limits above. A response may have 100,000 tiny pieces.
+#: The overhead of one piece, counted as bytes against the limits above. A response may have 100,000 tiny pieces.
 PIECE_BYTES = 1 << 12
 #: When ``sendfile`` finds the socket full, this many bytes go through the transport instead. The transport then watches
 #: the socket, and calls ``resume_writing`` once there is room.
@@ -33,7 +33,7 @@ TOKEN_BYTES = 1 << 12
 
 
 class Client(Protocol):
-    """What `ResponseWriter` needs of its connection."""
+    """The connection's interface, as `ResponseWriter` uses it."""
 
     is_closing: bool
 

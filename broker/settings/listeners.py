@@ -1,4 +1,4 @@
-"""What the settings say about a node's listeners: their names, protocols and addresses, and their TLS files."""
+"""The settings of a node's listeners: their names, protocols and addresses, and their TLS files."""
 
 from __future__ import annotations
 

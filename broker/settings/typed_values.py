@@ -58,7 +58,7 @@ _BOOLEANS = {
 }
 #: Other words for a choice. Each applies only where its meaning is one of the choices.
 _SYNONYMS = {"warn": "warning", "trace": "debug", "critical": "error", "fatal": "error", "logfmt": "text"}
-#: What people write for a retention of -1.
+#: The words that people write for a retention of -1.
 _NO_LIMIT = ("forever", "infinite", "unlimited", "never")
 #: The last word of a setting's name gives the unit of its plain form.
 _TIME_UNITS = ("ms", "secs", "seconds", "minutes", "hours")

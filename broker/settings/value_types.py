@@ -16,7 +16,7 @@ MAX_INT16 = 2**15 - 1
 MAX_INT32 = 2**31 - 1
 MAX_INT64 = 2**63 - 1
 LOOPBACK = "127.0.0.1"
-#: What is shown in place of a secret.
+#: The text that is shown in place of a secret.
 HIDDEN = "(hidden)"
 PROTOCOLS = ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL")
 #: Schemes that mean a plain connection.

@@ -56,7 +56,7 @@ class Waiter(Protocol):
 
 @dataclass(slots=True, frozen=True)
 class QueueParts:
-    """What the queues of a node share."""
+    """The components that all of a node's queues share."""
 
     node: NodeParts
     store: ShareStore

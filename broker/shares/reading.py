@@ -39,7 +39,7 @@ _marker_of = attrgetter("marker_offset")
 
 
 class FetchLimits(NamedTuple):
-    """What a fetch still has room for."""
+    """How many more records and bytes a fetch may return."""
 
     member_id: str
     max_records: int

@@ -43,7 +43,7 @@ class State(IntEnum):
 
 
 class Verdict(IntEnum):
-    """What a member says about a record: Kafka's acknowledge types."""
+    """How a member acknowledges a record: Kafka's acknowledge types."""
 
     GAP = 0
     ACCEPT = 1
@@ -66,7 +66,7 @@ Acknowledgement = tuple[int, int, Verdict]
 
 
 class Rules(NamedTuple):
-    """What a group's configs say."""
+    """The delivery rules from a group's configs."""
 
     lock_ms: int
     delivery_limit: int
@@ -79,7 +79,7 @@ class Rules(NamedTuple):
 
 @dataclass(slots=True)
 class Counts:
-    """What has happened to the records of a node's queues, for its metrics."""
+    """Counts of deliveries and their outcomes in a node's queues, for its metrics."""
 
     delivered: int = 0
     verdicts: Counter[Verdict] = field(default_factory=Counter)

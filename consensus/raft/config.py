@@ -36,4 +36,4 @@ class RaftConfig:
     uncommitted_bytes: int = 64 << 20
     """The limit on uncommitted bytes that a leader accepts."""
     first_payload: bytes = b""
-    """What this node puts into the first entry of each term that it leads."""
+    """The payload that this node puts into the first entry of each term that it leads."""

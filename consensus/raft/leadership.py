@@ -30,7 +30,7 @@ IDLE_AFTER_S = 1.0
 
 
 class Leader(Protocol):
-    """What a leadership needs from its Raft node."""
+    """The Raft node's interface, as a leadership uses it."""
 
     config: RaftConfig
     node_id: int

@@ -253,7 +253,7 @@ class RaftNode:
                     self._leadership.piece_answered(message, now_s)
 
     def ready(self, now_s: float) -> Ready | None:
-        """What has to be done since the last call. None if there is nothing.
+        """The work that has accumulated since the last call, or None if there is none.
 
         A driver sends ``messages``, then persists hard state, snapshot and entries, in that order and one Ready after
         another. Once they are synced, it calls `persisted` and sends ``messages_after``. A Ready with nothing to

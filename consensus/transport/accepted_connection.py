@@ -42,7 +42,7 @@ STREAM_BUFFER_BYTES = 1 << 22
 
 
 class Owner(Protocol):
-    """What a connection needs from the acceptor."""
+    """The acceptor's interface, as a connection uses it."""
 
     identity: HelloIdentity
     now_ms: Callable[[], float]

@@ -55,7 +55,7 @@ def request_frame(api_key: int, api_version: int, correlation_id: int, body: byt
 
 
 def request_start(api_key: int, api_version: int, correlation_id: int, body_bytes: int) -> bytes:
-    """What comes before a request's body."""
+    """The bytes that come before a request's body."""
     return _REQUEST_START.pack(REQUEST_HEADER_BYTES + body_bytes, api_key, api_version, correlation_id, -1, 0)
 
 

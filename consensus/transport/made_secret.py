@@ -5,7 +5,7 @@ user can read. In the handshake, the accepting node sends the file's path, and t
 the file. So that user's nodes connect without any setting, and other users can't. The secret itself is never sent.
 
 An existing cluster may have run without a secret. So a node admits members without a proof until every member has given
-a proof. From then on it requires proofs, also after a restart. A joining node always needs a proof.
+a proof. From then on it requires proofs, even after a restart. A joining node always needs a proof.
 """
 
 from __future__ import annotations

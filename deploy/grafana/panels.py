@@ -80,13 +80,13 @@ def bars(title: str, meaning: str, queries: Queries, unit: str = "short") -> Pan
 
 
 def one_of(name: str, title: str, series: str, label: str) -> dashboard.QueryVariable:
-    """A dashboard variable with which the viewer selects one value of a label."""
+    """A dashboard variable that lets the viewer select one value of a label."""
     variable = dashboard.QueryVariable(name).label(title).datasource(SOURCE).query(f"label_values({series}, {label})")
     return variable.refresh(model.VariableRefresh.ON_TIME_RANGE_CHANGED).sort(model.VariableSort.ALPHABETICAL_ASC)
 
 
 def some_of(name: str, title: str, series: str, label: str) -> dashboard.QueryVariable:
-    """A dashboard variable with which the viewer selects several values of a label. The default is all values."""
+    """A dashboard variable that lets the viewer select several values of a label. The default is all values."""
     everything = model.VariableOption(selected=True, text="All", value="$__all")
     return one_of(name, title, series, label).multi(True).include_all(True).all_value(".*").current(everything)
 

@@ -23,7 +23,7 @@ LOG_OVERHEAD_BYTES = 12
 MIN_LEGACY_MESSAGE_BYTES = 14
 """A message of magic 0 with neither key nor value: no entry of any format is smaller."""
 MIN_BATCH_LENGTH = 49
-"""What the size field of a magic 2 batch without records says."""
+"""The value of the size field in an empty batch of magic 2."""
 
 _SIZE = Struct(">i")
 _CRC = Struct(">I")

@@ -1,6 +1,6 @@
 """Decides whether a transactional batch or a marker may be appended. It has no I/O.
 
-A transaction opens in a partition only with a *ticket*, by which its coordinator confirms that it will send a marker. A
+A transaction opens in a partition only with a *ticket*: its coordinator's promise that it will send a marker. A
 *marker* is the control batch that commits or aborts a transaction. The coordinator numbers each producer's
 transactions, and tickets and markers carry that number. So a batch can't be appended after its transaction's marker,
 and a late marker can't end the next transaction.

@@ -5,7 +5,7 @@ concern one log. Two files take turns, and are overwritten from the start, becau
 grow. One pass over a file is a *use*. All frames of a use carry the same random mark, so that neither an older frame
 nor a record's value can be mistaken for the next frame.
 
-Two facts tell damage from an interrupted write:
+Two facts distinguish damage from an interrupted write:
 
 - A frame is written only after the previous frame is synced. So a bad frame before an intact frame is damage.
 - A file grows in steps of `GROWTH_BYTES`. So a file that ends inside a step that was already synced was truncated.
@@ -214,7 +214,7 @@ class ByteRun(NamedTuple):
 
 @dataclass(slots=True)
 class JournaledLog:
-    """What the journal holds of one log."""
+    """The journal's data for one log."""
 
     log_id: bytes
     topic: str | None = None

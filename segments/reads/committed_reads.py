@@ -37,7 +37,7 @@ class CommittedRead(NamedTuple):
 
 
 class RecordsWithAborts(bytes):
-    """Batches from another node, with the aborts whose markers are in its copy of their segment."""
+    """Batches from another node or the object store. ``aborts`` has only aborts with a marker in the same segment."""
 
     aborts: Sequence[Abort] = ()
 

@@ -73,7 +73,7 @@ COLORS = {Verdict.GOOD: "green", Verdict.WARNING: "yellow", Verdict.BAD: "red"}
 
 @dataclass(frozen=True)
 class Finding:
-    """What a check has found. ``advice`` is empty if all is well."""
+    """The result of a check. ``advice`` is empty if all is well."""
 
     verdict: Verdict
     what: str

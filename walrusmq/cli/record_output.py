@@ -108,7 +108,7 @@ class Output:
             await asyncio.sleep(READER_CHECK_S)
 
     def check_reader(self, timeout_s: float = 0) -> None:
-        """Raise BrokenPipeError if a pipe's reader has left, or does so within this time."""
+        """Raise BrokenPipeError if a pipe's reader has closed it. Waits up to the timeout for that."""
         if self._has_reader_left(timeout_s):
             raise BrokenPipeError
 
@@ -149,7 +149,7 @@ class Printer:
     async def consuming(self, bootstrap: str, *topics: str, **settings: Any) -> AsyncIterator[Consumer]:
         """Run a consumer for the block. However the block ends, what was written out is committed.
 
-        The exception is a pipe whose reader has left early: programs such as ``head`` drop some of what they read.
+        The exception is a pipe whose reader has exited early: programs such as ``head`` drop some of what they read.
         """
         from walrusmq.client import Consumer
 

@@ -98,7 +98,7 @@ async def find_copies(admin: Admin, topics: Sequence[TopicDescription]) -> dict[
 
 
 def what_happens_next(changed: Mapping[str, Copies]) -> str:
-    """What to tell someone who has just changed the copies of these topics."""
+    """The message for a user who has just changed the copies of these topics."""
     name, copies = next(iter(changed.items()))
     if copies.requested > copies.count or (copies.is_auto and copies.count < 3):
         return f"The cluster has nodes for {copies.count} of the copies. It makes the others as nodes join."

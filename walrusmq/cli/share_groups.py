@@ -1,4 +1,4 @@
-"""What ``walrusmq groups describe`` shows of a share group."""
+"""The output of ``walrusmq groups describe`` for a share group."""
 
 from __future__ import annotations
 

@@ -58,7 +58,7 @@ NOT_CHANGED_YET = frozenset({ErrorCode.NOT_CONTROLLER, ErrorCode.THROTTLING_QUOT
 """A change is sent again if the broker refuses it with one of these errors."""
 STILL_LOADING = frozenset({ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE})
 HAS_MEMBERS = frozenset({ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION, ErrorCode.REBALANCE_IN_PROGRESS})
-"""The errors with which a coordinator refuses a non-member's commit while the group has members."""
+"""The errors that a coordinator returns for a non-member's commit while the group has members."""
 
 R = TypeVar("R")
 

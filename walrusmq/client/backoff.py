@@ -1,4 +1,4 @@
-"""The backoff with which the clients retry a request until its deadline."""
+"""The clients' backoff between retries of a request, up to the request's deadline."""
 
 from __future__ import annotations
 

@@ -88,7 +88,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
             ``"cooperative-sticky"``, ``"sticky"``, ``"range"`` or ``"roundrobin"``. With ``group_protocol="consumer"``,
             pass ``["uniform"]`` or ``["range"]``.
         on_assigned: Called with newly assigned partitions, before their first record is returned.
-        on_revoked: Called with the partitions that the member is about to give up, also on close. It may commit.
+        on_revoked: Called with the partitions that the member is about to give up, including on close. It may commit.
         on_lost: Called with the member's partitions if the group has dropped the member, so that it is too late to
             commit. The default is ``on_revoked``.
         session_timeout_ms: How long the group waits for a heartbeat before it drops the member, in the classic

@@ -58,7 +58,7 @@ def _generated(file: Any, seen: dict[str, SchemaFile]) -> SchemaFile:
 
 
 def _type_of(content: Any) -> str:
-    """Tell Avro from JSON Schema. A schema that is valid in both, such as ``{"type": "string"}``, is JSON Schema."""
+    """Detect Avro or JSON Schema. A schema that is valid in both, such as ``{"type": "string"}``, is JSON Schema."""
     if isinstance(content, dict):
         return "AVRO" if content.get("type") in AVRO_ONLY else "JSON"
     return "JSON" if isinstance(content, bool) else "AVRO"

@@ -49,7 +49,7 @@ LAST_ATTEMPT_S = 1.0
 MAX_WAIT_S = 1.0
 """How often queues that wait for a background job are rechecked, in case the program has cancelled that job."""
 ENVELOPE_BYTES = 512
-"""What a request adds to a batch: its header, and the names of the client and the topic."""
+"""The bytes that a request adds to a batch: its header, and the names of the client and the topic."""
 ALL = -1
 
 OUTCOME_UNKNOWN = frozenset({ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND})

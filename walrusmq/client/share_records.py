@@ -75,7 +75,7 @@ class Hold:
     expires_at: float
     """The time by which the broker's lock has certainly expired."""
     answer: Answer | None = None
-    """What became of the record. A renewal isn't an answer."""
+    """How the record was answered. Renewing its lock isn't an answer."""
     is_automatic: bool = False
     """Whether the client chose the answer on the user's behalf. A failure of such an answer is only logged."""
     is_with_caller: bool = False

@@ -20,7 +20,7 @@ class FairBudget:
         self._held: dict[str, int] = {}
 
     def held_by(self, owner: str) -> int:
-        """What an owner holds."""
+        """How much of the budget an owner holds."""
         return self._held.get(owner, 0)
 
     def has_room(self, owner: str, more: int) -> bool:

@@ -72,7 +72,7 @@ class Files(Protocol):
         ...
 
     def free_bytes(self, path: str, /) -> int:
-        """What an ordinary user may still write to the file system of `path`."""
+        """The bytes available to an unprivileged user on the file system of `path`."""
         ...
 
     def total_bytes(self, path: str, /) -> int:

@@ -161,7 +161,7 @@ class _Compiler:
         self._names: set[str] = set()
         self._literals: dict[tuple[str, bool], CharacterClass] = {}
         self._operand: int | None = None
-        """The first state of what a repeat would apply to."""
+        """Where the latest item begins in the list of states. A repeat such as ``*`` applies to that item."""
 
     def compile(self) -> Steps[list[_State]]:
         was_repeat = False

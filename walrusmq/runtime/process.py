@@ -28,7 +28,7 @@ FULL_SCAN_GROWTH = 2_000_000
 FULL_SCAN_AFTER_S = 600.0
 OLDEST_GENERATION = 2
 
-#: What a node needs besides its buffers.
+#: The memory that a node needs besides its buffers.
 BASE_MEMORY_BYTES = 48 << 20
 #: Room for a few requests of the usual maximum size.
 MIN_BUFFERED_BYTES = 4 << 20

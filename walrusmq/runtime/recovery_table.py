@@ -1,4 +1,4 @@
-"""Tells a crash from damage, for each file that is appended to: segments' logs, the journal and the metadata log.
+"""Distinguishes a crash from damage in each append-only file: segment logs, the journal and the metadata log.
 
     found at startup                                                    it is     what happens
     bad bytes, and no proof that they were synced                       TORN      they are cut

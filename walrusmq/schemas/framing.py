@@ -18,7 +18,7 @@ class Framed(NamedTuple):
 
     schema: int | UUID
     payload: bytes
-    """What `Schema.decode` takes. For Protobuf it begins with the message's indexes, even if a header had them."""
+    """The input of `Schema.decode`. For Protobuf it begins with the message's indexes, even if a header had them."""
 
 
 def frame(schema_id: int, payload: bytes) -> bytes:

@@ -40,7 +40,7 @@ EXIT_S = 15.0
 MAX_LOG_ENTRIES = 2000
 """How many log entries are kept. Older entries are dropped."""
 MAX_START_OUTPUT_BYTES = 4000
-"""How much is kept of what a child prints before it is ready."""
+"""How much of a child's startup output is kept."""
 
 PROGRAM = """\
 import gc, sys

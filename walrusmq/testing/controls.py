@@ -317,7 +317,7 @@ class Controls(Waits):
         self._handle.call("rebalance", group)
 
     def expire_locks(self, group: str, record: Record | None = None) -> int:
-        """End a share group's lock on a record, or all its locks, as if their time had run out.
+        """End a share group's lock on a record, or all of the group's locks, as if they had expired.
 
         Returns the number of records. Raises LookupError if the group holds no such lock.
 

@@ -200,7 +200,7 @@ class Host:
         self.folder, self.last_node = TemporaryFolder(), None
 
     def registry_url(self) -> str:
-        """Turn the schema registry on, also for later starts, and return its URL.
+        """Turn the schema registry on for this run and later ones, and return its URL.
 
         Raises ImportError if the registry's optional dependencies aren't installed.
         """

@@ -1,4 +1,4 @@
-"""What a node's settings and a group's configs say about consumer groups (KIP-848) and share groups."""
+"""The rules for consumer groups (KIP-848) and share groups, from a node's settings and a group's configs."""
 
 from __future__ import annotations
 

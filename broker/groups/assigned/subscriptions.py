@@ -32,7 +32,7 @@ MaySee = Callable[[Viewer, str], bool]
 
 
 class Subscription(NamedTuple):
-    """What a member wants to read."""
+    """The topics that a member wants to read."""
 
     names: frozenset[str] = frozenset()
     pattern: str = ""

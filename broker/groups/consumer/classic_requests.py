@@ -1,4 +1,4 @@
-"""What a consumer group does for members that still speak the classic protocol (KIP-848).
+"""Handles the requests of consumer group members that still speak the classic protocol (KIP-848).
 
 The broker computes the assignment, so the group has no leader. JoinGroup reports a member's partitions, and the
 following SyncGroup returns its assignment. Heartbeat only tells a member when to rejoin. A member's epoch serves as its

@@ -1,4 +1,4 @@
-"""What a consumer group does for ConsumerGroupHeartbeat and ConsumerGroupDescribe (KIP-848)."""
+"""Handles a consumer group's requests: ConsumerGroupHeartbeat and ConsumerGroupDescribe (KIP-848)."""
 
 from __future__ import annotations
 

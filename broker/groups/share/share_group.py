@@ -1,4 +1,4 @@
-"""A share group (KIP-932) at its coordinator: its members, and a *state* with its progress in each partition.
+"""The coordinator's view of a share group (KIP-932). A *state* records the group's progress in one partition.
 
 Members can share a partition, so nothing is ever revoked, and one heartbeat gives a member its whole target assignment.
 Requests run in *turns*, whose changes are stored in one batch (``assigned/turns.py``). There is no I/O and no clock
@@ -47,7 +47,7 @@ class ShareGroupState(Enum):
 
 
 class Removed(NamedTuple):
-    """The states that one request has removed, and whether it has removed the last of them."""
+    """The states that one request has removed. ``is_complete`` is False if more remain to be removed."""
 
     states: dict[PartitionId, ShareState]
     is_complete: bool

@@ -1,4 +1,4 @@
-"""What a share group does for ShareGroupHeartbeat and ShareGroupDescribe (KIP-932)."""
+"""Handles a share group's requests: ShareGroupHeartbeat and ShareGroupDescribe (KIP-932)."""
 
 from __future__ import annotations
 

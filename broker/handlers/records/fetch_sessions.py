@@ -68,7 +68,7 @@ class FetchSession:
 
 
 class FetchPlan(NamedTuple):
-    """What a request asks for, once it has been applied to its subscription."""
+    """The partitions to read for a Fetch request, after the request has updated the subscription."""
 
     subscription: Subscription
     session: FetchSession | None

@@ -31,7 +31,7 @@ from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.tickets import NeedsTicket, Origin
 from walrusmq.segments.log.producers import EarlierBatchesPending
 
-#: What follows the batch in a flexible version: no tagged fields in partition, topic and request.
+#: The bytes after the batch in a flexible version: no tagged fields in partition, topic and request.
 FLEXIBLE_SUFFIX = b"\0\0\0"
 _NO_TAGS = (FLEXIBLE_SUFFIX,)
 _unpack_suffix = struct.Struct(f"{len(FLEXIBLE_SUFFIX)}s").unpack_from
@@ -41,7 +41,7 @@ INDEX_BYTES = 4
 FRAME_START_BYTES = 8
 #: Placeholders that occur nowhere else in a response. They mark where the real values go.
 _MARKS = (0x0123_4567_89AB_CDEF, 0x1123_4567_89AB_CDEF, 0x2123_4567_89AB_CDEF)
-#: What varies in a response: the partition's index, an error code of 0, and the three marked numbers.
+#: The fields that vary in a response: the partition's index, an error code of 0, and the three marked numbers.
 _VARYING = "i2x3q"
 #: From this version on, Produce adds its partitions to the transaction (KIP-890).
 FIRST_VERSION_THAT_ADDS = 12

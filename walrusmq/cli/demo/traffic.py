@@ -71,7 +71,7 @@ class Traffic:
                 self._next[record.partition] = number + 1
 
     def summary(self) -> str:
-        """What the group has read."""
+        """A line that says how many records the group has read."""
         read = self._next.total() - self._missing
         return f"{GROUP} has read {read:,} of {count(self._sent, 'record')}, {self._missing or 'none'} missing"
 

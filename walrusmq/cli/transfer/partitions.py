@@ -139,7 +139,7 @@ class PartitionCopy:
             await self._add_mark([], source_offset=source_start, hole=(first, source_start, self.target_end))
 
     def hole_in_words(self, first: int, end: int) -> str:
-        """What is missing, and what to do."""
+        """A message that names the missing offsets, and says what to do."""
         return (
             f"the source has deleted offsets {first} to {end - 1} of {self.where} before they could be copied: raise "
             f"its retention, and {START_AGAIN}"

@@ -60,7 +60,7 @@ TOOLS = (
     *("metadata-quorum", "run-class", "server-start", "storage", "topics"),
 )
 CONFLUENT, APACHE, BITNAMI = "/etc/confluent/docker", "/etc/kafka/docker", "/opt/bitnami/scripts/kafka"
-#: The file with which each image starts the server.
+#: The properties file that each image passes to the server.
 CONFLUENTS_FILE = "/etc/kafka/kafka.properties"
 APACHES_FILE = "/opt/kafka/config/server.properties"
 BITNAMIS_FILE = "/opt/bitnami/kafka/config/server.properties"

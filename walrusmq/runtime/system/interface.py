@@ -22,7 +22,7 @@ class Keyboard(Protocol):
     """Reads what has been typed or piped into standard input, without waiting for it."""
 
     def read(self, size_bytes: int) -> bytes | None:
-        """What has arrived, or None if nothing has. It is empty at the end."""
+        """Return the available input: None if there is none yet, and empty bytes at end of file."""
         ...
 
     def close(self) -> None:
@@ -69,10 +69,10 @@ class DiskCalls(ABC):
 
     @abstractmethod
     def free_and_total_bytes(self, path: str) -> tuple[int, int]:
-        """What an ordinary user may still write to the file system of this path, and the size of that file system."""
+        """The free and total space of this path's file system. Space reserved for root doesn't count as free."""
 
     def created_ns(self, path: str) -> int:
-        """A file's creation time, which tells it from a copy. 0 if the system has no reliable creation time."""
+        """A file's creation time, used to detect that it was copied. 0 if the system has no reliable creation time."""
         return 0
 
     def boot_id(self) -> str:
@@ -194,7 +194,7 @@ class CommandCalls(ABC):
     can_poll_streams: bool
     """Whether an event loop can wait for a pipe or a terminal."""
     kill_command: str
-    """What a user types to kill a process, before its id."""
+    """The shell command that kills a process. Append the process id to it."""
     own_group_flags = 0
     """The ``creationflags`` for a child that Ctrl-C must not reach."""
 
@@ -215,7 +215,7 @@ class CommandCalls(ABC):
         return 0
 
     def has_reader_left(self, pipe: int, timeout_s: float) -> bool:
-        """Whether a pipe's reader is known to have left, or does so within this time."""
+        """Wait up to ``timeout_s`` for the reader to close a pipe. False if it hasn't, or the system can't tell."""
         return False
 
     def enable_colors(self, terminal: int) -> bool:

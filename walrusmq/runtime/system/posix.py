@@ -186,7 +186,7 @@ class _Terminal:
         self._usual_mode: list[Any] | None = None
 
     def read(self, size_bytes: int) -> bytes | None:
-        """What has arrived, or None if nothing has. It is empty at the end."""
+        """Return the available input: None if there is none yet, and empty bytes at end of file."""
         try:
             if (self._is_terminal and not self._claim_terminal()) or not select.select([STDIN], [], [], 0)[0]:
                 return None

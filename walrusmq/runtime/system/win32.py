@@ -136,7 +136,7 @@ if sys.platform == "win32":  # elsewhere this module is empty
         """Reads keys from standard input. Unlike a POSIX terminal, a console needs no change of mode for that."""
 
         def read(self, size_bytes: int) -> bytes | None:
-            """What has arrived, or None if nothing has. It is empty at the end."""
+            """Return the available input: None if there is none yet, and empty bytes at end of file."""
             if os.isatty(STDIN):
                 if not msvcrt.kbhit():
                     return None

@@ -27,13 +27,13 @@ _UTC_TIME = 0x17
 _DNS_NAME = 0x82
 _IP_ADDRESS = 0x87
 _ALTERNATIVE_NAMES = "2.5.29.17"
-#: What Java escapes with a backslash: these signs anywhere, and blanks at either end.
+#: Java escapes these with a backslash: the listed characters anywhere, and blanks at either end.
 _SPECIAL = re.compile(r'[,=+<>#;"\\]')
 _BLANKS = " \r"
 
 
 class Certificate(NamedTuple):
-    """What a node needs to know of a certificate. Times are seconds since 1970."""
+    """The certificate fields that a node uses. Times are seconds since 1970."""
 
     subject: str
     """As Kafka shows it, which is the form of RFC 2253: ``CN=alice,OU=shop,O=Example``."""

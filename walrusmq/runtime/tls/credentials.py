@@ -65,7 +65,7 @@ class _Contents(dict[str, bytes]):
 
 
 class Loaded(NamedTuple):
-    """What the files held at one moment."""
+    """The result of loading the TLS files once."""
 
     accepting: ssl.SSLContext
     dialing: ssl.SSLContext

@@ -123,7 +123,7 @@ class _Linker:
         """The translated nodes, by the ``id()`` of their JSON objects."""
         self._loaded: set[Document] = set()
         self._targets: dict[tuple[Document, str], tuple[Any, _Place]] = {}
-        """What an address names in a document: its root, a subschema with an ``$id``, or an anchor."""
+        """The target of each address in a document: its root, a subschema with an ``$id``, or an anchor."""
         self._anywhere: dict[str, _Place] = {}
         """The same addresses across all documents. The first one wins."""
         self._waiting: deque[tuple[Node, str, str, _Place]] = deque()

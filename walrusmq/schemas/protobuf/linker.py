@@ -96,7 +96,7 @@ class Names:
                 self.kinds.update({f"{scope}.{field.name}": "extension" for field in owner.extension})
 
     def resolve(self, name: str, scope: str, *kinds: Any) -> str:
-        """The full name of what ``name`` means in a scope. Raises ``InvalidSchema`` unless it is of these kinds."""
+        """Resolve ``name`` in a scope to its full name. Raises ``InvalidSchema`` unless it is of these kinds."""
         full = self._find(name, scope, is_type="extension" not in kinds)
         if self.kinds.get(full) not in kinds:
             hints = "".join(f"; the import {each!r} is not among the references" for each in self._missing[:3])

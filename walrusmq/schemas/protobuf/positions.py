@@ -1,4 +1,4 @@
-"""Maps Protobuf messages to their *positions*, by which a record says which message of its schema it holds.
+"""Maps Protobuf messages to their *positions*. A record uses a position to identify its message type.
 
 A position is a list of indexes: the outermost message's index in the file, then each nested message's index in its
 parent.

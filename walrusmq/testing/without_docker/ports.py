@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from walrusmq.testing.reserved_ports import ReservedPorts
 from walrusmq.testing.without_docker import needs_docker
 
-#: What Docker reports for a local engine. Tests' certificates are made for this name.
+#: The host that Docker reports for a local engine. Tests' certificates are made for this name.
 HOST = "localhost"
 LOOPBACK = "127.0.0.1"
 

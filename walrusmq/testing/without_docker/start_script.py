@@ -1,4 +1,4 @@
-"""Reads the shell script with which testcontainers, or a subclass, starts Kafka or Redpanda.
+"""Reads the shell script that testcontainers, or a subclass, uses to start Kafka or Redpanda.
 
 The script never runs, because it would change this machine instead of a container. Each of its commands either sets a
 variable, or is known to do no more than start the server, or is refused.
