@@ -153,7 +153,7 @@ RAFT_LEADER = Metric(
     "walrus_raft_leader", Kind.GAUGE, "Whether this node is the controller, which leads the metadata log: 1 or 0."
 )
 RAFT_ROLE = Metric(
-    "walrus_raft_role", Kind.GAUGE, "1 for this node's current Raft role, and 0 for the others.", ("role",)
+    "walrus_raft_role", Kind.GAUGE, "Is 1 for this node's Raft role, and 0 for the other roles.", ("role",)
 )
 RAFT_ELECTIONS = Metric("walrus_raft_elections_total", Kind.COUNTER, "Elections in which this node was a candidate.")
 RAFT_COMMIT = Metric("walrus_raft_commit_index", Kind.GAUGE, "The last entry of the metadata log that is committed.")

@@ -37,10 +37,9 @@ if TYPE_CHECKING:
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.groups.share_store import ShareStore
     from walrusmq.broker.handlers.records.fetch_progress import FetchProgress
-    from walrusmq.broker.handlers.records.produce_fast_path import ProduceFastPath
-    from walrusmq.broker.handlers.records.stale_clients import ForwardedRate
+    from walrusmq.broker.handlers.records.forwarded_rate import ForwardedRate
     from walrusmq.broker.server.connection import Connection
-    from walrusmq.broker.server.handling import EncodedResponse
+    from walrusmq.broker.server.handling import EncodedResponse, FastPath
     from walrusmq.broker.server.logins import Logins
     from walrusmq.broker.shares.deliveries import Deliveries
     from walrusmq.broker.transactions.coordinator import TransactionCoordinator
@@ -222,7 +221,7 @@ class Context:
     connection: Connection
     api_version: int
     client_id: str | None
-    produce_fast_paths: dict[ProduceKind, ProduceFastPath | None] = field(default_factory=dict)
+    produce_fast_paths: dict[ProduceKind, FastPath | None] = field(default_factory=dict)
     """The kinds of Produce request seen lately, oldest first. A kind has None until its second request arrives."""
     fetch_progress: FetchProgress | None = None
     """Detects a stuck consumer. None until a fetch has returned records."""

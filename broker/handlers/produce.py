@@ -185,8 +185,9 @@ def produce_fast_path_of(
             del kinds[next(iter(kinds))]
         kinds[kind] = None
         return None
-    repeated = kinds[kind] or ProduceFastPath(request, context, route)
-    kinds[kind] = repeated
+    repeated = kinds[kind]
+    if not isinstance(repeated, ProduceFastPath):
+        repeated = kinds[kind] = ProduceFastPath(request, context, route)
     return repeated if repeated.remember(frame, data.records) else None
 
 

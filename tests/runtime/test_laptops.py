@@ -124,8 +124,8 @@ async def test_bytes_that_stay_in_a_pipe_do_not_count_as_delivered(monkeypatch):
         with io.FileIO(reading) as reader:
             await output.write(b"one\ntwo\n")
             reader.read(4)
-            assert output.taken_bytes() == 4
-        assert output.taken_bytes() == 4
+            assert output.consumed_bytes() == 4
+        assert output.consumed_bytes() == 4
 
 
 def test_a_certificate_can_be_given_as_text(tmp_path):

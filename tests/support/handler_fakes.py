@@ -102,7 +102,7 @@ class FakePartition:
     async def offset_for_timestamp(self, timestamp: int) -> tuple[int, int] | None:
         return next((record for record in self.records if record[0] >= timestamp), None)
 
-    async def max_timestamp(self) -> tuple[int, int] | None:
+    async def offset_of_max_timestamp(self) -> tuple[int, int] | None:
         return max(self.records, key=lambda record: (record[0], -record[1]), default=None)
 
     def end_offset_for_epoch(self, epoch: int) -> tuple[int, int] | None:

@@ -5,5 +5,6 @@
 - Fetch: a ``subscription`` knows which of a consumer's partitions have changed, and ``fetch_sessions`` keeps it between
   requests. ``fetch_reads`` reads those partitions, and ``fetch_responses`` builds the response. ``fetch_progress``
   detects stuck consumers, and ``fetch_errors`` delays repeated errors.
-- Both: ``stale_clients`` decides whether a former leader forwards a client's request or redirects the client.
+- Both: ``stale_clients`` decides whether a former leader forwards a client's request or redirects the client, and
+  ``forwarded_rate`` measures how much it forwards.
 """

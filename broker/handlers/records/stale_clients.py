@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.records.forwarded_rate import ForwardedRate
 from walrusmq.broker.handlers.records.subscription import PartitionKey, TopicKey, WantedPartition
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
@@ -30,10 +31,6 @@ GATEWAY_CLIENT_ID = "walrusmq-gateway"
 CLIENTS_THAT_USE_HINTS = frozenset({"apache-kafka-java", "kgo", "walrusmq"})
 FIRST_FETCH_WITH_LEADERS = 16
 FIRST_PRODUCE_WITH_LEADERS = 10
-#: A client is busy once this much was forwarded for it within `BUSY_S`. Only then is a redirect worth its price: a
-#: pause, two warnings in a Java producer's log, or a risk to the order of batches that aren't idempotent.
-BUSY_BYTES = 1 << 23
-BUSY_S = 1.0
 
 
 async def forward_refused(request: Any, refused: Sequence[tuple[Entry, Any]], context: Context) -> None:
@@ -143,26 +140,7 @@ def _is_worth_redirecting(context: Context) -> bool:
 
 
 def count_forwarded(context: Context, size_bytes: int) -> bool:
-    """Count the bytes forwarded for a client, and return whether it is busy (see `BUSY_BYTES`)."""
+    """Count the bytes forwarded for a client, and return whether it is busy (see `ForwardedRate`)."""
     if context.forwarded_rate is None:
         context.forwarded_rate = ForwardedRate()
     return context.forwarded_rate.add(size_bytes, context.node.clock.monotonic())
-
-
-class ForwardedRate:
-    """How much is forwarded for one connection."""
-
-    __slots__ = ("_bytes", "_since_s", "busy_until_s")
-
-    def __init__(self) -> None:
-        self._bytes = 0
-        self._since_s = self.busy_until_s = float("-inf")
-
-    def add(self, size_bytes: int, now_s: float) -> bool:
-        """Count forwarded bytes, and return whether the client is busy."""
-        if now_s - self._since_s > BUSY_S:
-            self._bytes, self._since_s = 0, now_s
-        self._bytes += size_bytes
-        if self._bytes > BUSY_BYTES:
-            self.busy_until_s = now_s + BUSY_S
-        return now_s < self.busy_until_s

@@ -45,7 +45,7 @@ async def test_the_intact_node_exports_what_was_forgotten_and_complains_until_th
         kept = tmp_path / "1" / "topics" / "set-aside" / "outvoted"
         assert any(str(kept) in line for line in node.services.own_problems())
         lines = CliRunner().invoke(dump, [str(kept), "--export"]).stdout_bytes.splitlines()
-        assert [DumpReader(None).take(line).value for line in lines] == [b"forgotten", b"\xff"]
+        assert [DumpReader(None).parse(line).value for line in lines] == [b"forgotten", b"\xff"]
         shutil.rmtree(kept)
         assert not node.monitoring.readiness.outvoted()
         assert not node.store.names_set_aside()

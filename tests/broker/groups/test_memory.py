@@ -122,7 +122,7 @@ async def test_deleting_groups_frees_their_memory(tmp_path: Path) -> None:
 def test_the_out_of_memory_warning_repeats_only_after_memory_was_freed(caplog: pytest.LogCaptureFixture) -> None:
     held = GroupsMemory(LIMIT_BYTES)
     for _ in range(2):
-        held.take("a", LIMIT_BYTES)
+        held.reserve("a", LIMIT_BYTES)
         for _ in range(3):
             with pytest.raises(GroupMaxSizeReached):
                 held.check("a", 1)

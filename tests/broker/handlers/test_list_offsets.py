@@ -18,8 +18,10 @@ ID = b"t" * 16
 
 
 @pytest.fixture
-def node() -> FakeNode:
+def node(monkeypatch) -> FakeNode:
     """Topic t: partition 0 has offsets 2 to 9, committed below 8, in two epochs; partition 1 is led elsewhere."""
+    for lookup in (FakePartition.offset_for_timestamp, FakePartition.offset_of_max_timestamp):
+        monkeypatch.setattr(f"walrusmq.broker.handlers.list_offsets.{lookup.__name__}", lookup)
     node = FakeNode()
     node.join(2)
     node.apply(CreateTopic(topic_id=ID, name="t", partitions=[NewPartition(assigned=[each]) for each in (1, 2)]))

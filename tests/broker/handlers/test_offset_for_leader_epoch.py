@@ -7,6 +7,7 @@ from support.handler_fakes import FakeNode, FakePartition, answer
 
 from walrusmq.broker.handlers.offset_for_leader_epoch import offset_for_leader_epoch
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition
+from walrusmq.broker.partitions import epoch_ends
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.offset_for_leader_epoch import (
     OffsetForLeaderEpochRequest,
@@ -18,8 +19,9 @@ ALL_VERSIONS = range(2, 5)
 
 
 @pytest.fixture
-def node() -> FakeNode:
+def node(monkeypatch) -> FakeNode:
     """Topic t: partition 0 is at epoch 3; partition 1 is led elsewhere."""
+    monkeypatch.setattr(epoch_ends, "end_offset_for_epoch", FakePartition.end_offset_for_epoch)
     node = FakeNode()
     node.join(2)
     partitions = [NewPartition(assigned=[node_id]) for node_id in (1, 2)]

@@ -18,7 +18,7 @@ from support.reading import found_in, only_partition
 from support.waiting import PATIENCE_S, until
 
 from walrusmq import Admin
-from walrusmq.broker.handlers.records import stale_clients
+from walrusmq.broker.handlers.records import forwarded_rate
 from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import hand_overs
 from walrusmq.broker.server.dispatcher import LARGEST_POOLED_BYTES
@@ -205,8 +205,8 @@ async def test_only_a_busy_producer_that_retries_at_the_named_leader_gets_an_err
     nodes: Nodes, wire: Wire, monkeypatch: pytest.MonkeyPatch, software: str, is_idempotent: bool, is_busy: bool,
     code: int, is_told: bool,
 ) -> None:  # fmt: skip
-    monkeypatch.setattr(stale_clients, "BUSY_S", 3600)
-    monkeypatch.setattr(stale_clients, "BUSY_BYTES", 0 if is_busy else 1 << 20)
+    monkeypatch.setattr(forwarded_rate, "BUSY_S", 3600)
+    monkeypatch.setattr(forwarded_rate, "BUSY_BYTES", 0 if is_busy else 1 << 20)
     topic = await led_by_one(nodes, wire)
     await roll(nodes, topic, 2)
     await introduce(wire, software)
@@ -292,8 +292,8 @@ async def test_only_consumers_that_are_known_to_follow_are_redirected_and_most_o
     nodes: Nodes, wire: Wire, monkeypatch: pytest.MonkeyPatch, software: str, version: int, has_epoch: bool,
     codes: list[int],
 ) -> None:  # fmt: skip
-    monkeypatch.setattr(stale_clients, "BUSY_S", 3600)
-    monkeypatch.setattr(stale_clients, "BUSY_BYTES", 0)
+    monkeypatch.setattr(forwarded_rate, "BUSY_S", 3600)
+    monkeypatch.setattr(forwarded_rate, "BUSY_BYTES", 0)
     topic = await led_by_one(nodes, wire)
     request = fetch_with_epoch(nodes, topic, 0, epoch_of(nodes, topic) if has_epoch else -1)
     await roll(nodes, topic, 2)
