@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import logging
 import os
+import shlex
 import signal
 import sys
 import time
@@ -53,7 +54,7 @@ def main() -> int:
 def run_until_caught(seeds: range, mistake: str) -> int:
     """Run seeds until one fails. Return 1 if one does."""
     failure = first_caught(seeds, None, BrokerWorld)
-    print(f"no seed catches it of {len(seeds)}" if failure is None else f"{failure} --mistake '{mistake}'")
+    print(f"no seed catches it of {len(seeds)}" if failure is None else f"{failure} --mistake {shlex.quote(mistake)}")
     return 0 if failure is None else 1
 
 

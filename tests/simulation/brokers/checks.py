@@ -25,6 +25,7 @@ from walrusmq.broker.metadata.image import ClusterImage, ImageReplaced, Partitio
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import decode_batches
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
+from walrusmq.segments.log import journal_files
 from walrusmq.segments.log.partition_folder import folder_name
 from walrusmq.segments.segment import OpenSegment, SealedSegment
 
@@ -86,7 +87,8 @@ class Checks:
         """The machines that have lost files since their node last registered."""
         self._unsyncable: set[tuple[int, str]] = set()
         """The files whose sync has failed, with their machine's number."""
-        self._before_damage: dict[tuple[int, str], list[Sent]] = {}
+        self._before_damage: dict[tuple[int, str], dict[Sent, int]] = {}
+        """The unsynced records of each damaged file, and the positions that their marks had."""
         self._leaders: dict[tuple[Where, int], int] = {}
         self._machines: dict[int, Machine] = {}
         """By node id."""
@@ -285,11 +287,24 @@ class Checks:
                 record.at_risk.discard(machine.number)
             for record in self._before_damage.pop((machine.number, path), ()):
                 record.synced.add(machine.number)
+            if path.startswith(f"{TOPICS}/journal") and any(self._before_damage.values()):
+                self._journal_synced(machine, data)
+
+    def _journal_synced(self, machine: Machine, data: bytearray) -> None:
+        """Count the records that the journal has copied from a log after damage had erased their marks."""
+        for log in journal_files.journaled_logs(journal_files._scan(bytes(data)).frames).values():
+            unsynced = self._before_damage.get((machine.number, log.place(None, TOPICS)[1]), {})
+            for record, position in list(unsynced.items()):
+                if any(0 <= position - run.position < len(run.data) for run in log.runs):
+                    record.synced.add(machine.number)
+                    del unsynced[record]
 
     def will_be_damaged(self, machine: Machine, path: str) -> None:
         """Let the file's next sync count for the records that it has now, even if the damage erases their marks."""
-        records = self.records.found_in(machine.disk.content(path) or b"")
-        self._before_damage.setdefault((machine.number, path), []).extend(records)
+        content = machine.disk.content(path) or b""
+        for record in self.records.found_in(content):
+            if machine.number not in record.synced:
+                self._before_damage.setdefault((machine.number, path), {})[record] = content.find(record.mark.encode())
 
     def sync_failed(self, machine: Machine, path: str) -> None:
         machine.note(f"fails to sync {path}")
