@@ -20,6 +20,7 @@ import os
 import random
 import shutil
 import threading
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -53,7 +54,8 @@ class CrashDisk(OsFiles):
         """How often the machine has started."""
         self.calls: list[str] = []
         """The names of all calls that change something, in order."""
-        self._faults: list[tuple[str, str, int]] = []
+        self._faults: Counter[tuple[str, str, int]] = Counter()
+        """How many more times each fault strikes."""
         self._off_at: int | None = None
         self._is_off = False
         self._lock = threading.RLock()
@@ -68,11 +70,13 @@ class CrashDisk(OsFiles):
 
     def fail(self, call: str, error: int = errno.EIO, *, path: str = "", times: int = 1) -> None:
         """Fail the next calls with that name whose path contains `path`."""
-        self._faults += [(call, path.replace(os.sep, "/"), error)] * times
+        with self._lock:
+            self._faults += Counter({(call, path.replace(os.sep, "/"), error): times})
 
     def heal(self) -> None:
         """Clear all injected faults."""
-        self._faults.clear()
+        with self._lock:
+            self._faults.clear()
         self.room = None
 
     @contextlib.contextmanager
@@ -262,7 +266,7 @@ class CrashDisk(OsFiles):
                     and in_path in path.replace(os.sep, "/")
                     and (in_path or not _is_incidental(path))
                 ):
-                    self._faults.remove(fault)
+                    self._faults -= Counter([fault])
                     raise OSError(error, os.strerror(error), path)
 
     def _free(self, *removed: Path) -> None:
