@@ -97,7 +97,6 @@ class PartitionServices:
             mender=lambda: None if (repair := services().loaded_sealed) is None else repair.mender,
             follower=FollowerCallbacks(
                 report_loss=lambda: services()._cluster.report_loss(),
-                borrow_producers=lambda key, segment: replication().close_handler.borrow_producers(key, segment),
                 on_failed_sync=lambda: replication().report_failed_sync(),
             ),
         )

@@ -41,17 +41,16 @@ from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.runtime.batcher import NodeBatcher
 from walrusmq.runtime.tasks import SharedWork
 from walrusmq.segments.follower.follower_log import FollowerLog, GotBadBytes
+from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG, PRODUCERS
-from walrusmq.segments.log.producer_files import parse_producers
+from walrusmq.segments.log.producer_files import parse_producers, read_producers
 from walrusmq.segments.log.producers import Snapshot
 from walrusmq.segments.log_config import Durability, LogConfig
-from walrusmq.segments.segment import OpenSegment, PartitionKey
+from walrusmq.segments.segment import PartitionKey
 from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.replication")
 
-BORROW_S = 1.0
-"""How long another member has to send its producer state."""
 MAX_QUESTIONS = 500
 """The limit on questions in a request that this node receives."""
 LONGEST_MS = 60_000
@@ -174,23 +173,26 @@ class CloseHandler:
         await follower.written()
         return follower
 
-    async def borrow_producers(self, key: PartitionKey, segment: OpenSegment) -> Snapshot | None:
-        """The producer state at a segment's first offset, from a live member that still has its file.
+    async def borrow_producers(self, key: PartitionKey, log: OpenLog, lenders: list[int]) -> Snapshot | None:
+        """If this node has lost the segment's `.producers` file, compute the state at the log's end from a lender's.
 
-        This node needs that state in case it becomes the closer. Without the state, a retry of an earlier batch would
-        be stored twice.
+        Returns None if this node has the file, or if every lender says that it hasn't. A lender that doesn't answer
+        fails the call, since an incomplete state would let a retried batch be stored twice. Raises KafkaError,
+        TransportError, OSError.
         """
-        name, me = LogName(*key, segment.id), self._parts.me.node_id
-        for node_id in (each for each in segment.members if each != me and self._image.is_live(each)):
+        store, segment = self._store, log.segment
+        own = partial(read_producers, store.files, log.folder, segment.id, segment.first_offset)
+        if not segment.first_offset or await store.resources.file_thread(log.folder).run(own) is not None:
+            return None
+        for node_id in lenders:
             data = b""
             try:
-                async with self._parts.awake.timeout(BORROW_S):
-                    while part := await self._reads.read(node_id, name, PRODUCERS, len(data)):
-                        data += part
-            except (KafkaError, TransportError, TimeoutError) as error:
-                logger.debug("node %d doesn't give its producer state of segment %d: %s", node_id, segment.id, error)
-            if (snapshot := parse_producers(data, segment.first_offset)) is not None:
-                return snapshot
+                while part := await self._reads.read(node_id, LogName(*key, segment.id), PRODUCERS, len(data)):
+                    data += part
+            except KafkaStorageError as error:
+                logger.debug("node %d can't read its producer state of segment %d: %s", node_id, segment.id, error)
+            if (at_start := parse_producers(data, segment.first_offset)) is not None:
+                return await store.followed.producers_at_end(key, log, at_start)
         return None
 
     async def complete(self, follower: FollowerLog, question: Question, source: int) -> None:

@@ -238,6 +238,9 @@ class Failover:
         log = follower.log
         size_bytes, snapshot = log.position, follower.producers.snapshot(now_ms())
         still_open = log.transactions.still_open()
+        if me not in members.witnesses:
+            borrowed = await self._handler.borrow_producers(key, log, [each for each in sizes if each != me])
+            snapshot = snapshot if borrowed is None else borrowed
         sealed = await self._store.resources.file_thread(log.folder).run(partial(metadata_of, self._store.files, log))
         # Another closer may have extended this copy meanwhile. The producer snapshot would then not match its end.
         if log.position != size_bytes:

@@ -12,13 +12,14 @@ from functools import partial
 from typing import NamedTuple
 
 from walrusmq.protocol.errors import KafkaStorageError
+from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.recovery_table import judge
 from walrusmq.runtime.tasks import SharedWork
 from walrusmq.segments.follower.follower_log import FollowerLog
 from walrusmq.segments.log.checkpoint import RecoveryPoint
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import CHECKPOINT, PartitionFolder
-from walrusmq.segments.log.producer_files import read_producers
+from walrusmq.segments.log.producer_files import observe_log
 from walrusmq.segments.log.producer_snapshots import decode_snapshot
 from walrusmq.segments.log.producers import Producers, ProducerTotals, Snapshot
 from walrusmq.segments.log.recovery import LogRecovery
@@ -54,8 +55,6 @@ class FollowerCallbacks(NamedTuple):
 
     report_loss: Callable[[], Awaitable[None]] = _report_nowhere
     """Tells the cluster that this node may have lost acknowledged records, and returns once that is recorded."""
-    borrow_producers: Callable[[PartitionKey, OpenSegment], Awaitable[Snapshot | None]] | None = None
-    """Fetches the producer state at a segment's first offset from another replica."""
     on_failed_sync: Callable[[], object] | None = None
     """Called once for each log whose sync fails."""
 
@@ -136,11 +135,6 @@ class FollowerLogs:
                 has_lost_power=stored.has_lost_power,
                 synced_bytes=stored.synced_bytes,
             )
-            if is_member and stored.point is None and self._callbacks.borrow_producers is not None:
-                own = partial(read_producers, resources.files, stored.folder, segment.id, segment.first_offset)
-                if segment.first_offset and await thread.run(own) is None:
-                    scan.borrowed_producers = await self._callbacks.borrow_producers(key, segment)
-                    producers.restore(scan.borrowed_producers or [])
             if stored.point is not None and await thread.run(partial(log.ends_at, stored.point)):
                 await thread.run(partial(scan.trust, stored.point))
             elif stored.folder.is_made:
@@ -161,6 +155,20 @@ class FollowerLogs:
         follower = self.add(key, log, producers.snapshot(now_ms), config)
         follower.stop()
         return follower
+
+    async def producers_at_end(self, key: PartitionKey, log: OpenLog, at_start: Snapshot) -> Snapshot:
+        """Compute the producer state at a copy's end from that at its start. Raises KafkaStorageError."""
+        resources, producers = self._resources, Producers(self._expiration_ms())
+        producers.restore(at_start)
+        now_ms = resources.clock.now_ms()
+        try:
+            await resources.searches.run(
+                partial(observe_log, resources.files, log.file.path, log.place(), producers, now_ms)
+            )
+        except (DamagedLog, OSError) as error:
+            self.verify(key, log)
+            raise KafkaStorageError(f"its copy can't be read: {error}") from error
+        return producers.snapshot(now_ms)
 
     async def _report(self, log: OpenLog) -> None:
         logger.error("%s (%s) is damaged or missing: other copies replace it", log.file.path, log.folder.topic)

@@ -20,7 +20,7 @@ from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG, PRODUCERS, PartitionFolder
 from walrusmq.segments.log.producer_snapshots import decode_snapshot, encode_snapshot
 from walrusmq.segments.log.producers import Producers, Snapshot
-from walrusmq.segments.log.scanner import LogPlace
+from walrusmq.segments.log.scanner import LogPlace, scan_log
 from walrusmq.segments.log.small_files import unwrap, wrap
 from walrusmq.segments.log.transactions import marker_at
 from walrusmq.segments.segment import SealedSegment
@@ -83,8 +83,23 @@ def load_producers(
         _observe(files, folder, info, producers, now_ms)
     if begin == len(sealed):
         return False
-    save_producers(files, log, producers.snapshot(now_ms))
+    # The rebuilt state may be incomplete. A file would keep a failover from asking other replicas for the exact state.
+    if not segment.is_replicated:
+        save_producers(files, log, producers.snapshot(now_ms))
     return True
+
+
+def observe_log(files: Files, path: str, place: LogPlace, producers: Producers, now_ms: int) -> None:
+    """Advance `producers` from the start of a log to its end. Raises DamagedLog, OSError."""
+    if not place.size_bytes:
+        return
+    fd = files.open(path)
+    try:
+        read = partial(files.pread, fd)
+        for position, header in scan_log(read, 0, place.size_bytes, place.first_offset, place):
+            producers.observe(header, now_ms, marker_at(read, position, header))
+    finally:
+        files.close(fd)
 
 
 def _observe(files: Files, folder: PartitionFolder, segment: SealedSegment, producers: Producers, now_ms: int) -> None:

@@ -36,7 +36,7 @@ from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import ABORTS, CHECKPOINT, INDEXES, LOG
 from walrusmq.segments.log.producer_files import load_producers
 from walrusmq.segments.log.producer_snapshots import decode_snapshot
-from walrusmq.segments.log.producers import Producers, Snapshot
+from walrusmq.segments.log.producers import Producers
 from walrusmq.segments.log.scanner import LogPlace, header_at, scan_log
 from walrusmq.segments.log.set_aside import DELETE_ADVICE
 from walrusmq.segments.log.transactions import marker_at
@@ -107,8 +107,6 @@ class LogRecovery:
         """
         self._log_start_offset = log_start_offset
         self._synced_bytes = synced_bytes
-        self.borrowed_producers: Snapshot | None = None
-        """The producer state at the segment's first offset, from another replica. Set if the local file is lost."""
         self._files = files
         self._has_lost_power = has_lost_power
         self._folder = log.folder
@@ -384,9 +382,7 @@ class LogRecovery:
         logger.error("%s (%s) %s. If there is a copy of the file, keep it", self._path, self._folder.topic, what)
 
     def _load_producers(self) -> None:
-        if self.borrowed_producers is not None:
-            self._producers.restore(self.borrowed_producers)
-        elif load_producers(self._files, self._log, self._sealed, self._producers, self._now_ms):
+        if load_producers(self._files, self._log, self._sealed, self._producers, self._now_ms):
             self.recovery.rebuilt.append("producers")
 
     def _begin_at(self, point: RecoveryPoint, read: Read) -> None:

@@ -6,8 +6,10 @@ and proposes the seal. A *witness* is a member that must have every acknowledged
 
 from __future__ import annotations
 
+from simulation.brokers.clients import IdempotentProducer
 from simulation.brokers.crowd import crowded_turmoil
 from simulation.brokers.disk import TOPICS
+from simulation.brokers.plan import COMPACTED
 from simulation.brokers.scene import LONG_US, SCRIPT, Scene, scenario
 from simulation.events import US_PER_S
 from simulation.violations import Violation
@@ -169,6 +171,27 @@ def a_member_comes_back_with_an_older_log(scene: Scene) -> None:
     scene.restart(scene.leader)
     scene.until(lambda: len(scene.checks.image.live_nodes) == 3)
     scene.wait(500)
+
+
+@scenario(topics=(COMPACTED,), segment_entries=3)
+def the_closer_has_lost_its_producer_state(scene: Scene) -> None:
+    """Its files go back to before a rollover. It recovers its copy twice while the other members are down."""
+    producer, closer = IdempotentProducer(scene, "idempotent", scene.where), scene.leader
+    scene.until(scene.spawn(producer.produce(1)).done)
+    older = {path: bytes(file.cached) for path, file in closer.disk.files(TOPICS)}
+    scene.until(scene.spawn(producer.produce(2)).done)
+    scene.until(lambda: scene.checks.partition(scene.where).sealed)
+    scene.produce()
+    for machine in (closer, *scene.followers):
+        machine.kill()
+    scene.damage.put_back(closer, TOPICS, older)
+    for _ in range(2):
+        scene.restart(closer)
+        scene.wait(1_500)
+    scene.faults.holding += scene.followers
+    for follower in scene.followers:
+        scene.restart(follower)
+    scene.until(scene.spawn(producer.produce(1)).done)
 
 
 @scenario()
