@@ -175,10 +175,14 @@ class PartitionFolder:
         self.remove_file(segment_id, CHECKPOINT)
         for suffix in (*INDEXES, GAPS):
             self.remove_file(segment_id, suffix, generation)
+        self._move_out(path, kept_path)
+        return path, kept_path
+
+    def _move_out(self, path: str, kept_path: str) -> None:
+        """Move a file to another folder. The new name is synced first, so that a power loss can't lose both names."""
         self._files.replace(path, kept_path)
         self._files.sync_folder(kept_path.rpartition("/")[0])
         self._files.sync_folder(self.path)
-        return path, kept_path
 
     def path_aside(self, path: str) -> str:
         """Where one of the folder's files, or a part of it, can be set aside. Raises OSError."""
@@ -284,7 +288,7 @@ class PartitionFolder:
             if suffix == LOG and self._files.size_of(path):
                 if segment_id > open_id or not self._has_all(filter(holds_alone, sealed)):
                     kept_path = self.path_aside(path)
-                    self._files.replace(path, kept_path)
+                    self._move_out(path, kept_path)
                     self._report_unknown(path, kept_path)
                     continue
                 logger.info("removing %s, which was compacted or dropped", path)

@@ -12,8 +12,8 @@ from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
 from walrusmq.segments.log.set_aside import SET_ASIDE
 
 
-@pytest.mark.parametrize("copy", [copy_out, remove_ranges, None])
-def test_a_file_that_was_set_aside_survives_a_power_loss(tmp_path, copy):
+@pytest.mark.parametrize("way", ["copied", "cut out", "damaged", "left over"])
+def test_a_file_that_was_set_aside_survives_a_power_loss(tmp_path, way):
     disk = CrashDisk(tmp_path)
     disk.chance = WorstLuck()
     folder = PartitionFolder(disk, str(tmp_path), "t", bytes(16), 0)
@@ -23,9 +23,12 @@ def test_a_file_that_was_set_aside_survives_a_power_loss(tmp_path, copy):
     disk.fdatasync(fd)
     disk.close(fd)
     folder.sync()
-    if copy is None:
+    if way == "damaged":
         folder.set_aside_damaged(1, 0)
+    elif way == "left over":
+        folder.remove_leftovers([], open_id=0)
     else:
+        copy = copy_out if way == "copied" else remove_ranges
         copy(disk, path, [ByteRange(0, 7)], folder.path_aside(path))
     disk.power_off()
     disk.power_on()
