@@ -31,7 +31,6 @@ class Proposer:
     ) -> None:
         self.others_have_applied = others_have_applied
         """Waits briefly until the other live nodes have applied every entry that this node has applied."""
-        self.has_log = False
         self._image = image
         self._slicer = slicer
         self._batcher: Batcher[Any, Any] = Batcher(self._propose_batch, MAX_BATCHED)
@@ -39,7 +38,12 @@ class Proposer:
 
     def attach_log(self, log: MetadataLog) -> None:
         """Call this before any proposal. The log is built late: it needs the node's id, which only startup finds."""
-        self.log, self.has_log = log, True
+        self.log = log
+
+    @property
+    def has_log(self) -> bool:
+        """Whether `attach_log` has been called."""
+        return hasattr(self, "log")
 
     @property
     def controller_id(self) -> int:
