@@ -77,8 +77,11 @@ class Controller:
         if self._was_alone:  # nobody has sent heartbeats until now
             self._was_alone = False
             self._watch.elected(now_s)
-        for waiting in self._watch.confirmed(core.quorum_confirmed_s):
-            _answer(waiting.answer_to, NodeHeartbeatResponse(controller_id=self._me.node_id, term=core.term))
+        for waiting, refusal in self._watch.confirmed(core.quorum_confirmed_s):
+            if refusal is None:
+                _answer(waiting.answer_to, NodeHeartbeatResponse(controller_id=self._me.node_id, term=core.term))
+            else:
+                _answer(waiting.answer_to, self._refused(refusal))
         for dead in self._watch.tick(now_s):
             self._declare_dead(dead, "its heartbeats have stopped")
         return True

@@ -176,27 +176,33 @@ class SessionWatch:
         """Record a heartbeat, or return why it is refused. A recorded one waits until ``confirmed`` returns it."""
         if self._elected_s is None:
             return Refusal.NOT_CONTROLLER
+        if (refusal := self._refusal(node_id, incarnation)) is not None:
+            return refusal
+        if len(self._waiting) >= MAX_WAITING:
+            return Refusal.TOO_MANY
+        self._sessions[node_id].dies_s = now_s + self._timeout_s
+        self._heard_s[node_id] = now_s
+        self._waiting.append(Waiting(node_id, incarnation, now_s, answer_to))
+        return None
+
+    def confirmed(self, round_began_s: float) -> list[tuple[Waiting, Refusal | None]]:
+        """Return the heartbeats to answer, now that a majority has confirmed the round that began at this time.
+
+        A heartbeat comes with a refusal if its session has ended while it waited.
+        """
+        answered = []
+        while self._waiting and self._waiting[0].heard_s <= round_began_s:
+            waiting = self._waiting.popleft()
+            answered.append((waiting, self._refusal(waiting.node_id, waiting.incarnation)))
+        return answered
+
+    def _refusal(self, node_id: int, incarnation: int) -> Refusal | None:
         session = self._sessions.get(node_id)
         if session is None:
             return Refusal.NOT_REGISTERED
         if session.incarnation != incarnation or session.is_ending:
             return Refusal.STALE_INCARNATION
-        if len(self._waiting) >= MAX_WAITING:
-            return Refusal.TOO_MANY
-        session.dies_s = now_s + self._timeout_s
-        self._heard_s[node_id] = now_s
-        self._waiting.append(Waiting(node_id, incarnation, now_s, answer_to))
         return None
-
-    def confirmed(self, round_began_s: float) -> list[Waiting]:
-        """Return the heartbeats to answer, now that a majority has confirmed the round that began at this time."""
-        answered = []
-        while self._waiting and self._waiting[0].heard_s <= round_began_s:
-            waiting = self._waiting.popleft()
-            session = self._sessions.get(waiting.node_id)
-            if session is not None and session.incarnation == waiting.incarnation and not session.is_ending:
-                answered.append(waiting)
-        return answered
 
     def tick(self, now_s: float) -> list[Dead]:
         """Return the nodes to declare dead. Each is returned only once, unless ``not_ended`` is called for it."""

@@ -121,9 +121,10 @@ class SessionMember:
             else:
                 self._watch.deposed()
         if self._watch.is_controlling:
-            for waiting in self._watch.confirmed(self.confirmed_s()):
-                self._observer.heartbeat_answered(self, waiting.heard_s)
-                self._send(waiting.node_id, BeatAnswer(waiting.answer_to, is_taken=True))
+            for waiting, refusal in self._watch.confirmed(self.confirmed_s()):
+                if refusal is None:
+                    self._observer.heartbeat_answered(self, waiting.heard_s)
+                self._send(waiting.node_id, BeatAnswer(waiting.answer_to, is_taken=refusal is None))
             for dead in self._watch.tick(now_s):
                 self._end(dead)
         self._observer.sessions_settled(self)

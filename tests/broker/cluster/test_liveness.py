@@ -19,6 +19,10 @@ def registered_session() -> NodeSession:
     return session
 
 
+def answers(watch: SessionWatch, round_began_s: float) -> dict[object, Refusal | None]:
+    return {waiting.answer_to: refusal for waiting, refusal in watch.confirmed(round_began_s)}
+
+
 def watch_of(*nodes: int, elected_s: float = 0.0) -> SessionWatch:
     watch = SessionWatch(LEASE_S, MARGIN_S)
     for node in nodes:
@@ -74,8 +78,8 @@ def test_only_a_round_that_started_after_a_heartbeat_confirms_it() -> None:
     assert watch.heard(1, INCARNATION, 5.0, "first") is None
     assert watch.heard(1, INCARNATION, 5.2, "second") is None
     assert watch.confirmed(4.9) == []
-    assert [waiting.answer_to for waiting in watch.confirmed(5.1)] == ["first"]
-    assert [waiting.answer_to for waiting in watch.confirmed(5.2)] == ["second"]
+    assert answers(watch, 5.1) == {"first": None}
+    assert answers(watch, 5.2) == {"second": None}
     assert not watch.has_waiting
 
 
@@ -106,11 +110,22 @@ def test_heartbeats_are_not_confirmed_while_a_node_is_being_declared_dead() -> N
     watch = watch_of(1)
     assert watch.heard(1, INCARNATION, 0.5, "waits") is None
     assert watch.tick(0.5 + DEAD_AFTER_S) == [Dead(1, INCARNATION)]
-    assert watch.confirmed(9.0) == []
+    assert answers(watch, 9.0) == {"waits": Refusal.STALE_INCARNATION}
     assert watch.heard(1, INCARNATION, 9.0, None) is Refusal.STALE_INCARNATION
     watch.not_ended(Dead(1, INCARNATION))
     assert watch.heard(1, INCARNATION, 9.1, "again") is None
-    assert [waiting.answer_to for waiting in watch.confirmed(9.1)] == ["again"]
+    assert answers(watch, 9.1) == {"again": None}
+
+
+def test_waiting_heartbeats_are_answered_however_their_sessions_end() -> None:
+    watch = watch_of(1, 2, 3, 4)
+    for node_id in (1, 2, 3, 4):
+        watch.heard(node_id, INCARNATION, 0.5, node_id)
+    watch.ended(1, INCARNATION)
+    watch.removed(2)
+    watch.registered(3, INCARNATION + 1, 0.6)
+    gone = Refusal.NOT_REGISTERED
+    assert answers(watch, 0.7) == {1: gone, 2: gone, 3: Refusal.STALE_INCARNATION, 4: None}
 
 
 def test_a_new_controller_gives_every_node_a_full_session() -> None:
@@ -200,9 +215,9 @@ def test_a_session_is_never_valid_after_the_node_is_declared_dead(
             if watches[controller].heard(1, INCARNATION, at * other_rate, number) is None:
                 heard_by[number] = controller
         elif kind == "answer" and heard_by.get(number) == controller:
-            answered = [waiting.answer_to for waiting in watches[controller].confirmed(at * other_rate)]
-            for each in answered:
-                session.answered(sent[each])
+            for each, refusal in answers(watches[controller], at * other_rate).items():
+                if refusal is None:
+                    session.answered(sent[each])
         dead = watches[controller].tick(at * other_rate)
         if dead:
             assert not session.is_valid(at * rate)
