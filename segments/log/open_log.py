@@ -49,6 +49,7 @@ class OpenLog:
         "has_file",
         "has_final_end",
         "has_leftover",
+        "has_logged_damage",
         "id",
         "index_files",
         "indexes",
@@ -94,6 +95,8 @@ class OpenLog:
         """What `write` has written since the last request for a sync, so that the journal needn't read it back."""
         self.checkpoint_position = 0
         """The position of the last checkpoint, where a recovery starts scanning."""
+        self.has_logged_damage = False
+        """Whether a read has found damage and logged it. Consumers keep retrying until it is repaired."""
         self.started_ms = -1
         """When the first batch came; -1 while there is none."""
         self.folders_to_sync: tuple[str, ...] = ()

@@ -163,6 +163,20 @@ async def test_records_of_the_open_log_are_verified_once_they_arent_fresh(tmp_pa
     await store.stop()
 
 
+async def test_damage_is_logged_once_even_if_the_segment_already_waits_for_its_seal(tmp_path, caplog):
+    """A replicated segment waits like this for as long as all disks are full."""
+    store = a_store(tmp_path)
+    partition = a_partition(store, config=NEVER)
+    log = fill(partition)
+    partition.stop()
+    flip(log, SIZE + FIELDS["value"])
+    for _ in range(2):
+        with pytest.raises(KafkaStorageError):
+            read_bytes(partition, 1)
+    assert caplog.text.count(f"{log.name} (t) is damaged") == 1
+    await store.stop()
+
+
 async def test_a_lowered_offset_isnt_taken_for_a_gap(tmp_path):
     store = a_store(tmp_path)
     partition = a_partition(store, config=NEVER)
