@@ -34,7 +34,7 @@ from walrusmq.broker.cluster.outvoted import OutvotedMarker, set_aside_if_outvot
 from walrusmq.broker.cluster.registration import end_draining
 from walrusmq.broker.cluster.runs import NodeRun
 from walrusmq.broker.data_folder import DataFolder, MetadataMissing, NodeIdentity
-from walrusmq.broker.handlers import HANDLER_MODULES
+from walrusmq.broker.handlers import HANDLER_MODULES, SLOW_IMPORTS
 from walrusmq.broker.handlers.context import Context, OnDemand, Services
 from walrusmq.broker.handlers.guards.routes import checked_route
 from walrusmq.broker.metadata.acls import ChangeAcls
@@ -230,7 +230,13 @@ class Node:
         self.cluster.register_handlers(self.services.gateway_tokens.peer_handlers)
         new_route = partial(checked_route, self.services, new_route)
         self._dispatcher = Dispatcher(
-            HANDLER_MODULES, partial(Context, self.services), self.clock, self.metrics, self.services.slicer, new_route
+            HANDLER_MODULES,
+            partial(Context, self.services),
+            self.clock,
+            self.metrics,
+            self.services.slicer,
+            new_route,
+            SLOW_IMPORTS,
         )
         self._ports = ClientPorts(self.services, self._dispatcher, self.encryption)
         self.listener = self._ports.listener

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
+import sys
 from collections.abc import Callable, Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
@@ -24,6 +25,7 @@ from walrusmq.consensus.raft.types import NOBODY, Message
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.protocol.errors import error_for
 from walrusmq.runtime.address import Address, HostPort, is_loopback
+from walrusmq.runtime.background import import_in_thread
 from walrusmq.runtime.sockets import bound_socket, naming_setting
 
 if TYPE_CHECKING:
@@ -44,6 +46,15 @@ COPY_WAIT_S = 0.5
 
 A message from a controller shows that the backup is outdated.
 """
+MULTI_NODE_MODULES = (
+    "walrusmq.broker.cluster.multi_node",
+    "walrusmq.broker.partitions.peer_requests",
+    "walrusmq.broker.repair.assembly",
+    "walrusmq.broker.replication.assembly",
+    "walrusmq.broker.transactions.traffic",
+    "walrusmq.broker.overview.own_activity",
+)
+"""The largest modules that the multi-node components and their handlers need. Importing them takes 100 ms."""
 
 
 class Cluster:
@@ -232,6 +243,10 @@ class Cluster:
         return await asyncio.shield(self._start_loading())
 
     async def _load_multi_node(self) -> MultiNode:
+        if self._parts.lifecycle.is_serving:  # a node that is still starting has no clients to delay
+            for module in MULTI_NODE_MODULES:
+                if module not in sys.modules:
+                    await import_in_thread(module)
         from walrusmq.broker.cluster.multi_node import MultiNode
 
         multi_node = MultiNode(

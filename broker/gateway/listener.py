@@ -12,7 +12,7 @@ from walrusmq.broker.gateway.context import GatewayContext, Relayed
 from walrusmq.broker.gateway.fetch import encode_in_slices, fetch
 from walrusmq.broker.gateway.forwarder import Forwarder, collect
 from walrusmq.broker.gateway.newest_connections import NewestConnections
-from walrusmq.broker.handlers import HANDLER_MODULES
+from walrusmq.broker.handlers import HANDLER_MODULES, SLOW_IMPORTS
 from walrusmq.broker.handlers.context import Services
 from walrusmq.broker.handlers.guards.routes import checked_route
 from walrusmq.broker.server.connection import Connection
@@ -106,7 +106,9 @@ class Gateway(Listener):
         self._share_sessions = Sessions(lambda: node.settings.group_share_max_share_sessions, Relayed)
         self._newest_connections = NewestConnections()
         new_route = partial(checked_route, node, _route)
-        self.handling = Dispatcher(HANDLER_MODULES, self._context, node.clock, metrics, node.slicer, new_route)
+        self.handling = Dispatcher(
+            HANDLER_MODULES, self._context, node.clock, metrics, node.slicer, new_route, SLOW_IMPORTS
+        )
         max_frame_bytes = node.settings.socket_request_max_bytes
         super().__init__(
             self.handling, limits, max_frame_bytes, node.clock, metrics, node.slicer, node.awake, node.logins

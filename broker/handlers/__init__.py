@@ -75,3 +75,15 @@ HANDLER_MODULES: dict[int, str] = {
     91: f"{__name__}.alter_share_group_offsets",
     92: f"{__name__}.delete_share_group_offsets",
 }
+
+_GROUP_API_KEYS = (8, 9, 10, 11, 12, 13, 14, 15, 16, 25, 28, 42, 47, 68, 69, 76, 77, 90, 91, 92)
+_SHARE_DELIVERY_API_KEYS = (78, 79)
+#: The modules that a thread imports before an API's first request, because they would hold the event loop for too long.
+#: Produce must not be listed: a request that waits for an import is dropped if its client leaves, as with ``acks=0``.
+SLOW_IMPORTS: dict[int, tuple[str, ...]] = {
+    1: (HANDLER_MODULES[1],),
+    **dict.fromkeys(_GROUP_API_KEYS, ("walrusmq.broker.groups.coordinator",)),
+    **dict.fromkeys(
+        _SHARE_DELIVERY_API_KEYS, ("walrusmq.broker.shares.deliveries", "walrusmq.broker.groups.share_store")
+    ),
+}

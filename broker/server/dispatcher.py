@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine, Mapping
+import sys
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from struct import Struct
 from types import CoroutineType
@@ -35,6 +36,7 @@ from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode, LongMessage, MalformedMessage, TooManyElements
 from walrusmq.protocol.frames import decode_request_header
 from walrusmq.protocol.messages import API_BY_KEY
+from walrusmq.runtime.background import import_in_thread
 from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.runtime.waits import Deferred
@@ -56,6 +58,7 @@ class Dispatcher:
     """Serves the requests of a listener's connections. Each handler is imported when its API is first used."""
 
     __slots__ = (
+        "_import_lock",
         "_metrics",
         "_modules",
         "_monotonic",
@@ -64,6 +67,7 @@ class Dispatcher:
         "_request_counts",
         "_routes",
         "_slicer",
+        "_slow_imports",
         "_tasks",
     )  # fmt: skip
 
@@ -75,8 +79,14 @@ class Dispatcher:
         metrics: Metrics,
         slicer: TimeSlicer,
         new_route: NewRoute = Route,
+        slow_imports: Mapping[int, Sequence[str]] | None = None,
     ) -> None:
-        """``modules`` maps the key of each API to the name of the module that handles it."""
+        """``modules`` maps the key of each API to the name of the module that handles it.
+
+        ``slow_imports`` lists the modules that a thread must import before an API's first request is served.
+        """
+        self._slow_imports = slow_imports or {}
+        self._import_lock = asyncio.Lock()
         self._modules = modules
         self._new_context = new_context
         self._new_route = new_route
@@ -85,7 +95,7 @@ class Dispatcher:
         self._request_counts = metrics.requests
         self._slicer = slicer
         self._routes: dict[int, Route] = {}
-        self._tasks: set[asyncio.Task[FramedOutcome]] = set()
+        self._tasks: set[asyncio.Task[FramedOutcome | None]] = set()
 
     def handle(self, connection: Connection, view: memoryview, start: int, end: int) -> None:
         """Serve the request in `view[start:end]`: answer it, queue it for a later answer, or close the connection."""
@@ -186,7 +196,7 @@ class Dispatcher:
                 outgoing.add(parts, slot)
 
     def _prepare(self, connection: Connection, frame: memoryview) -> tuple[Route, RequestContext, int] | None:
-        """Read a header that differs from the last one of its connection. None if the request can't be served."""
+        """Read a header that differs from the last one of its connection. None if it can't be served now."""
         try:
             header, position = decode_request_header(frame, 0)
         except MalformedMessage as error:
@@ -194,6 +204,9 @@ class Dispatcher:
             return None
         is_let_in = connection.login is None or connection.login.is_valid
         if connection.login is not None and not is_let_in and not connection.login.lets_through(header.api_key):
+            return None
+        if self._must_wait_for_imports(header.api_key, header.api_version):
+            self._serve_after_imports(connection, header.api_key, frame)
             return None
         route = self._find_route(connection, header.api_key, header.api_version, header.correlation_id)
         if route is None:
@@ -203,6 +216,36 @@ class Dispatcher:
         is_kept = is_let_in and len(client_id) <= MAX_KEPT_CLIENT_ID_BYTES
         connection.context, connection.client_id_bytes = (context, client_id) if is_kept else (None, b"")
         return route, context, position
+
+    def _must_wait_for_imports(self, api_key: int, version: int) -> bool:
+        if api_key not in self._slow_imports or (api_key << 16 | version) in self._routes:
+            return False
+        # A module is in `sys.modules` from the moment that its import begins, so the lock must be checked too.
+        return self._import_lock.locked() or any(module not in sys.modules for module in self._slow_imports[api_key])
+
+    def _serve_after_imports(self, connection: Connection, api_key: int, frame: memoryview) -> None:
+        """Serve a request once a thread has imported its modules. The connection's next request waits."""
+        slot = connection.outgoing.reserve(len(frame), False)
+        kept = connection.memory.keep(frame)
+
+        async def serve() -> None:
+            try:
+                async with self._import_lock:
+                    for module in self._slow_imports[api_key]:
+                        if module not in sys.modules:
+                            await import_in_thread(module)
+            except Exception as error:  # such as a lack of file descriptors or threads
+                connection.refuse(f"the handler for {API_BY_KEY[api_key].name} can't be loaded now: {error}", slot)
+            else:
+                if not connection.is_closing:
+                    self._serve(connection, kept)
+                    connection.outgoing.add([], slot)  # the empty slot only held back the later requests
+            finally:
+                connection.memory.let_go(kept)
+
+        task = asyncio.get_running_loop().create_task(serve())
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
 
     def _find_route(self, connection: Connection, api_key: int, version: int, correlation_id: int) -> Route | None:
         api = API_BY_KEY.get(api_key)

@@ -7,15 +7,19 @@ import errno
 import logging
 import os
 import struct
-from collections.abc import AsyncIterator
+import sys
+import threading
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from support.embedded import Wire, running_node, settings
-from support.waiting import until
+from support.waiting import PATIENCE_S, until
 
+from walrusmq.broker.handlers import SLOW_IMPORTS
 from walrusmq.broker.node import Node
 from walrusmq.broker.server import handling
 from walrusmq.broker.server.dispatcher import Dispatcher
@@ -217,3 +221,48 @@ async def test_a_handler_that_fails_to_load_closes_the_connection_and_is_logged(
     with caplog.at_level(logging.INFO):
         await scenario()
     assert "the handler for DescribeCluster can't be loaded now: Too many open files" in caplog.text
+
+
+@pytest.fixture
+def slow_import(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> Iterator[SimpleNamespace]:
+    """Make DescribeCluster need a module whose import waits for ``may_end``, and then raises one of ``errors``."""
+    folder = tmp_path_factory.mktemp("modules")
+    (folder / "slow_module.py").write_text(
+        f"from import_control import *\nbegun.set()\nmay_end.wait({PATIENCE_S})\nif errors: raise errors.pop()\n"
+    )
+    control = SimpleNamespace(begun=threading.Event(), may_end=threading.Event(), errors=[])
+    monkeypatch.syspath_prepend(folder)
+    monkeypatch.setitem(sys.modules, "import_control", control)
+    monkeypatch.setitem(SLOW_IMPORTS, ASKED.SCHEMA.api_key, ("slow_module",))
+    yield control
+    control.may_end.set()
+    sys.modules.pop("slow_module", None)
+
+
+async def test_a_slow_import_delays_only_the_connections_that_need_it_and_keeps_their_order(
+    tmp_path: Path, slow_import: SimpleNamespace
+) -> None:
+    async with running_node(tmp_path) as node, await Wire.to(node) as first, await Wire.to(node) as second:
+        first.writer.write(first.frame(ASKED, VERSION) + first.frame(HELLO, 3))
+        await until(slow_import.begun.is_set)
+        second.send(ASKED, VERSION)
+        async with await Wire.to(node) as other:
+            assert (await other.ask(HELLO, 3)).api_keys
+        assert not node.metrics.requests[ASKED.SCHEMA.api_key]
+        slow_import.may_end.set()
+        assert (await first.receive(ASKED, VERSION)).brokers
+        assert (await first.receive(HELLO, 3)).api_keys
+        assert (await second.receive(ASKED, VERSION)).brokers
+        assert node.listener.memory.kept_bytes == 0
+
+
+async def test_a_slow_import_that_fails_is_logged_and_tried_again(
+    tmp_path: Path, slow_import: SimpleNamespace, caplog: pytest.LogCaptureFixture
+) -> None:
+    slow_import.errors.append(OSError("too many open files"))
+    slow_import.may_end.set()
+    async with running_node(tmp_path) as node, await Wire.to(node) as first, await Wire.to(node) as second:
+        with pytest.raises(asyncio.IncompleteReadError):
+            await first.ask(ASKED, VERSION)
+        assert (await second.ask(ASKED, VERSION)).brokers
+    assert "the handler for DescribeCluster can't be loaded now: too many open files" in caplog.text
