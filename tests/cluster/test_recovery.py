@@ -97,3 +97,20 @@ def test_the_surviving_node_continues_without_the_lost_ones(tmp_path: Path) -> N
         nodes.nodes[4] = BrokerProcess(tmp_path / "4", {"join": left.internal}).start()
         eventually(lambda: sorted(nodes.metadata(4).brokers) == [1, 4])
         assert "Traceback" not in left.log_text()
+
+
+def test_replicated_records_survive_the_loss_of_two_disks_at_once(tmp_path: Path) -> None:
+    with cluster(tmp_path, 3) as nodes:
+        eventually(lambda: nodes.voters(1) == {1, 2, 3})
+        topic = NewTopic(TOPIC, num_partitions=PARTITIONS, replication_factor=3)
+        admin = nodes.admin(1)
+        admin.create_topics([topic], operation_timeout=15)[TOPIC].result(PROCESS_PATIENCE_S)
+        produce(nodes, "before")
+        eventually(lambda: all(len(each.isrs) == 3 for each in nodes.metadata(1).topics[TOPIC].partitions.values()))
+        for node in nodes.nodes.values():
+            node.kill()
+        for node_id in (2, 3):
+            shutil.rmtree(nodes.nodes.pop(node_id).data)
+        assert recover(nodes.nodes[1], "--lost", "2,3", "--yes").returncode == 0
+        nodes.nodes[1].start()
+        assert consumed(nodes, "readers", PARTITIONS) == ["before"] * PARTITIONS

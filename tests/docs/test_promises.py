@@ -31,6 +31,14 @@ def test_every_promise_names_a_test_that_ci_runs() -> None:
     assert [row for row in rows if not any(runs_in_ci(*test) for test in NAMED_TEST.findall(row))] == []
 
 
+def test_each_failure_in_the_manuals_table_has_a_row_with_its_tests() -> None:
+    def failures(folder: str) -> list[str]:
+        section = (ROOT / folder / "promises.md").read_text().split("## What survives what")[1].split("\n## ")[0]
+        return re.findall(r"^\| (.+?) \|", section, re.MULTILINE)[2:]
+
+    assert failures("tests") == failures("docs") != []
+
+
 @EACH_PAGE
 def test_every_test_that_a_page_names_exists(page: Path) -> None:
     for path, name in NAMED_TEST.findall(page.read_text()):

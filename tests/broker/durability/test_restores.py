@@ -102,7 +102,14 @@ def from_an_older_release(backup: Path, data: Path) -> None:
         path.unlink()
 
 
+def with_emptied_stamps(backup: Path, data: Path) -> None:
+    as_documented(backup, data)
+    for path in data.glob("*/stamp"):
+        path.write_bytes(b"")
+
+
 RESTORES = {
+    "with_emptied_stamps": with_emptied_stamps,
     "whole": replacing(""),
     "metadata": replacing("metadata"),
     "topics": replacing("topics"),

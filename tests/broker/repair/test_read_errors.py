@@ -15,7 +15,7 @@ from support.embedded_clusters import roll
 from support.reading import found_in, only_partition
 from support.waiting import PATIENCE_S, until
 
-VALUE = bytes(100_000)
+VALUE = b"x" * 100_000
 
 
 class BadSector:
@@ -87,3 +87,17 @@ async def test_an_only_copy_is_named_in_the_log_and_nothing_of_it_is_skipped(
             while not (found := await fetch_once(nodes)):
                 pass
         assert found == [0, 1, 2]
+
+
+async def test_in_a_cluster_the_scrubber_drops_the_unreadable_batch_of_an_only_copy(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with copied_topic(tmp_path, 2, scrub_bytes_per_second=1 << 35) as nodes:
+        await nodes.create(1, walrus_rotation="off")
+        for _ in range(3):
+            await nodes.put(VALUE)
+        await roll(list(nodes.values()), "t", 1)
+        sector = BadSector(monkeypatch, nodes.log_path(1), 150_000)
+        await until(lambda: nodes.partition().sealed[0].generation > 0)
+        sector.is_bad = False  # another file may get the old log's inode
+        assert await nodes.read() == {0: VALUE, 2: VALUE}
