@@ -30,6 +30,7 @@ from walrusmq.broker.handlers.records.stale_clients import (
 )
 from walrusmq.broker.handlers.records.subscription import (
     FIRST_VERSION_WITH_IDS,
+    PARTITIONS_PER_STEP,
     Subscription,
     TopicKey,
     WantedPartition,
@@ -65,7 +66,19 @@ def fetch(request: FetchRequest, context: Context) -> Answer | Deferred:
 @handles_long(FetchRequest)
 async def fetch_in_turns(request: FetchRequest, context: Context) -> FetchResponse:
     """Answer a fetch that names thousands of partitions."""
-    return await Fetch(request, context).answer_in_slices()
+    response = await Fetch(request, context).answer_in_slices()
+    await context.slicer.run(_free_entries(request))
+    return response
+
+
+def _free_entries(request: FetchRequest) -> Steps[None]:
+    """Empty a request that has been answered. Freeing 100,000 entries at once would hold up the event loop."""
+    while request.topics:
+        entries = request.topics.pop().partitions
+        while len(entries) > PARTITIONS_PER_STEP:
+            del entries[-PARTITIONS_PER_STEP:]
+            yield
+        yield
 
 
 def plan_fetch(request: FetchRequest, context: Context) -> Steps[FetchPlan]:
