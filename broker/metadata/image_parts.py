@@ -12,7 +12,14 @@ from itertools import chain
 from operator import attrgetter
 from typing import NamedTuple
 
-from walrusmq.broker.metadata.commands import DERIVED_EPOCH, CompactSegment, Loss, RolloverReason, RolloverSegment
+from walrusmq.broker.metadata.commands import (
+    DERIVED_EPOCH,
+    CompactSegment,
+    Loss,
+    RolloverReason,
+    RolloverSegment,
+    SetHolders,
+)
 from walrusmq.broker.metadata.transaction_facts import image_aborts, image_transactions, pass_on_aborts
 from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.segments.segment import OpenSegment, SealedSegment
@@ -199,16 +206,7 @@ class PartitionImage:
         if not command.size_bytes:
             pass_on_aborts(self.sealed, place, self.sealed.pop(place), is_lost=False)
             return None
-        compacted = replace(
-            self.sealed[place],
-            generation=command.generation,
-            size_bytes=command.size_bytes,
-            max_timestamp=command.max_timestamp,
-            max_timestamp_offset=command.max_timestamp_offset,
-            abort_count=command.abort_count,
-            crossing_aborts=image_aborts(command.crossing_aborts),
-            stored_key="",
-        )
+        compacted = replace(with_log_of(self.sealed[place], command), stored_key="")
         self.sealed[place] = compacted
         return compacted
 
@@ -229,3 +227,16 @@ class TopicImage:
     A restored backup lacks the partitions that were added after it. If they are added again, they mustn't reuse
     offsets.
     """
+
+
+def with_log_of(segment: SealedSegment, command: CompactSegment | SetHolders) -> SealedSegment:
+    """The segment's metadata after its log was replaced by the generation that the command describes."""
+    return replace(
+        segment,
+        generation=command.generation,
+        size_bytes=command.size_bytes,
+        max_timestamp=command.max_timestamp,
+        max_timestamp_offset=command.max_timestamp_offset,
+        abort_count=command.abort_count,
+        crossing_aborts=image_aborts(command.crossing_aborts),
+    )

@@ -27,7 +27,7 @@ from walrusmq.broker.metadata.commands import (
     RolloverSegment,
     SetHolders,
 )
-from walrusmq.broker.metadata.image_parts import HoldersChanged, PartitionImage, RolledOver
+from walrusmq.broker.metadata.image_parts import HoldersChanged, PartitionImage, RolledOver, with_log_of
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.refusals import (
     StaleCompaction,
@@ -35,7 +35,7 @@ from walrusmq.broker.metadata.refusals import (
     StaleRollover,
 )
 from walrusmq.broker.metadata.store_claim import begun_at, is_in_folder
-from walrusmq.broker.metadata.transaction_facts import image_aborts, pass_on_aborts
+from walrusmq.broker.metadata.transaction_facts import pass_on_aborts
 from walrusmq.protocol.errors import (
     InvalidReplicaAssignment,
     InvalidRequest,
@@ -178,15 +178,7 @@ def _set_holders(image: ImageState, index: int, command: SetHolders) -> HoldersC
     check_confirmed(image, command.confirmed_by, set(holders) - set(old.holders if is_same_log else ()))
     new = replace(old, holders=holders, stored_key=stored_key)
     if not is_same_log:
-        new = replace(
-            new,
-            generation=command.generation,
-            size_bytes=command.size_bytes,
-            max_timestamp=command.max_timestamp,
-            max_timestamp_offset=command.max_timestamp_offset,
-            abort_count=command.abort_count,
-            crossing_aborts=image_aborts(command.crossing_aborts),
-        )
+        new = with_log_of(new, command)
     return HoldersChanged(old, _changed_segment(image, partition, place, new))
 
 
