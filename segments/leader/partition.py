@@ -150,8 +150,7 @@ class Partition:
 
     - ``log.segment.first_offset <= high_watermark <= log.end_offset``.
     - A segment that has stopped never accepts another append.
-    - Other modules read the fields, but change them only through methods. The exception is ``chain_changes``, which
-      advances `log_start_offset`.
+    - Other modules read the fields, but change them only through methods and the `config` property.
 
     `SegmentStore.open_partition` creates it. The constructor's arguments are described at the fields of the same names.
     """
