@@ -1,11 +1,12 @@
 """Text reads alike however it was saved, and wherever its chunks end."""
 
 import itertools
+import os
 import time
 
 import pytest
 
-from walrusmq.runtime.saved_text import MAX_FILE_BYTES, LineSplitter, UnreadableText, decode, read_text
+from walrusmq.runtime.saved_text import MAX_FILE_BYTES, LineSplitter, UnreadableText, decode, expand_path, read_text
 
 ENCODINGS = ("utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be")
 
@@ -83,3 +84,10 @@ def test_any_bytes_give_the_same_outcome_in_any_chunks(chance):
     for _ in range(3000):
         content = b"".join(chance.choices(pieces, k=chance.randrange(1, 12)))
         assert outcome(content, 1) == outcome(content, 100), content
+
+
+def test_a_path_that_the_locale_cannot_encode_is_refused_with_advice(monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "fsencode", lambda path: path.encode("ascii"))
+        with pytest.raises(UnreadableText, match="PYTHONUTF8=1"):
+            expand_path("données")

@@ -145,6 +145,10 @@ def expand_path(text: str) -> str:
     path = unquoted(text)
     if any(character < " " for character in path):
         raise UnreadableText("the path has a control character, perhaps from a backslash in double quotes")
+    try:
+        os.fsencode(path)
+    except UnicodeEncodeError:
+        raise UnreadableText("the path has a character that this locale can't encode: set PYTHONUTF8=1") from None
     first, slash, rest = path.partition("/")
     if first in ("$HOME", "${HOME}"):
         first = "~"
