@@ -237,6 +237,7 @@ class Failover:
         await self._handler.complete(follower, question, end.node_id)
         log = follower.log
         size_bytes, snapshot = log.position, follower.producers.snapshot(now_ms())
+        assert size_bytes >= max(sizes.values()), "the closer's copy is as long as every copy that was reported"
         still_open = log.transactions.still_open()
         if me not in members.witnesses:
             borrowed = await self._handler.borrow_producers(key, log, [each for each in sizes if each != me])
@@ -250,6 +251,7 @@ class Failover:
         if end.may_lack_records:
             # Skip ahead, so that no offset that a client may have seen is given to another record.
             next_first_offset = offset_beyond(sealed.end_offset, now_ms())
+        assert next_first_offset >= sealed.end_offset, "the next segment reuses no offset"
         leaders = sorted(
             dict.fromkeys([me, *sizes, *next_in_ring(image, me)]), key=lambda each: each not in partition.assigned
         )
