@@ -166,6 +166,7 @@ class SegmentStore:
             self.files.sync_folder(self._topics_folder)
         folders = [f"{self._topics_folder}/{name}" for name in sorted(self._found) if parse_folder_name(name)]
         self._expected.add({path: 0 for path in folders if self._expected.synced_bytes(path) is None})
+        self._found |= self.resources.commit.journal.postponed_folders()
 
     def _handle_journal_loss(self) -> None:
         """Mark the topics folder as restored from a backup, because any log may have lost its last records."""
@@ -332,7 +333,7 @@ class SegmentStore:
     def own_folder(self, topic: str, topic_id: bytes, index: int) -> PartitionFolder:
         """Like `folder_of`, but prepare the folder for use, and move it back if it was set aside. Raises OSError."""
         folder = self.folder_of(topic, topic_id, index)
-        self.resources.commit.journal.check_replayed(folder)
+        self.resources.commit.journal.finish_replay(folder)
         name = folder_name(topic_id, index)
         if name in self._was_set_aside and name not in self._found:
             self._restore_set_aside(name, topic)

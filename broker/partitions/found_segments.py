@@ -114,7 +114,12 @@ class StartupRepair:
                 # Keep the open segment's own log (generation 0) if this node is one of its replicas, or may have copied
                 # it during a failover.
                 first = opened.id, int(me in opened.members or (opened.is_replicated and not store.is_restored))
-                firsts.append((store.own_folder(topic.name, topic.id, index), first))
+                try:
+                    firsts.append((store.own_folder(topic.name, topic.id, index), first))
+                except OSError as error:
+                    if store.is_restored:
+                        raise
+                    logger.error("%s-%d can't be read: the node continues without it: %s", topic.name, index, error)
         await store.background.run(partial(set_aside_later_logs, firsts))
 
     async def raise_floors_later(self, led: LedPartitions, rollovers: Rollovers) -> None:

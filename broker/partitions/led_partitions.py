@@ -6,6 +6,8 @@ ended: it accepts no more records, and waits for a failover.
 
 from __future__ import annotations
 
+import asyncio
+import errno
 import logging
 from bisect import bisect_left
 from collections.abc import Callable, Iterable
@@ -43,6 +45,7 @@ from walrusmq.broker.settings.topic_configs import log_config
 from walrusmq.protocol.errors import (
     FencedLeaderEpoch,
     KafkaError,
+    KafkaStorageError,
     NotLeaderOrFollower,
     UnknownTopicId,
     UnknownTopicOrPartition,
@@ -53,7 +56,7 @@ from walrusmq.segments.leader.append_queue import AppendQueue
 from walrusmq.segments.leader.chain_changes import move_log_start, switch_generation, switch_holders
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log_config import LogConfig
-from walrusmq.segments.segment import OpenSegment, SealedSegment, place_of
+from walrusmq.segments.segment import OpenSegment, PartitionKey, SealedSegment, place_of
 from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.partitions")
@@ -65,6 +68,8 @@ NO_EPOCH = -1
 PARTITIONS_AT_ONCE = 200
 """Partitions that are closed or configured before other work gets its turn."""
 MAX_SHARED_CONFIGS = 1000
+SPACE_CHECK_S = 1.0
+"""How often a partition that waits for disk space tries to open."""
 
 Topic = dict[int, "Partition"]
 
@@ -87,6 +92,7 @@ class LedPartitions:
         "_slicer",
         "_store",
         "_tasks",
+        "awaiting_space",
         "by_id",
         "by_name",
         "hand_overs",
@@ -125,6 +131,8 @@ class LedPartitions:
         """Begins to stream a new open segment to its followers."""
         self.is_starting = False
         """While this is set, `get` opens no partition. See `defer_opening`."""
+        self.awaiting_space: set[PartitionKey] = set()
+        """The partitions that stay closed until the disk has room for their records from the journal."""
 
     @property
     def appends(self) -> AppendQueue:
@@ -146,7 +154,7 @@ class LedPartitions:
             return None
         partition = self.by_id.get(known.id, {}).get(index)
         if partition is None and self.leads(known.partitions[index]) and not self.is_starting:
-            partition = self._open(known, index)
+            return None if (known.id, index) in self.awaiting_space else self._open(known, index)
         return partition
 
     def leads(self, partition: PartitionImage) -> bool:
@@ -200,6 +208,8 @@ class LedPartitions:
             return UnknownTopicOrPartition(
                 f"topic {known.name} has {len(known.partitions)} partitions, and no partition {index}"
             )
+        if (known.id, index) in self.awaiting_space:
+            return KafkaStorageError(f"{known.name}/{index} can't be recovered until its disk has room")
         return NotLeaderOrFollower(f"node {self._me.node_id} doesn't lead {known.name}/{index}")
 
     def defer_opening(self) -> None:
@@ -213,8 +223,11 @@ class LedPartitions:
         known = {(topic.id, index) for topic, index, _ in self._image.partitions()}
         self._store.clear_strays(known, self._image.deleted_topics)
         for partition in self:
-            if partition.recovery is not None and partition.recovery.needs_rollover:
-                self._rollovers.begin(partition, "recovery")
+            self._seal_after_crash(partition)
+
+    def _seal_after_crash(self, partition: Partition) -> None:
+        if partition.recovery is not None and partition.recovery.needs_rollover:
+            self._rollovers.begin(partition, "recovery")
 
     async def stop(self) -> None:
         """Abandon background work. The next start finishes it."""
@@ -293,8 +306,31 @@ class LedPartitions:
             has_files = bool(image.sealed) or self._store.has_files(topic.id, index)
             if not has_files or index in self.by_id.get(topic.id, ()):
                 continue
-            if self.leads(image):
+            if not self.leads(image) or (topic.id, index) in self.awaiting_space:
+                continue
+            if self._lacks_space(topic, index):
+                self.awaiting_space.add((topic.id, index))
+                self._tasks.run(self._open_with_space(topic.id, index), f"opening {topic.name}/{index}")
+            else:
                 self._open(topic, index)
+
+    def _lacks_space(self, topic: TopicImage, index: int) -> bool:
+        """Prepare the partition's folder, and return whether the disk is too full for that. Raises other OSErrors."""
+        try:
+            self._store.own_folder(topic.name, topic.id, index)
+        except OSError as error:
+            if error.errno != errno.ENOSPC:
+                raise
+            return True
+        return False
+
+    async def _open_with_space(self, topic_id: bytes, index: int) -> None:
+        while (topic := self._image.topics.get(topic_id)) is not None and self.leads(topic.partitions[index]):
+            if not self._lacks_space(topic, index):
+                self._seal_after_crash(self._open(topic, index))
+                break
+            await asyncio.sleep(SPACE_CHECK_S)
+        self.awaiting_space.remove((topic_id, index))
 
     def _open(self, topic: TopicImage, index: int) -> Partition:
         image = topic.partitions[index]

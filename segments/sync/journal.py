@@ -10,6 +10,7 @@ The journal only saves time. If it is full, or the disk refuses it, the commit t
 
 from __future__ import annotations
 
+import errno
 import logging
 import math
 import os
@@ -29,6 +30,7 @@ from walrusmq.segments.log.journal_files import (
     BATCHES,
     CREATED,
     ENTRY_BYTES,
+    GROWTH_BYTES,
     JOURNAL_FILES,
     SYNCED,
     JournaledLog,
@@ -94,8 +96,9 @@ class Journal:
         """Whether the journal has been written to since the node started."""
         self.is_in_use = False
         """Whether the journal accepts entries. It does after `start`, unless a log couldn't be replayed."""
-        self._unreplayed: dict[str, OSError] = {}
-        """The partitions' folders whose logs may lack acknowledged batches, and why."""
+        self._unreplayed: dict[str, list[tuple[JournaledLog, OSError]]] = {}
+        """The logs that may lack acknowledged batches, and why, by their partition's folder."""
+        self._is_copy = False
 
     def start(
         self, topics_folder: str, *, is_outdated: bool = False, is_copy: bool = False, has_lost_power: bool = True,
@@ -118,18 +121,16 @@ class Journal:
             is_copy = False  # so that the entries after a hole in a log are replayed too
             for log in found.values():
                 log.topic = log.topic or ""  # the entry that creates the log's file may have been lost
+        self._is_copy = is_copy
         replayed: set[bytes] = set()
         if found and not is_outdated:
             for log in () if is_copy else found.values():
                 self.expected.expect(log.place(self._files, topics_folder)[1], log.synced_bytes)
-            in_parallel(lambda log: self._replay(log, replayed, is_copy=is_copy), list(found.values()))
+            in_parallel(lambda log: self._replay(log, replayed), list(found.values()))
             logger.info("replayed the journal after an unclean stop: %d logs", len(replayed))
         self.expected.rewrite(without=JOURNAL_FILES)
         if self._unreplayed:
-            try:
-                self._turns[1].append(_synced_entries(sorted(replayed)))
-            finally:
-                self._turns[1].close()
+            self._cancel_replayed([found[log_id] for log_id in sorted(replayed)])
             return
         for file in self._turns:  # the older file first, because the newer file may cancel entries in the older one
             file.remove()
@@ -163,21 +164,57 @@ class Journal:
             return f". No copy of the file could be kept: {error}"
         return f". The file is kept as {kept_path}"
 
-    def _replay(self, log: JournaledLog, replayed: set[bytes], *, is_copy: bool) -> None:
+    def _replay(self, log: JournaledLog, replayed: set[bytes]) -> None:
         try:
-            log.replay(self._files, self._folder, is_copy=is_copy)
+            log.replay(self._files, self._folder, is_copy=self._is_copy)
         except OSError as error:
-            folder, path = log.place(self._files, self._folder)
-            why = f"the journal has records for {path}, which can't be written: {error}. Fix that, and start again"
-            logger.error("%s", why)
-            self._unreplayed[folder.path] = OSError(error.errno, why)
+            self._postpone(log, error)
         else:
             replayed.add(log.log_id)
 
-    def check_replayed(self, folder: PartitionFolder) -> None:
-        """Raises OSError if the partition must not be opened, because the replay couldn't write one of its logs."""
-        if (error := self._unreplayed.get(folder.path)) is not None:
-            raise OSError(*error.args)
+    def _cancel_replayed(self, logs: list[JournaledLog]) -> None:
+        """Keep the next start from replaying these logs again. If that fails, they can't be used yet either."""
+        try:
+            if logs:
+                self._turns[1].append(_synced_entries(log.log_id for log in logs))
+        except OSError as error:
+            for log in logs:
+                self._postpone(log, error)
+        finally:
+            self._turns[1].close()
+
+    def _postpone(self, log: JournaledLog, error: OSError) -> None:
+        folder, path = log.place(self._files, self._folder)
+        advice = "Its partition waits for free space" if error.errno == errno.ENOSPC else "Fix that, and start again"
+        why = f"the journal has records for {path}, which can't be written: {error}. {advice}"
+        logger.error("%s", why)
+        self._unreplayed.setdefault(folder.path, []).append((log, OSError(error.errno, why)))
+
+    def postponed_folders(self) -> set[str]:
+        """The names of the folders in which `finish_replay` will create a log. They may not exist yet."""
+        waiting = self._unreplayed.items()
+        return {os.path.basename(path) for path, logs in waiting if any(log.topic is not None for log, _ in logs)}
+
+    def finish_replay(self, folder: PartitionFolder) -> None:
+        """Replay a partition's logs now, if a full disk prevented that at startup.
+
+        Raises OSError if the partition must not be opened, because one of its logs still can't be written.
+        """
+        waiting = self._unreplayed.get(folder.path)
+        if waiting is None:
+            return
+        logs = [log for log, _ in waiting]
+        needed_bytes = GROWTH_BYTES + sum(len(run.data) for log in logs for run in log.runs)
+        lacked_space = all(error.errno == errno.ENOSPC for _, error in waiting)
+        if lacked_space and DiskSpace.of(self._files, self._folder).free_bytes > needed_bytes:
+            del self._unreplayed[folder.path]
+            replayed: set[bytes] = set()
+            for log in logs:
+                self._replay(log, replayed)
+            self._cancel_replayed([log for log in logs if log.log_id in replayed])
+        if waiting := self._unreplayed.get(folder.path):
+            raise OSError(*waiting[0][1].args)
+        logger.info("replayed the journal for %s, now that the disk has room", folder.path)
 
     def has(self, log: OpenLog) -> bool:
         """Whether a replay would write to this log."""

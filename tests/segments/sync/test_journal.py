@@ -310,14 +310,29 @@ async def test_a_log_that_cannot_be_replayed_closes_only_its_partition_until_the
     await node.write(0, 1)
     path = path_of(node, 0)
     await node.cut_power()
-    node.disk.fail("pwrite", errno.ENOSPC, path=str(path))
+    node.disk.fail("pwrite", errno.EACCES, path=str(path))
     node.start()
-    with pytest.raises(OSError, match=f"the journal has records for {path}.*No space left"):
+    with pytest.raises(OSError, match=f"the journal has records for {path}.*Permission denied"):
         node[0]
     assert "Fix that, and start again" in caplog.text
     assert node.stored(1) == node.acknowledged[1]
     assert await node.write(1, 2) == [None, None]
     sealed = await node.roll(1)
+    await node.store.stop()
+    sealed.write_bytes(b"other bytes")
+    node.start().check()
+    assert sealed.read_bytes() == b"other bytes"
+
+
+@pytest.mark.parametrize("is_journal_full", [False, True])
+async def test_a_replay_that_found_the_disk_full_is_finished_once_there_is_room(node, is_journal_full):
+    await node.write(0, 1)
+    path = path_of(node, 0)
+    await node.cut_power()
+    for full in (path, *(node.folder.glob("topics/journal-*") if is_journal_full else ())):
+        node.disk.fail("pwrite", errno.ENOSPC, path=str(full))
+    node.start().check()
+    sealed = await node.roll(0)
     await node.store.stop()
     sealed.write_bytes(b"other bytes")
     node.start().check()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from simulation.brokers.full_disks import fill_all_disks
+from simulation.brokers.plan import COMPACTED, EXPIRING, ROTATING
 from simulation.brokers.rollbacks import roll_back_a_disk
 from simulation.brokers.scene import Scene, scenario
 from simulation.brokers.sick_files import HANGS, SYNCS, Sickness
@@ -37,6 +38,29 @@ def all_disks_fill_up_together(scene: Scene) -> None:
     scene.start_clients()
     scene.wait(500)
     fill_all_disks(scene)
+
+
+JOURNALED = {"nodes": 3, "assigned": (), "sync_us": 5_000, "journal_bytes": 1 << 16, "checkpoint_bytes": 1 << 20}
+
+
+@scenario(**JOURNALED)
+def no_disk_has_room_to_replay_its_journal(scene: Scene) -> None:
+    """Other programs take the space of the unsynced logs after a power loss. No second restart may be needed."""
+    scene.start_clients()
+    scene.wait(500)
+    for machine in scene.machines:
+        scene.cut_power(machine)
+        machine.disk.capacity_bytes = machine.disk.used_bytes()
+        machine.start()
+    scene.until(lambda: all(machine.is_serving for machine in scene.machines))
+    scene.wait(500)
+    for machine in scene.machines:
+        machine.disk.capacity_bytes = None
+
+
+@scenario(**JOURNALED, copies=1, topics=(ROTATING, EXPIRING, COMPACTED), think_s=0.01)
+def no_disk_has_room_to_replay_its_only_copies(scene: Scene) -> None:
+    no_disk_has_room_to_replay_its_journal(scene)
 
 
 ROLLBACK = {"nodes": 3, "assigned": (), "segment_entries": 3, "patience_us": 20 * US_PER_S}
