@@ -27,6 +27,7 @@ from walrusmq.protocol.errors import error_for
 from walrusmq.runtime.address import Address, HostPort, is_loopback
 from walrusmq.runtime.background import import_in_thread
 from walrusmq.runtime.sockets import bound_socket, naming_setting
+from walrusmq.runtime.tasks import shielded
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.multi_node import MultiNode
@@ -240,7 +241,7 @@ class Cluster:
 
     async def _ensure_multi_node(self) -> MultiNode:
         """Load the multi-node components on first use. Raises OSError, SecretNeeded."""
-        return await asyncio.shield(self._start_loading())
+        return await shielded(self._start_loading())
 
     async def _load_multi_node(self) -> MultiNode:
         if self._parts.lifecycle.is_serving:  # a node that is still starting has no clients to delay

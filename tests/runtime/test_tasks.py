@@ -52,6 +52,18 @@ async def test_cancelling_one_caller_does_not_affect_the_others() -> None:
     assert await patient == 1
 
 
+async def test_a_failure_after_its_caller_was_cancelled_logs_no_traceback(caplog: pytest.LogCaptureFixture) -> None:
+    shared, failing = SharedWork(), Work(ValueError("no"))
+    impatient = asyncio.create_task(shared.outcome("a", failing))
+    await until(lambda: failing.begun)
+    impatient.cancel()
+    await asyncio.wait([impatient])
+    failing.may_end.set()
+    with pytest.raises(ValueError, match="no"):
+        await shared.outcome("a", failing)
+    assert not [each for each in caplog.records if each.exc_info]
+
+
 async def test_all_callers_get_the_error_and_the_next_call_starts_again() -> None:
     shared, failing = SharedWork(), Work(ValueError("no"))
     asking = [asyncio.create_task(shared.outcome("a", failing)) for _ in range(2)]

@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 from walrusmq.client.errors import Closed, WrongHandler
 from walrusmq.client.share_consumer import ShareConsumer
 from walrusmq.client.share_records import ShareRecord
+from walrusmq.runtime.tasks import shielded
 
 R = TypeVar("R")
 
@@ -56,7 +57,7 @@ def process_in_threads(
         future.add_done_callback(calls.discard)
         call = asyncio.wrap_future(future)
         try:
-            await asyncio.shield(call)
+            await shielded(call)
         except asyncio.CancelledError:
             if consumer._is_closed:
                 raise

@@ -32,6 +32,16 @@ async def end_task(task: asyncio.Task[Any] | None) -> None:
             await task
 
 
+async def shielded(future: asyncio.Future[T]) -> T:
+    """Wait for a future's result. Cancelling the caller doesn't cancel the future.
+
+    Since Python 3.14, `asyncio.shield` logs a traceback if the future fails later, even if its error is handled.
+    """
+    if not future.done():
+        await asyncio.wait([future])
+    return future.result()
+
+
 class Tasks:
     """The background tasks of one owner, who ends them all together. Failures are logged."""
 
@@ -87,7 +97,7 @@ class SharedWork:
 
     async def outcome(self, of: Hashable, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Join the run in progress, or start one, and return its result. Cancelling a caller doesn't cancel the run."""
-        return await asyncio.shield(self.task(of, work))
+        return await shielded(self.task(of, work))
 
     async def fresh_outcome(self, of: Hashable, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Like `outcome`, but from a run that begins after this call. A run in progress is waited for first."""

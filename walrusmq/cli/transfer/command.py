@@ -11,6 +11,7 @@ import click
 from walrusmq.cli import FAILED
 from walrusmq.cli.bootstrap import named_cluster, named_cluster_options
 from walrusmq.cli.commands import Failed, command, count, json_option, show_result
+from walrusmq.runtime.tasks import shielded
 
 if TYPE_CHECKING:
     from walrusmq.cli.transfer.passes import Transfer
@@ -142,7 +143,7 @@ async def _follow(transfer: Transfer, progress: CopyProgress) -> None:
     stop = asyncio.Event()
     following = asyncio.create_task(transfer.follow(stop))
     try:
-        await asyncio.shield(following)
+        await shielded(following)
     except asyncio.CancelledError:
         progress.say("copying the rest. Ctrl-C again stops at once")
         stop.set()
