@@ -11,6 +11,7 @@ import json
 import os
 import re
 import uuid
+import zlib
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -324,6 +325,7 @@ class DataFolder:
             stored["restored_from"] = identity.restored_from
         if identity.lost_nodes:
             stored["lost_nodes"] = identity.lost_nodes
+        stored["checksum"] = _checksum(stored)
         write_durably(self._files, str(self.path / name), json.dumps(stored).encode() + b"\n")
         with contextlib.suppress(OSError):  # the parent may belong to somebody else
             self._files.sync_folder(str(self.path.parent))
@@ -351,6 +353,12 @@ def new_cluster_id() -> str:
             return text
 
 
+def _checksum(stored: dict[str, object]) -> int:
+    """The checksum of the other fields of ``node.json``, whatever their order and spacing."""
+    fields = {name: value for name, value in stored.items() if name != "checksum"}
+    return zlib.crc32(json.dumps(fields, sort_keys=True).encode())
+
+
 def _parse_identity(content: bytes, path: str) -> NodeIdentity:
     try:
         stored = json.loads(decode(content))
@@ -368,6 +376,11 @@ def _parse_identity(content: bytes, path: str) -> NodeIdentity:
         raise FolderFormatError(
             f"{path} is damaged: it should be a JSON object with format_version, node_id and cluster_id; "
             f"restore it, or give this node another data.dir"
+        )
+    if "checksum" in stored and stored["checksum"] != _checksum(stored):  # releases before 0.5.0 wrote none
+        raise FolderFormatError(
+            f"{path} is damaged: it doesn't match its checksum; restore it, or give this node another data.dir. "
+            'If you are sure that its values are right, remove its field "checksum"'
         )
     identity = NodeIdentity(
         node_id, cluster_id, stored.get("has_joined") is True, stored.get("has_zero_epochs") is True

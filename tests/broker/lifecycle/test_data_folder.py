@@ -7,6 +7,7 @@ import os
 import re
 import subprocess
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -106,6 +107,7 @@ def test_an_id_mismatch_shows_both_values_and_both_fixes(
 def test_node_json_has_the_node_id_cluster_id_and_format(tmp_path: Path) -> None:
     opened(tmp_path, 7, CLUSTER_ID)
     stored = json.loads((tmp_path / "node.json").read_text())
+    assert stored.pop("checksum") == 2943410282, "later releases must compute the same"
     assert stored == {"format_version": 1, "node_id": 7, "cluster_id": CLUSTER_ID, "marks_gaps": True}
 
 
@@ -238,3 +240,15 @@ def test_a_relative_path_is_made_absolute(tmp_path: Path, monkeypatch: pytest.Mo
 
 def test_cluster_ids_never_look_like_a_flag() -> None:
     assert not any(new_cluster_id().startswith("-") for _ in range(2000))
+
+
+def test_no_flipped_bit_gives_a_folder_another_identity(tmp_path: Path) -> None:
+    folder, path = DataFolder(str(tmp_path), OsFiles()), tmp_path / "node.json"
+    identity = folder.open(2, None)
+    folder.close()
+    intact = path.read_bytes()
+    for position, byte in enumerate(intact):
+        path.write_bytes(intact[:position] + bytes([byte ^ 1]) + intact[position + 1 :])
+        with suppress(FolderFormatError):
+            assert folder.open(None, None) == identity
+        folder.close()
