@@ -151,6 +151,8 @@ class Services:
     """Returns the current problems with the object store, one line each."""
     own_problems: Callable[[], list[str]] = list
     """Returns the reasons why this node can't serve its clients. They name no topics."""
+    count_set_aside: Callable[[], int] = int
+    """Returns how many files and folders this node has set aside."""
     unstored_age_ms: Callable[[], int] = lambda: -1
     """The age of the oldest record that isn't in the object store: 0 if there is none, and -1 without a store."""
     entrances: Callable[[], list[Entrance]] = list

@@ -49,6 +49,7 @@ async def _with_details(
     if request.examines_node:
         await context.node.disk.examine()
         response.node_problems = context.node.own_problems()
+        response.set_aside_count = context.node.count_set_aside()
     response.controller_id = context.node.proposer.controller_id
     described = await context.node.cluster.describe_nodes(lambda node_id: address_of(node_id, context))
     response.details, response.problems = described

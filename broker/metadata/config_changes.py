@@ -155,7 +155,7 @@ class ConfigPlanner:
         except KeyError:
             raise InvalidRequest(f"Unknown broker config name: {name}") from None
         if not self._settings.can_change(name, value):
-            raise InvalidRequest(f"Cannot update these configs dynamically: [{name}]")
+            raise InvalidRequest(f"Cannot update these configs dynamically: [{name}]. Restart each node with it")
         if change.operation != Operation.SET:
             if setting.type.config_type is not ConfigType.LIST:
                 raise InvalidConfig(_no_list(change))

@@ -72,6 +72,13 @@ class Readiness:
         except OSError:  # `warnings` reports that the folder can't be read
             return []
 
+    def count_set_aside(self) -> int:
+        """Count the files and folders that were set aside, for ``walrusmq doctor``."""
+        try:
+            return 0 if self._disk.is_stalled else len(self._store.names_set_aside())
+        except OSError:  # `warnings` reports that the folder can't be read
+            return 0
+
     def _reasons(self, write_failures: list[str]) -> list[str]:
         problems = [self._disk.problem] if self._disk.fault else []
         if self._lifecycle.is_aside:

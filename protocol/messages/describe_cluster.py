@@ -27,7 +27,7 @@ class DescribeClusterRequest:
     include_copies: bool = field(Bool, "0+", tag=FIRST_OWN_TAG + 1)
     """Also count the missing replicas. This is optional because it scans all segments."""
     examines_node: bool = field(Bool, "0+", tag=FIRST_OWN_TAG + 2)
-    """Have the node that answers probe its disk, and add its ``node_problems`` to the details."""
+    """Have the answering node probe its disk, and add its ``node_problems`` and ``set_aside_count`` to the details."""
 
 
 @struct
@@ -140,3 +140,5 @@ class DescribeClusterResponse:
     """The age of the oldest record that hasn't been uploaded to the object store, as far as this node knows."""
     entrances: list[Entrance] = field(Array(Entrance), "0+", tag=FIRST_OWN_TAG + 10)
     """The ports of the node that answers."""
+    set_aside_count: int = field(Int32, "0+", tag=FIRST_OWN_TAG + 11)
+    """How many files and folders the answering node has set aside, because they are damaged or unknown."""

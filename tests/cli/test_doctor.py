@@ -55,6 +55,24 @@ def test_each_port_is_listed_with_who_gets_in_and_the_weakest_gets_a_warning(bro
         node.stop()
 
 
+def test_files_that_were_set_aside_get_a_warning_until_they_are_deleted(tmp_path, capsys) -> None:
+    def findings():
+        assert main(["doctor", "--json", "--bootstrap", node.bootstrap]) == 0
+        found = json.loads(capsys.readouterr().out)
+        return [(each["verdict"], each["what"]) for each in found if "set aside" in each["what"]]
+
+    node = BrokerProcess(tmp_path).start()
+    try:
+        damaged = node.data / "topics" / "set-aside" / "0000000001.log"
+        damaged.parent.mkdir(parents=True)
+        damaged.write_bytes(bytes(512))
+        assert findings() == [("warning", "node 1 has set aside 1 damaged or unknown file")]
+        damaged.unlink()
+        assert findings() == []
+    finally:
+        node.stop()
+
+
 def test_an_unreachable_broker_is_reported_with_advice(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["doctor", "--bootstrap", free_address()]) == 1
     out = capsys.readouterr().out

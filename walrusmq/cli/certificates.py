@@ -38,7 +38,7 @@ def certificates(
     """Make a CA, and certificates for nodes and clients.
 
     All nodes share one certificate. Run this again with the same FOLDER (default: ./certificates) to add hosts or
-    clients: the CA stays, and running nodes pick the new certificate up.
+    clients: the CA stays, and running nodes pick the new certificate up. This command needs the certificates extra.
     """
     try:
         made = make_certificates(folder, _each(hosts), _each(clients), days=days, renew=renew)

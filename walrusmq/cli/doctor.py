@@ -334,6 +334,10 @@ async def _check_node(admin: Admin, node: Node, ports: dict[int, list[Entrance]]
         findings.append(clock(node.node_id, reported.clock_ms, began * 1000, ended * 1000))
     for problem in () if examined is None else examined.node_problems:
         findings.append(Finding(Verdict.BAD, f"node {node.node_id}: {problem}", "the node's log says more"))
+    if examined is not None and examined.set_aside_count:
+        what = f"node {node.node_id} has set aside {count(examined.set_aside_count, 'damaged or unknown file')}"
+        advice = "its log says whether records are lost. Empty its folder topics/set-aside once you have checked"
+        findings.append(Finding(Verdict.WARNING, what, advice))
     advice = (
         "producers go on, and the nodes keep what isn't stored yet. Check the store, and the remote.storage settings"
     )

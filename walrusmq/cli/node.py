@@ -64,7 +64,7 @@ def node() -> None:
 async def set_(setting: str, value: str | None, reset: bool, as_json: bool, bootstrap: str) -> None:
     """Change a setting of all nodes while they run.
 
-    The change survives restarts.
+    The change survives restarts. Some settings can only be given when a node starts, and are refused here.
     """
     from walrusmq.broker.settings.sources import is_secret_name
     from walrusmq.broker.settings.value_types import HIDDEN
@@ -115,9 +115,7 @@ async def drain(node_id: int, cancel: bool, timeout_s: int, as_json: bool, boots
 @click.option(
     "--lose-records", is_flag=True, help="Remove a dead node even if it has the only replica of some records."
 )
-@click.option(
-    "--force", is_flag=True, expose_value=False, help="Remove the node even if it is live. This is the default."
-)
+@click.option("--force", is_flag=True, expose_value=False, help="Has no effect: a live node can be removed without it.")
 @json_option
 @bootstrap_option
 async def remove(node_id: int, lose_records: bool, as_json: bool, bootstrap: str) -> None:

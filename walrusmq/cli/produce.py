@@ -70,7 +70,7 @@ def _headers(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> Hea
     "--compression",
     type=click.Choice(CODECS, case_sensitive=False),
     default="lz4",
-    help="The compression codec. Default: lz4.",
+    help="The compression codec. snappy and zstd need the codecs extra. Default: lz4.",
 )
 @click.option("--schema", metavar="SUBJECT", help="Values are JSON: encode them with this subject's latest schema.")
 @click.option("--message", metavar="NAME", help="For --schema: the Protobuf message. Default: the first.")
