@@ -276,6 +276,8 @@ class SegmentStore:
             point = None
         log.skip_to(log_start_offset)
         is_suspect = recovery is not None and not recovery.was_clean and config.effective_durability is Durability.NEVER
+        if log.position and not is_missing and open_segment.id > 1 and not folder.had_log(open_segment.id):
+            self._expected.add({log.file.path: 1})  # no other file would reveal the loss of this log
         chain = Chain(sealed, partial(self.resources.make_sealed_log, folder, is_suspect=is_suspect), self.holds)
         partition = Partition(
             self.resources, topic, topic_id, index, config, chain, log, producers, log_start_offset,

@@ -58,13 +58,14 @@ Report = Callable[[list[LogSync], float], None]
 """Called with finished syncs, and the seconds that their shared sync of the journal took (0 if there was none)."""
 
 
-def _is_first(sync: LogSync) -> bool:
-    """Whether this sync has made the first log in its folder durable.
+def _needs_listing(sync: LogSync) -> bool:
+    """Whether this sync has made a log durable that must go into `ExpectedFiles`, which reveals missing files.
 
-    Only a folder's first log goes into `ExpectedFiles`, the list that reveals missing files at startup. Each later log
-    has a `.producers` file, which already proves that the log existed.
+    Most logs have a `.producers` file, which already proves that they existed. A folder's first log has none, and the
+    disk may have refused that of a later log.
     """
-    return sync.error is None and (sync.log.segment.id == 1 or len(sync.folders) > 1)
+    log = sync.log
+    return sync.error is None and (log.segment.id == 1 or len(sync.folders) > 1 or log.unwritten_producers is not None)
 
 
 class SyncRounds:
@@ -116,7 +117,7 @@ class SyncRounds:
             sync.error = log.sync_error
             if sync.position > log.durable_position:
                 log.durable_position = sync.position
-        new = [sync.log for sync in syncs if sync.folders and sync.position and _is_first(sync)]
+        new = [sync.log for sync in syncs if sync.folders and sync.position and _needs_listing(sync)]
         self._report(syncs, journal_s)
         self.journal.list_new_files(new)
 

@@ -85,7 +85,7 @@ class Checks:
         """What each sealed log must hold, by its path."""
         self._unregistered: set[int] = set()
         """The machines that have lost files since their node last registered."""
-        self._unsyncable: set[tuple[int, str]] = set()
+        self.unsyncable: set[tuple[int, str]] = set()
         """The files whose sync has failed, with their machine's number."""
         self._before_damage: dict[tuple[int, str], dict[Sent, int]] = {}
         """The unsynced records of each damaged file, and the positions that their marks had."""
@@ -255,7 +255,7 @@ class Checks:
                 record.at_risk.add(machine.number)
             record.written.add(machine.number)
             record.lost.discard(machine.number)
-            if (machine.number, path) in self._unsyncable and self._world.plan.fsync != "batch":
+            if (machine.number, path) in self.unsyncable and self._world.plan.fsync != "batch":
                 self.records.lose(machine, [record])
 
     def _is_no_member(self, machine: Machine, named: re.Match[str]) -> bool:
@@ -309,7 +309,7 @@ class Checks:
     def sync_failed(self, machine: Machine, path: str) -> None:
         machine.note(f"fails to sync {path}")
         self.losers.add(machine)
-        self._unsyncable.add((machine.number, path))
+        self.unsyncable.add((machine.number, path))
         if not path.startswith(METADATA) and self._world.plan.fsync != "batch":
             # a log's first sync ends with that of its folder, and fails as a whole
             logs = [file for name, file in machine.disk.files(path) if OPEN_LOG.fullmatch(name) and path != TOPICS]
@@ -441,7 +441,7 @@ class Checks:
 
     def _is_kept_in_journal(self, machine: Machine, path: str, content: bytes) -> bool:
         """After a log's sync has failed, the journal keeps those of its records that the log lacks."""
-        if (machine.number, path) not in self._unsyncable:
+        if (machine.number, path) not in self.unsyncable:
             return False
         paths = [path, *(name for name, _ in machine.disk.files(TOPICS) if name.startswith(f"{TOPICS}/journal"))]
         kept = {each for name in paths for each in self.records.found_in(machine.disk.durable(name) or b"")}

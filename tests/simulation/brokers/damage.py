@@ -142,6 +142,11 @@ class Damage:
         checks.will_be_damaged(machine, path)
         if path.startswith(TOPICS) and self._victim is not None:
             checks.records.lose(machine, checks.records.all)
+        if path.startswith(f"{TOPICS}/journal") and self._world.plan.copies == 1:
+            # after a log's sync has failed, the journal has the only durable copy of its last records
+            self._harmed |= {
+                each for each in checks.unsyncable if each[0] == machine.number and each[1].endswith(".log")
+            }
         if path == IDENTITY:  # the node says that it must be restored
             self._later(partial(_overwrite, machine, path, self._past[0][path]))
 

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from simulation.brokers.checks import log_path
 from simulation.brokers.clients import IdempotentProducer, Producer
-from simulation.brokers.disk import TOPICS
-from simulation.brokers.plan import EXPIRING, ROTATING
+from simulation.brokers.disk import DATA, TOPICS
+from simulation.brokers.plan import COMPACTED, EXPIRING, ROTATING
 from simulation.brokers.scene import Scene, scenario
 from simulation.brokers.transactions import FIRST_PROTOCOL, CommittedReader, TransactionalProducer
 
 from walrusmq.broker.coordination.state_log import state_partition
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
+from walrusmq.segments.log.expected_files import EXPECTED_FILE
 
 SINGLE = {"nodes": 3, "copies": 1, "assigned": (3,), "topics": (ROTATING,)}
 
@@ -75,3 +77,38 @@ def nodes_die_as_a_commit_begins(scene: Scene) -> None:
         scene.wait(2_300)
         scene.restart(victim)
         scene.until(lambda: not producer.must_abort)
+
+
+def _lose_open_log(scene: Scene) -> None:
+    opened, records = scene.checks.partition(scene.where).open, scene.checks.records
+    machine = scene.machine_of(opened.leader)
+    path = log_path(scene.checks.image.topics_by_name[scene.where[0]], 0, opened)
+    machine.kill()
+    lost = list(records.found_in(machine.disk.content(path)))
+    assert lost, "the open log has a record"
+    for record in lost:
+        record.keeps_offset_spent = True
+    records.lose(machine, lost)
+    scene.damage.remove(machine, path)
+
+
+@scenario(**SINGLE | {"topics": (COMPACTED,)}, segment_entries=3, checkpoint_bytes=1 << 20)
+def a_log_vanishes_whose_producer_state_was_never_written(scene: Scene) -> None:
+    scene.leader.disk.fails_sync = lambda path: ".producers" in path
+    scene.produce(3)
+    scene.until(lambda: scene.checks.partition(scene.where).sealed)
+    scene.produce()
+    _lose_open_log(scene)
+
+
+@scenario(**SINGLE, segment_entries=3)
+def a_log_vanishes_after_a_restart_has_dropped_it_from_the_expected_files(scene: Scene) -> None:
+    """The partition has rotated to this node without any producer state."""
+    scene.produce(3)
+    scene.until(lambda: scene.checks.partition(scene.where).sealed)
+    scene.produce()
+    machine = scene.machine_of(scene.checks.partition(scene.where).open.leader)
+    machine.kill()
+    machine.disk.wipe(f"{DATA}/{EXPECTED_FILE}")
+    scene.restart(machine)
+    _lose_open_log(scene)
