@@ -59,6 +59,8 @@ _ATTRIBUTES = Struct(">h")
 _TIMESTAMP = Struct(">q")
 unpack_header = _HEADER.unpack_from
 pack_header = _HEADER.pack
+unpack_outline = Struct(">qiibI2xi").unpack_from
+"""Unpacks only the base offset, the length, the leader epoch, the magic, the checksum and the last offset delta."""
 pack_place = Struct(">qii").pack_into
 """`pack_place(batch, 0, base_offset, batch_length, leader_epoch)` sets these fields in a whole, writable batch.
 The checksum covers none of them."""

@@ -11,11 +11,16 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from walrusmq.protocol.records.crc import crc32c
-from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
-from walrusmq.protocol.records.legacy import CRC_COVERS_FROM, CURRENT_MAGIC
+from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header, unpack_outline
+from walrusmq.protocol.records.legacy import CRC_COVERS_FROM, CURRENT_MAGIC, LOG_OVERHEAD_BYTES, MIN_BATCH_LENGTH
 from walrusmq.protocol.records.scan import DamagedLog, Read, scan_verified
 from walrusmq.segments.log.gaps import NO_GAPS, Gaps
 from walrusmq.segments.segment import OpenSegment, SealedSegment
+
+SKIM_BLOCK_BYTES = 128 << 10
+"""How much `skim_log` reads at once."""
+SMALL_BATCH_BYTES = 8 << 10
+"""For a larger batch, skimming saves less than it costs to read the batch at a block's end twice."""
 
 
 class LogPlace(NamedTuple):
@@ -73,6 +78,37 @@ def scan_log(
         if next_offset > end_offset:
             raise DamagedLog(at, f"offset {header.last_offset} in a segment that ends before it")
         yield found
+
+
+def skim_log(read: Read, position: int, end: int, next_offset: int, place: LogPlace) -> Iterator[tuple[int, int, int]]:
+    """Verify small batches faster than `scan_log`, for a caller that doesn't need their headers. Raises OSError.
+
+    After each block, this yields the position and the offset that it has reached, and the block's number of batches.
+    It stops shortly before `end`, or at the first batch that is large, irregular or damaged. The caller must continue
+    there with `scan_log`, which alone decides what is damage.
+    """
+    if place.gaps is not None and len(place.gaps.starts) > 0:
+        return
+    leader_epoch = place.leader_epoch
+    while end - position > SMALL_BATCH_BYTES:
+        first = header_at(read, position, end)
+        if first is None or first.size_bytes > SMALL_BATCH_BYTES:
+            return
+        block = read(min(SKIM_BLOCK_BYTES, end - position), position)
+        at, size, batches = 0, len(block), 0
+        last_header_at = size - HEADER_BYTES
+        while at <= last_header_at:
+            base_offset, length, epoch, magic, crc, last_offset_delta = unpack_outline(block, at)
+            after = at + LOG_OVERHEAD_BYTES + length
+            if base_offset != next_offset or epoch != leader_epoch or magic != CURRENT_MAGIC or last_offset_delta < 0:
+                break
+            if length < MIN_BATCH_LENGTH or after > size or crc32c(block[at + CRC_COVERS_FROM : after]) != crc:
+                break
+            at, next_offset, batches = after, base_offset + last_offset_delta + 1, batches + 1
+        if not batches or next_offset > place.end_offset:
+            return
+        position += at
+        yield position, next_offset, batches
 
 
 def read_batch(read: Read, position: int, header: BatchHeader) -> bytes:

@@ -16,12 +16,13 @@ from walrusmq.protocol.frames import FileRegion
 from walrusmq.runtime.background import Background
 from walrusmq.runtime.files import Files
 from walrusmq.segments.log.indexes import OffsetIndex
-from walrusmq.segments.log.scanner import LogPlace, scan_log
+from walrusmq.segments.log.scanner import LogPlace, scan_log, skim_log
 
 BUDGET_BYTES = 8 << 20
 """How much is verified for one response. That holds the event loop for 3 to 8 ms."""
 BATCH_COST_BYTES = 4096
-"""How much of the budget each batch uses in addition to its size."""
+SKIMMED_BATCH_COST_BYTES = 2560
+"""How much of the budget each batch uses in addition to its size, in `scan_log` and in the faster `skim_log`."""
 FRESH_S = 10.0
 """How long bytes are trusted after they were written. They come from the page cache then, and not from the disk."""
 KEEP_VERDICT_S = 10.0
@@ -99,7 +100,13 @@ class ReadVerifier:
         Returns the region's verified size, and the budget used. Safe on any thread.
         """
         start, end, cost = region.position, region.position + region.size, 0
-        for at, header in scan_log(partial(self.files.pread, region.handle.fd), begin, end, offset, place):
+        read = partial(self.files.pread, region.handle.fd)
+        for position, next_offset, batches in skim_log(read, begin, end, offset, place):
+            cost += position - begin + batches * SKIMMED_BATCH_COST_BYTES
+            begin, offset = position, next_offset
+            if cost >= budget and position > start:
+                return position - start, cost
+        for at, header in scan_log(read, begin, end, offset, place):
             cost += header.batch_length + BATCH_COST_BYTES
             if cost >= budget and at >= start:
                 return at + header.size_bytes - start, cost

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
 
 import pytest
 from support.segment_stores import batch
 
 from walrusmq.protocol.records.header import pack_place
+from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.segments.log import scanner
 from walrusmq.segments.log.damage import scan_intact
 from walrusmq.segments.log.gaps import NO_GAPS, Gaps, decode_gaps, encode_gaps
-from walrusmq.segments.log.scanner import LogPlace
+from walrusmq.segments.log.scanner import LogPlace, scan_log, skim_log
 from walrusmq.segments.segment import SealedSegment
 
 SIZE = len(batch("x"))
@@ -69,3 +72,31 @@ def test_old_logs_may_have_gaps_and_other_epochs(offsets, epochs):
 def test_an_old_log_with_another_epoch_survives_the_loss_of_its_first_header(epoch, header):
     log = header + a_log(range(10, 14), [epoch] * 4)[len(header) :]
     assert intact(log, LogPlace.of_sealed(SEGMENT, None)) == [1, 2, 3]
+
+
+@pytest.mark.parametrize("block_bytes", [SIZE, 2 * SIZE + 65, 9 * SIZE])
+def test_skimming_never_passes_a_batch_that_a_scan_would_refuse(monkeypatch, block_bytes):
+    monkeypatch.setattr(scanner, "SKIM_BLOCK_BYTES", block_bytes)
+    monkeypatch.setattr(scanner, "SMALL_BATCH_BYTES", SIZE)
+
+    def skimmed_batches(log, place):
+        arguments, scanned, count = (lambda size, at: log[at : at + size], 0, 4 * SIZE, 10, place), [], 0
+        with suppress(DamagedLog):
+            scanned.extend((at + header.size_bytes, header.last_offset + 1) for at, header in scan_log(*arguments))
+        for position, next_offset, batches in skim_log(*arguments):
+            count += batches
+            assert scanned[count - 1 : count] == [(position, next_offset)]
+        return count
+
+    log, place = a_log(range(10, 14)), LogPlace.of_sealed(replace(SEGMENT, was_replicated=True), NO_GAPS)
+    assert skimmed_batches(log, place) >= 3
+    for at in range(len(log)):
+        flipped = [log[:at] + bytes([log[at] ^ 1 << bit]) + log[at + 1 :] for bit in range(8)]
+        for damaged in (*flipped, log[:at]):
+            assert skimmed_batches(damaged, place) <= at // SIZE
+    no_length_and_no_checksum = log[:8] + bytes(4) + log[12:17] + bytes(4) + log[21:]
+    assert skimmed_batches(no_length_and_no_checksum, place) == 0
+    assert skimmed_batches(log, place._replace(end_offset=11)) <= 1
+    gaps = Gaps()
+    gaps.add(11, 12)
+    assert skimmed_batches(log, place._replace(gaps=gaps)) <= 1

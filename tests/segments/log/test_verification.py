@@ -27,7 +27,7 @@ from support.segment_stores import (
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.runtime.files import OsFiles
 from walrusmq.segments.leader.partition_lookups import offset_for_timestamp
-from walrusmq.segments.log import verification
+from walrusmq.segments.log import scanner, verification
 from walrusmq.segments.log.verification import BATCH_COST_BYTES, FRESH_S
 from walrusmq.segments.log_config import Durability, LogConfig
 
@@ -207,6 +207,21 @@ async def test_the_reads_of_one_response_share_a_budget(tmp_path, monkeypatch):
     sizes = [len(read_bytes(partition, 0, minimum_one=is_first)) for is_first in (True, False, False, True)]
     assert sizes == [3 * SIZE, 2 * SIZE, 0, 3 * SIZE]
     assert store.resources.handles.pinned == 0
+    await store.stop()
+
+
+@pytest.mark.parametrize("field", FIELDS)
+async def test_a_long_backlog_of_small_batches_is_verified_within_the_budget(tmp_path, monkeypatch, field):
+    monkeypatch.setattr(scanner, "SKIM_BLOCK_BYTES", 10 * SIZE)
+    monkeypatch.setattr(verification, "BUDGET_BYTES", 50 * verification.SKIMMED_BATCH_COST_BYTES)
+    store, image = a_store(tmp_path), Image()
+    partition = a_partition(store, image, NEVER)
+    log = fill(partition, 300)
+    await roll(partition, image)
+    assert 45 * SIZE < len(read_bytes(partition, 0)) < 60 * SIZE
+    assert offsets(partition) == list(range(300))
+    flip(log, 7 * SIZE + FIELDS[field])
+    assert offsets(partition) == [each for each in range(300) if each != 7]
     await store.stop()
 
 
