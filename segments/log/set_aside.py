@@ -24,6 +24,7 @@ def set_aside(files: Files, topics_folder: str, name: str) -> str:
     """Move `name`, a partition's folder or a file in one, aside. Returns its new path. Raises OSError."""
     target = path_aside(files, topics_folder, name)
     files.replace(f"{topics_folder}/{name}", target)
+    files.sync_folder(f"{topics_folder}/{SET_ASIDE}")  # so that a power loss can't lose both the old name and the new
     return target
 
 

@@ -201,6 +201,11 @@ class CrashDisk(OsFiles):
                 self._adopt(source)
             os.replace(source, target)
             self._live[target] = self._live.pop(source)
+            if isinstance(self._live[target], _Folder):  # its files are found under whichever of its names survives
+                for name in [name for name in self._live if name.startswith(f"{source}/")]:
+                    self._live[target + name.removeprefix(source)] = self._live.pop(name)
+                for name in [name for name in self._stable if name.startswith(f"{source}/")]:
+                    self._stable[target + name.removeprefix(source)] = self._stable[name]
 
     def unlink(self, path: str, /) -> None:  # type: ignore[override]
         with self._lock:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 from support.crash_disk import CrashDisk
 from support.journaled import WorstLuck
@@ -9,10 +11,10 @@ from support.journaled import WorstLuck
 from walrusmq.runtime.whole_files import write_exactly
 from walrusmq.segments.log.damage import ByteRange, copy_out, remove_ranges
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
-from walrusmq.segments.log.set_aside import SET_ASIDE
+from walrusmq.segments.log.set_aside import SET_ASIDE, set_aside
 
 
-@pytest.mark.parametrize("way", ["copied", "cut out", "damaged", "left over"])
+@pytest.mark.parametrize("way", ["copied", "cut out", "damaged", "left over", "with its folder"])
 def test_a_file_that_was_set_aside_survives_a_power_loss(tmp_path, way):
     disk = CrashDisk(tmp_path)
     disk.chance = WorstLuck()
@@ -27,9 +29,12 @@ def test_a_file_that_was_set_aside_survives_a_power_loss(tmp_path, way):
         folder.set_aside_damaged(1, 0)
     elif way == "left over":
         folder.remove_leftovers([], open_id=0)
+    elif way == "with its folder":
+        set_aside(disk, str(tmp_path), Path(folder.path).name)
+        disk.sync_folder(str(tmp_path))  # as the next new partition does
     else:
         copy = copy_out if way == "copied" else remove_ranges
         copy(disk, path, [ByteRange(0, 7)], folder.path_aside(path))
     disk.power_off()
     disk.power_on()
-    assert [each.read_bytes() for each in tmp_path.glob(f"{SET_ASIDE}/*")] == [b"records"]
+    assert [each.read_bytes() for each in tmp_path.glob(f"{SET_ASIDE}/**/*.log*")] == [b"records"]
