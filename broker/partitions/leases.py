@@ -52,7 +52,10 @@ class Leases:
         # warn only if the lease has timed out: the end of a session is logged elsewhere
         self._has_warned = not is_valid and until_s != NEVER_S and not self._lifecycle.is_aside
         if self._has_warned:
-            logger.warning("no controller has answered for lease.ms: this node's partitions refuse records")
+            logger.warning(
+                "no controller has answered for lease.ms, or this process was paused: this node's partitions refuse "
+                "records until a controller answers"
+            )
 
     def follow(self, index: int, command: Any, result: Any) -> None:
         """Count the leases that this node gains and loses."""

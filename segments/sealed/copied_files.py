@@ -143,6 +143,8 @@ class LogCopy:
         self._copied_gaps = b""
         self.is_unreadable = False
         """Whether `check` has met a read error."""
+        self.was_damaged = False
+        """Whether `check` has found a damaged batch in a file of the full size. A shorter file may be a new copy."""
         self._pending = bytearray()
         """Bytes from another node that don't form a whole batch yet. They begin at `position`."""
         self.path = folder.log_of(segment)
@@ -190,6 +192,7 @@ class LogCopy:
             with _opened(files, self.path) as fd:
                 end = min(files.size(fd), self._segment.size_bytes)
                 damage = self._advance(partial(files.pread, fd), end, begin + PART_BYTES)
+                self.was_damaged |= damage is not None and end == self._segment.size_bytes
                 # Rewrite the bytes, because after a failed sync the kernel wrongly considers their pages clean.
                 if self._is_unsynced:
                     write_exactly(files, fd, read_exactly(files, fd, self.position - begin, begin), begin)

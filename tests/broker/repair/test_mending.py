@@ -46,7 +46,8 @@ DAMAGES = {
 }
 
 
-async def test_the_scrubber_finds_each_kind_of_damage_and_another_copy_mends_it(tmp_path):
+async def test_the_scrubber_finds_each_kind_of_damage_and_another_copy_mends_it(tmp_path, caplog):
+    caplog.set_level("INFO", "walrusmq.repair")
     async with three_nodes(tmp_path, **SCRUBBING) as nodes:
         one, two, _ = nodes
         await create(nodes)
@@ -65,6 +66,7 @@ async def test_the_scrubber_finds_each_kind_of_damage_and_another_copy_mends_it(
         assert one.metrics.scrubbed_bytes >= len(data)
         assert one.store.counters.damaged_copies == 0
         assert two.store.names_set_aside() == []
+        assert caplog.text.count("was repaired from another copy") == len(DAMAGES.keys() - {"short", "missing"})
 
 
 @pytest.mark.slow
