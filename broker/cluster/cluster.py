@@ -8,7 +8,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
-import sys
 from collections.abc import Callable, Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
@@ -25,7 +24,7 @@ from walrusmq.consensus.raft.types import NOBODY, Message
 from walrusmq.consensus.transport.counters import TransportCounters
 from walrusmq.protocol.errors import error_for
 from walrusmq.runtime.address import Address, HostPort, is_loopback
-from walrusmq.runtime.background import import_in_thread
+from walrusmq.runtime.background import import_missing
 from walrusmq.runtime.sockets import bound_socket, naming_setting
 from walrusmq.runtime.tasks import shielded
 
@@ -245,9 +244,7 @@ class Cluster:
 
     async def _load_multi_node(self) -> MultiNode:
         if self._parts.lifecycle.is_serving:  # a node that is still starting has no clients to delay
-            for module in MULTI_NODE_MODULES:
-                if module not in sys.modules:
-                    await import_in_thread(module)
+            await import_missing(MULTI_NODE_MODULES)
         from walrusmq.broker.cluster.multi_node import MultiNode
 
         multi_node = MultiNode(

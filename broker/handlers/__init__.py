@@ -76,14 +76,19 @@ HANDLER_MODULES: dict[int, str] = {
     92: f"{__name__}.delete_share_group_offsets",
 }
 
-_GROUP_API_KEYS = (8, 9, 10, 11, 12, 13, 14, 15, 16, 25, 28, 42, 47, 68, 69, 76, 77, 90, 91, 92)
-_SHARE_DELIVERY_API_KEYS = (78, 79)
+_GROUP_HANDLERS = (
+    "add_offsets_to_txn", "alter_share_group_offsets", "consumer_group_describe", "consumer_group_heartbeat",
+    "delete_groups", "delete_share_group_offsets", "describe_groups", "describe_share_group_offsets",
+    "find_coordinator", "heartbeat", "join_group", "leave_group", "list_groups", "offset_commit", "offset_delete",
+    "offset_fetch", "share_group_describe", "share_group_heartbeat", "sync_group", "txn_offset_commit",
+)  # fmt: skip
+_SHARE_DELIVERY_MODULES = ("walrusmq.broker.shares.deliveries", "walrusmq.broker.groups.share_store")
+_API_KEYS = {module.rpartition(".")[2]: key for key, module in HANDLER_MODULES.items()}
 #: The modules that a thread imports before an API's first request, because they would hold the event loop for too long.
 #: Produce must not be listed: a request that waits for an import is dropped if its client leaves, as with ``acks=0``.
 SLOW_IMPORTS: dict[int, tuple[str, ...]] = {
-    1: (HANDLER_MODULES[1],),
-    **dict.fromkeys(_GROUP_API_KEYS, ("walrusmq.broker.groups.coordinator",)),
-    **dict.fromkeys(
-        _SHARE_DELIVERY_API_KEYS, ("walrusmq.broker.shares.deliveries", "walrusmq.broker.groups.share_store")
-    ),
+    _API_KEYS["fetch"]: (f"{__name__}.fetch",),
+    _API_KEYS["share_fetch"]: _SHARE_DELIVERY_MODULES,
+    _API_KEYS["share_acknowledge"]: _SHARE_DELIVERY_MODULES,
+    **{_API_KEYS[name]: ("walrusmq.broker.groups.coordinator",) for name in _GROUP_HANDLERS},
 }

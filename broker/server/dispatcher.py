@@ -36,7 +36,7 @@ from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import ErrorCode, LongMessage, MalformedMessage, TooManyElements
 from walrusmq.protocol.frames import decode_request_header
 from walrusmq.protocol.messages import API_BY_KEY
-from walrusmq.runtime.background import import_in_thread
+from walrusmq.runtime.background import import_missing
 from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.runtime.waits import Deferred
@@ -231,9 +231,7 @@ class Dispatcher:
         async def serve() -> None:
             try:
                 async with self._import_lock:
-                    for module in self._slow_imports[api_key]:
-                        if module not in sys.modules:
-                            await import_in_thread(module)
+                    await import_missing(self._slow_imports[api_key])
             except Exception as error:  # such as a lack of file descriptors or threads
                 connection.refuse(f"the handler for {API_BY_KEY[api_key].name} can't be loaded now: {error}", slot)
             else:

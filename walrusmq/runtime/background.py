@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import itertools
 import logging
+import sys
 import time
 from collections import defaultdict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 from heapq import heappop, heappush
 from importlib import import_module
@@ -220,3 +221,10 @@ async def import_in_thread(module: str) -> None:
         await background.run(partial(import_module, module))
     finally:
         await background.stop()
+
+
+async def import_missing(modules: Iterable[str]) -> None:
+    """Like `import_in_thread`, but start no thread for a module whose import has already begun or ended."""
+    for module in modules:
+        if module not in sys.modules:
+            await import_in_thread(module)
