@@ -112,9 +112,18 @@ class CheckedTraffic:
     has offset n. Leaving the context waits for the last record, and raises RuntimeError if any of this didn't hold.
     """
 
-    def __init__(self, bootstrap: str, topic: str, *, records_per_s: float = 150, record_bytes: int = 100) -> None:
+    def __init__(
+        self,
+        bootstrap: str,
+        topic: str,
+        *,
+        records_per_s: float = 150,
+        record_bytes: int = 100,
+        configs: Mapping[str, str] | None = None,
+    ) -> None:
         self._settings = {"bootstrap.servers": bootstrap, **CLIENT_SETTINGS}
         self._topic = topic
+        self._configs = dict(configs or {})
         self._records_per_s = records_per_s
         self._record_bytes = record_bytes
         self._stop_sending = threading.Event()
@@ -126,7 +135,7 @@ class CheckedTraffic:
 
     def __enter__(self) -> Self:
         admin = AdminClient(self._settings)
-        admin.create_topics([NewTopic(self._topic, PARTITIONS)])[self._topic].result(PATIENCE_S)
+        admin.create_topics([NewTopic(self._topic, PARTITIONS, config=self._configs)])[self._topic].result(PATIENCE_S)
         self._sending = self._threads.submit(self._send)
         self._reading = self._threads.submit(self._consume, self._topic, self._read, self._stop_reading.is_set)
         return self

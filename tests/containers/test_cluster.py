@@ -22,9 +22,14 @@ from support.containers import PROMETHEUS_PORT, get, run, wait_for_series
 from support.steady_producer import PERSISTENT
 from testcontainers.core.container import DockerContainer
 
-from benchmarks.containers import PARTITIONS, CheckedTraffic, ContainerCluster, live_nodes, until
+from benchmarks.containers import PARTITIONS, PATIENCE_S, CheckedTraffic, ContainerCluster, live_nodes, until
 
-SETTINGS = {"WALRUS_MONITOR_CHECK_MS": "100", "WALRUS_MAX_SEGMENT_ENTRIES": "25"}
+SETTINGS = {
+    "WALRUS_MONITOR_CHECK_MS": "100",
+    "WALRUS_MAX_SEGMENT_ENTRIES": "25",
+    # Each fault and each new node moves these partitions, and the few groups here don't need 50.
+    "WALRUS_OFFSETS_TOPIC_NUM_PARTITIONS": "5",
+}
 MAX_NODES = 5
 #: Every 25 records cost a rollover on three nodes. The producer never slows down, so a busy machine must keep up.
 RECORDS_PER_S = 75
@@ -169,7 +174,7 @@ def test_a_node_without_a_majority_is_alive_but_not_ready(cluster: ContainerClus
 def test_a_fourth_node_joins_and_gets_segments(cluster: ContainerCluster, prometheus: Container) -> None:
     with CheckedTraffic(cluster.bootstrap, "growth", records_per_s=RECORDS_PER_S) as traffic:
         traffic.wait_for_progress()
-        cluster.new_node().start()
+        cluster.new_node().start(PATIENCE_S)
         until(lambda: len(cluster.nodes) in segment_holders(cluster, "growth"))
         wait_for_series(prometheus, f'walrus_entries_appended_total{{node="{len(cluster.nodes)}"}} > 0')
     traffic.read_again()
@@ -178,10 +183,10 @@ def test_a_fourth_node_joins_and_gets_segments(cluster: ContainerCluster, promet
 def test_a_node_with_a_full_disk_loses_nothing_and_recovers_without_a_restart(
     cluster: ContainerCluster, prometheus: Container
 ) -> None:
-    small = cluster.new_node(type="tmpfs", device="tmpfs", o="size=80m,uid=10001").start().get_wrapped_container()
-    number = len(cluster.nodes)
-    with CheckedTraffic(cluster.bootstrap, "full", record_bytes=5000) as traffic:
-        run(small, "walrusmq", "topics", "alter", "full", "--config", "walrus.segment.entries=1000000")
+    node = cluster.new_node(type="tmpfs", device="tmpfs", o="size=80m,uid=10001")
+    small, number = node.start(PATIENCE_S).get_wrapped_container(), len(cluster.nodes)
+    long_segments = {"walrus.segment.entries": "1000000"}
+    with CheckedTraffic(cluster.bootstrap, "full", record_bytes=5000, configs=long_segments) as traffic:
         until(lambda: small.exec_run(f"walrusmq rollover full --to {number}").exit_code == 0)
         traffic.wait_for_progress()
         assert b"No space left" in small.exec_run("cp /dev/zero /data/ballast").output
