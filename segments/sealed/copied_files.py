@@ -144,7 +144,7 @@ class LogCopy:
         self.is_unreadable = False
         """Whether `check` has met a read error."""
         self.was_damaged = False
-        """Whether `check` has found a damaged batch in a file of the full size. A shorter file may be a new copy."""
+        """Whether `check` has ever met a read error or damage. A short file doesn't count: it may be a new copy."""
         self._pending = bytearray()
         """Bytes from another node that don't form a whole batch yet. They begin at `position`."""
         self.path = folder.log_of(segment)
@@ -200,6 +200,7 @@ class LogCopy:
             if error.errno not in (errno.ENOENT, errno.EIO):
                 raise
             self.is_unreadable = error.errno == errno.EIO
+            self.was_damaged |= self.is_unreadable
             return "the file is missing" if error.errno == errno.ENOENT else str(error)
         if damage is None and self.position == begin and not self.is_whole:
             return f"only {end} of its {self._segment.size_bytes} bytes are there"
