@@ -20,7 +20,7 @@ from walrusmq.segments.segment import OpenSegment, SealedSegment
 SKIM_BLOCK_BYTES = 128 << 10
 """How much `skim_log` reads at once."""
 SMALL_BATCH_BYTES = 8 << 10
-"""For a larger batch, skimming saves less than it costs to read the batch at a block's end twice."""
+"""The largest batch that is worth skimming. A batch that crosses the end of a block is read twice."""
 
 
 class LogPlace(NamedTuple):
@@ -84,8 +84,8 @@ def skim_log(read: Read, position: int, end: int, next_offset: int, place: LogPl
     """Verify small batches faster than `scan_log`, for a caller that doesn't need their headers. Raises OSError.
 
     After each block, this yields the position and the offset that it has reached, and the block's number of batches.
-    It stops shortly before `end`, or at the first batch that is large, irregular or damaged. The caller must continue
-    there with `scan_log`, which alone decides what is damage.
+    It stops shortly before `end`, at a block that begins with a large batch, and at any batch with an unexpected
+    offset, epoch or checksum. The caller must continue there with `scan_log`, which alone decides what is damage.
     """
     if place.gaps is not None and len(place.gaps.starts) > 0:
         return

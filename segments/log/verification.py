@@ -19,7 +19,7 @@ from walrusmq.segments.log.indexes import OffsetIndex
 from walrusmq.segments.log.scanner import LogPlace, scan_log, skim_log
 
 BUDGET_BYTES = 8 << 20
-"""How much is verified for one response. That holds the event loop for 3 to 8 ms."""
+"""How much is verified for one response. That holds the event loop for 3 to 11 ms."""
 BATCH_COST_BYTES = 4096
 SKIMMED_BATCH_COST_BYTES = 2560
 """How much of the budget each batch uses in addition to its size, in `scan_log` and in the faster `skim_log`."""

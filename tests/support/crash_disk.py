@@ -201,7 +201,9 @@ class CrashDisk(OsFiles):
                 self._adopt(source)
             os.replace(source, target)
             self._live[target] = self._live.pop(source)
-            if isinstance(self._live[target], _Folder):  # its files are found under whichever of its names survives
+            if isinstance(
+                self._live[target], _Folder
+            ):  # a power loss may keep the old name, so both names get the files
                 for name in [name for name in self._live if name.startswith(f"{source}/")]:
                     self._live[target + name.removeprefix(source)] = self._live.pop(name)
                 for name in [name for name in self._stable if name.startswith(f"{source}/")]:
