@@ -129,7 +129,7 @@ class LogForwarder(logging.Handler):
 
 
 class Server:
-    """Runs each call in its own thread, so that a slow call delays no other.
+    """Runs each call that may wait in its own thread, so that a slow call delays no other.
 
     The threads need no limit, because each of the test's threads waits for one call at a time.
     """
@@ -178,6 +178,9 @@ class Server:
                 self._starts[target.number] = _in_thread(self._answer, number, partial(self._start, work))
             case "call", target, "stop", *_:
                 _in_thread(self._answer, number, partial(self._stop, work, self._starts.get(target.number)))
+            case "call", _, "fail" | "delay" | "drop_connection", *_:
+                # These never wait. While a thread starts, a request that the test has just queued could miss its fault.
+                self._answer(number, work)
             case _:
                 _in_thread(self._answer, number, work)
 
