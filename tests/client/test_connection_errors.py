@@ -25,8 +25,11 @@ TLS_ALERT = b"\x15\x03\x03\x00\x02\x02\x46"
 
 
 @asynccontextmanager
-async def server(*answers: bytes, closes: bool = True) -> AsyncIterator[str]:
-    """A server that responds with these bytes, and then closes the connection or goes silent."""
+async def server(*answers: bytes, closes: bool = True, dies: bool = False) -> AsyncIterator[str]:
+    """A server that responds with these bytes, and then closes the connection or goes silent.
+
+    If it ``dies``, it stops listening too, like a killed broker.
+    """
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         for answer in answers:
@@ -35,6 +38,8 @@ async def server(*answers: bytes, closes: bool = True) -> AsyncIterator[str]:
         await reader.read(1 << 16)
         if not closes:
             await reader.read()
+        if dies:
+            listening.close()
         writer.close()
 
     async with await asyncio.start_server(serve, "127.0.0.1", 0) as listening:
@@ -133,6 +138,20 @@ async def test_a_port_that_wants_a_login() -> None:
         error = await refusal(address)
     assert error.reason == ConnectError.LOGIN
     assert "(SASL)" in str(error)
+
+
+@pytest.mark.parametrize("answers", [(), (api_versions(),)], ids=["before its versions", "before its metadata"])
+async def test_a_broker_that_dies_while_a_client_starts(tmp_path: Path, answers: tuple[bytes, ...]) -> None:
+    async with server(*answers, dies=True) as address:
+        with pytest.raises(ConnectError) as raised:
+            await Admin(address).start()
+    assert raised.value.is_retriable
+    async with (
+        running_node(tmp_path) as node,
+        server(*answers, dies=True) as address,
+        Admin(f"{address},{node.bootstrap_servers}") as admin,
+    ):
+        assert await admin.list_topics() == []
 
 
 async def test_a_broker_that_is_too_old() -> None:

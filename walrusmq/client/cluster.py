@@ -37,6 +37,7 @@ HEAD_START_S = 0.25
 """How long the first address is tried before the others."""
 GRACE_S = 1.0
 """A call is cancelled this long after its timeout. The delay lets a more specific error arrive first."""
+EXPECTS_LOGIN = "the broker seems to expect a login (SASL): pass sasl_plain_username and sasl_plain_password"
 MAX_TRIED_NODES = 3
 """How many nodes are tried at startup. If none is reachable, the advertised addresses are wrong."""
 CREATION_TIMEOUT_S = 5.0
@@ -155,14 +156,22 @@ class Cluster:
             raise Closed(f"the client belongs to the event loop that started it: {advice}")
 
     async def _learn_nodes(self) -> None:
-        """Fetch the list of nodes. An empty list isn't an error, because a tool may be connecting to diagnose it."""
-        try:
-            self._apply_metadata(await self.ask(MetadataRequest(topics=[])))
-        except ConnectError as error:
-            if error.reason != ConnectError.LOST or self.login is not None:
-                raise
-            message = "the broker seems to expect a login (SASL): pass sasl_plain_username and sasl_plain_password"
-            raise ConnectError(ConnectError.LOGIN, error.address, message) from None
+        """Fetch the list of nodes. An empty list isn't an error, because a tool may be connecting to diagnose it.
+
+        A broker that expects a login answers this request by closing the connection. A broker that has just died looks
+        the same, so each address gets a second try before the login is blamed.
+        """
+        closed_by: set[str] = set()
+        while True:
+            try:
+                return self._apply_metadata(await self.ask(MetadataRequest(topics=[])))
+            except ConnectError as error:
+                is_repeated = error.address in closed_by
+                if error.reason != ConnectError.LOST or (is_repeated and self.login is not None):
+                    raise
+                if is_repeated:
+                    raise ConnectError(ConnectError.LOGIN, error.address, EXPECTS_LOGIN) from None
+                closed_by.add(error.address)
 
     async def _reach_a_node(self) -> None:
         """Check the advertised addresses now, so that wrong ones don't fail the first record."""
