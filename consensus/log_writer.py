@@ -31,8 +31,6 @@ T = TypeVar("T")
 
 THREADS = 3
 """One thread for each job, so that neither a snapshot nor upkeep delays proposals."""
-GROW_RESERVE_AFTER_S = 10.0
-"""The reserve grows only after this time, so that short-lived test clusters never write it."""
 RETRY_DISK_S = 0.25
 """The pause before a failed write is retried."""
 
@@ -51,13 +49,10 @@ class LogWriter:
     Args:
         storage: The folder.
         snapshot_every_entries: The minimum number of entries between two snapshots.
-        now_s: The current time, on the clock that later calls use.
         wake: Called when a job has ended, or a retry is due.
     """
 
-    def __init__(
-        self, storage: GroupStorage, snapshot_every_entries: int, now_s: float, wake: Callable[[], None]
-    ) -> None:
+    def __init__(self, storage: GroupStorage, snapshot_every_entries: int, wake: Callable[[], None]) -> None:
         self._storage = storage
         self._snapshot_every_entries = snapshot_every_entries
         self._wake = wake
@@ -73,7 +68,6 @@ class LogWriter:
         self._snapshot_due_index = 0
         self._snapshot_due_bytes = 0
         self._upkeep: asyncio.Future[None] | None = None
-        self._grow_reserve_at_s = now_s + GROW_RESERVE_AFTER_S
         self._reserved_snapshot_bytes = -1
         """The snapshot size for which the reserve was last grown, or -1."""
 
@@ -193,7 +187,7 @@ class LogWriter:
             done, self._upkeep = self._upkeep, None
             done.result()  # upkeep handles disk errors itself, so this raises only for a bug
         work = guard.next_write(now_s)
-        if work is None and now_s >= self._grow_reserve_at_s and snapshot_bytes > self._reserved_snapshot_bytes:
+        if work is None and snapshot_bytes > self._reserved_snapshot_bytes:
             work, self._reserved_snapshot_bytes = partial(self._storage.reserve.grow, snapshot_bytes), snapshot_bytes
         if work is not None:
             self._upkeep = self.in_thread(work)

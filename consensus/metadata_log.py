@@ -145,7 +145,7 @@ class MetadataLog:
         self._next_expiry_s = 0.0
         self._wake = asyncio.Event()
         """Set when a turn is needed. It is cleared before the turn, so a wake-up during a turn is never lost."""
-        self._writer = LogWriter(self._storage, snapshot_every_entries, monotonic(), self._wake.set)
+        self._writer = LogWriter(self._storage, snapshot_every_entries, self._wake.set)
         self._conditions: dict[asyncio.Future[None], Callable[[], bool]] = {}
         """One item for each running call of `wait_until`."""
         self._is_running = False

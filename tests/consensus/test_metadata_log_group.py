@@ -16,6 +16,7 @@ from support.waiting import PATIENCE_S, until
 
 from walrusmq.consensus import forwarding, metadata_log
 from walrusmq.consensus.errors import LogNotRunning, ProposalUncertain, TooManyProposals
+from walrusmq.consensus.reserve import CATCH_UP_BYTES
 from walrusmq.protocol.errors import InvalidRequest, KafkaError
 
 
@@ -38,6 +39,15 @@ async def test_commands_from_any_member_are_applied_everywhere_in_the_same_order
         assert await outcomes(answers) == [b"done " + command for command in commands]
         await group.agree(lambda applied: len(applied) == 150)
         assert sorted(group.journals[1].applied) == sorted(commands)
+
+
+async def test_members_reserve_space_for_catching_up_as_soon_as_they_have_joined() -> None:
+    async with running_group() as group:
+        assert (group.disks[1].size_of(f"{FOLDER}/reserve") or 0) < CATCH_UP_BYTES
+        await group.grow(2, 3)
+        while any(log._writer._upkeep for log in group.logs.values()):  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+        assert min(disk.size_of(f"{FOLDER}/reserve") for disk in group.disks.values()) > CATCH_UP_BYTES
 
 
 async def test_a_refusal_by_the_state_machine_reaches_a_proposer_on_a_follower() -> None:
