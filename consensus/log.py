@@ -30,7 +30,7 @@ from walrusmq.consensus.log_file import (
 )
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.recovery_table import judge
-from walrusmq.runtime.whole_files import create_durably, read_file, write_exactly
+from walrusmq.runtime.whole_files import create_durably, read_file, remove_if_present, write_exactly
 
 logger = logging.getLogger("walrusmq.metadata")
 
@@ -178,14 +178,14 @@ class DurableLog:
         self._needs_new_file = True
         self._start_file()
         while len(self._first_indexes) > 1:
-            self._files.unlink(self._path(self._first_indexes[0]))
+            remove_if_present(self._files, self._path(self._first_indexes[0]))
             del self._first_indexes[0]
 
     def purge(self, up_to_index: int) -> None:
         """Remove the files that have no entry after ``up_to_index``. Raises OSError."""
         self._remove_void()
         while len(self._first_indexes) > 1 and self._first_indexes[1] <= up_to_index + 1:
-            self._files.unlink(self._path(self._first_indexes[0]))
+            remove_if_present(self._files, self._path(self._first_indexes[0]))
             del self._first_indexes[0]
 
     def close(self) -> None:
@@ -223,7 +223,7 @@ class DurableLog:
         while self._void:
             path = self._path(self._void[-1])
             try:
-                self._files.unlink(path)
+                remove_if_present(self._files, path)
             except OSError as error:
                 logger.warning("%s: can't remove this file, which isn't needed any more (%s)", path, error)
                 return

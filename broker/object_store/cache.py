@@ -10,13 +10,12 @@ from __future__ import annotations
 import os
 from collections import OrderedDict
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from itertools import count
 
 from walrusmq.runtime.background import Background
 from walrusmq.runtime.files import Buffer
-from walrusmq.runtime.whole_files import write_exactly
+from walrusmq.runtime.whole_files import remove_if_present, write_exactly
 from walrusmq.segments.log.handles import LogFile
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.resources import StoreResources
@@ -184,5 +183,4 @@ class BlockCache:
         return files.free_bytes(self._folder)
 
     def _unlink(self, path: str) -> None:
-        with suppress(FileNotFoundError):
-            self._files.unlink(path)
+        remove_if_present(self._files, path)

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 
 from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import UNFINISHED, read_whole, write_exactly, write_whole
+from walrusmq.runtime.whole_files import UNFINISHED, read_whole, remove_if_present, write_exactly, write_whole
 from walrusmq.segments.log.set_aside import DELETE_ADVICE, path_aside
 from walrusmq.segments.segment import SealedSegment
 
@@ -325,8 +325,7 @@ class PartitionFolder:
 
     def remove_file(self, segment_id: int, suffix: str, generation: int = 0) -> None:
         """Remove one file if it is there. Raises OSError."""
-        with suppress(FileNotFoundError):
-            self._files.unlink(self.file(segment_id, suffix, generation))
+        remove_if_present(self._files, self.file(segment_id, suffix, generation))
 
 
 def _parse_file_name(name: str) -> tuple[int, int, str] | None:

@@ -99,6 +99,29 @@ def test_obsolete_files_are_removed_oldest_first() -> None:
     assert 1 < int(names[0].removesuffix(".log")) <= 31
 
 
+@pytest.mark.parametrize(
+    "drop_files",
+    [lambda log: log.purge(20), lambda log: log.restart(30, 1), lambda log: log.replace(REPLACEMENT, 1)],
+    ids=["purge", "restart", "replace"],
+)
+def test_an_obsolete_file_that_is_already_gone_blocks_nothing(drop_files: Callable[[DurableLog], None]) -> None:
+    def files_before_and_after(*gone: str) -> tuple[set[str], set[str]]:
+        disk = LossyDisk()
+        log = new_log(disk)
+        for number in range(20):
+            append(log, b"%d" % number * 40)
+        before = set(disk.listdir(FOLDER))
+        for name in gone:
+            disk.unlink(f"{FOLDER}/{name}")
+        drop_files(log)
+        return before, set(disk.listdir(FOLDER))
+
+    before, needed = files_before_and_after()
+    assert len(before - needed) > 1
+    for name in before - needed:
+        assert files_before_and_after(name) == (before, needed)
+
+
 def test_a_log_without_its_beginning_is_refused() -> None:
     disk = LossyDisk()
     log = new_log(disk)

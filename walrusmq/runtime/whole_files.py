@@ -97,6 +97,12 @@ def _replace(files: Files, path: str, data: Buffer, folders_to_sync: tuple[str, 
     return fd
 
 
+def remove_if_present(files: Files, path: str) -> None:
+    """Remove a file, unless it is already gone. Raises OSError."""
+    with contextlib.suppress(FileNotFoundError):
+        files.unlink(path)
+
+
 def remove_unfinished(files: Files, folder: str) -> None:
     """Remove unfinished files that a crash left behind."""
     for name in files.listdir(folder):
