@@ -46,15 +46,16 @@ class Reserve:
 
     def grow(self, snapshot_bytes: int) -> None:
         """Reserve extra space for catching up with the cluster, even if the snapshot doubles in size meanwhile."""
-        self._size_bytes = RESERVE_BYTES + CATCH_UP_BYTES + 2 * snapshot_bytes
-        self.fill()
+        size_bytes = RESERVE_BYTES + CATCH_UP_BYTES + 2 * snapshot_bytes
+        self._fill_to(size_bytes)
+        self._size_bytes = size_bytes  # only now, or a commit's call of `fill` would write the same bytes
 
     def fill(self) -> None:
-        """Grow to full size, or as far as the disk allows.
+        """Grow to full size, or as far as the disk allows."""
+        self._fill_to(self._size_bytes)
 
-        The growth is synced. Otherwise a power loss would free the space, and another program could take it.
-        """
-        wanted_bytes = self._size_bytes
+    def _fill_to(self, wanted_bytes: int) -> None:
+        """The growth is synced. Otherwise a power loss would free the space, and another program could take it."""
         try:
             found_bytes = self._files.size_of(self._path)
             if (found_bytes or 0) >= wanted_bytes:
