@@ -568,7 +568,14 @@ class SegmentStore:
 
     def _restore_set_aside(self, name: str, topic: str) -> None:
         """Move a set-aside folder back, because the image knows its partition again. Raises OSError."""
-        self.files.replace(f"{self._topics_folder}/{SET_ASIDE}/{name}", f"{self._topics_folder}/{name}")
+        aside, path = f"{self._topics_folder}/{SET_ASIDE}/{name}", f"{self._topics_folder}/{name}"
+        try:
+            self.files.replace(aside, path)
+        except FileNotFoundError:
+            if not self.files.exists(path):  # an operator, or an attempt whose sync failed, may have moved it back
+                self._was_set_aside.discard(name)
+                logger.error("the metadata knows topic %s again, but its folder %s has been deleted", topic, aside)
+                return
         self.files.sync_folder(self._topics_folder)
         self._found.add(name)
         logger.warning(

@@ -251,7 +251,10 @@ async def test_folders_of_deleted_topics_are_removed_and_unknown_ones_are_set_as
     assert sorted(os.listdir(tmp_path / "topics")) == [f"{TOPIC_ID.hex()}-1", "set-aside", "somebody's"]
 
 
-async def test_a_folder_that_was_set_aside_is_restored_once_its_topic_is_known_again(tmp_path: Path) -> None:
+@pytest.mark.parametrize("meanwhile", ["untouched", "moved back", "deleted"])
+async def test_a_folder_that_was_set_aside_is_restored_once_its_topic_is_known_again(
+    tmp_path: Path, meanwhile: str, caplog: pytest.LogCaptureFixture
+) -> None:
     store = a_store(tmp_path)
     await append_durably(a_partition(store), "x")
     await store.stop()
@@ -259,7 +262,13 @@ async def test_a_folder_that_was_set_aside_is_restored_once_its_topic_is_known_a
     store.clear_strays(set(), set())
     await store.stop()
     store = a_store(tmp_path)
-    assert values(read_all(a_partition(store))) == [b"x"]
+    (aside,) = (tmp_path / "topics" / "set-aside").iterdir()
+    if meanwhile == "moved back":
+        aside.rename(tmp_path / "topics" / aside.name)
+    elif meanwhile == "deleted":
+        shutil.rmtree(aside)
+    assert values(read_all(a_partition(store))) == ([] if meanwhile == "deleted" else [b"x"])
+    assert ("has been deleted" in caplog.text) == (meanwhile == "deleted")
     assert store.names_set_aside() == []
     await store.stop()
 
