@@ -15,6 +15,9 @@ from support.embedded import running_node
 from support.waiting import PATIENCE_S
 
 from walrusmq.client import Admin, ConnectError, Consumer, Producer, cluster
+from walrusmq.client.connection import _refused
+from walrusmq.client.errors import none_reached
+from walrusmq.client.login import LoginFailed, NoToken
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.api_versions import ApiVersion, ApiVersionsResponse
@@ -111,6 +114,11 @@ async def test_a_problem_that_several_addresses_share_is_told_once() -> None:
     addresses = [free_address(), free_address()]
     told = str(await refusal(",".join(addresses)))
     assert [told.count(each) for each in (*addresses, "nothing listens there")] == [1, 1, 1]
+
+
+def test_a_login_that_can_be_retried_stays_so_with_several_addresses() -> None:
+    for failure, is_retriable in ((NoToken("the provider is down"), True), (LoginFailed("wrong password"), False)):
+        assert none_reached([_refused(failure, "one:9092"), _refused(failure, "two:9092")]).is_retriable == is_retriable
 
 
 async def test_an_http_server() -> None:

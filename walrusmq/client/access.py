@@ -112,7 +112,7 @@ async def alter_quotas(
 
 async def _ask(admin: Any, what: str, request: Any) -> Any:
     """Ask any node, and another one if the connection is lost. All these requests can be repeated."""
-    return await admin._retry(what, lambda: admin._cluster.ask(request))
+    return await admin._cluster.retry(what, lambda: admin._cluster.ask(request))
 
 
 def _filter_fields(wanted: AclFilter) -> dict[str, Any]:

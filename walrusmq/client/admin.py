@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import ssl
-from collections.abc import Awaitable, Callable, Container, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from types import TracebackType
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 from walrusmq.client import access, admin_shares, admin_transactions, users
-from walrusmq.client.backoff import RequestBackoff
 from walrusmq.client.cluster import Cluster, bounded
 from walrusmq.client.committed import commit, fetch_committed
 from walrusmq.client.configs import TOPIC, alter_request, configs_in, describe_request
@@ -29,7 +28,7 @@ from walrusmq.client.descriptions import (
     described_share_group,
     described_topic,
 )
-from walrusmq.client.errors import AsyncioOnly, BrokerError, ConnectError, check, counted, the_one
+from walrusmq.client.errors import AsyncioOnly, BrokerError, check, counted, the_one
 from walrusmq.client.isolation import IsolationLevel, isolation_of
 from walrusmq.client.login import TokenProvider
 from walrusmq.client.metadata import TopicPartition, can_name_a_topic
@@ -59,8 +58,6 @@ NOT_CHANGED_YET = frozenset({ErrorCode.NOT_CONTROLLER, ErrorCode.THROTTLING_QUOT
 STILL_LOADING = frozenset({ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, ErrorCode.COORDINATOR_NOT_AVAILABLE})
 HAS_MEMBERS = frozenset({ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.ILLEGAL_GENERATION, ErrorCode.REBALANCE_IN_PROGRESS})
 """The errors that a coordinator returns for a non-member's commit while the group has members."""
-
-R = TypeVar("R")
 
 
 class Admin(AsyncioOnly):
@@ -162,17 +159,6 @@ class Admin(AsyncioOnly):
             return await self._cluster.ask(request, version=version)
         return await self._cluster.ask_node(node, request, version=version)
 
-    async def _retry(self, what: str, attempt: Callable[[], Awaitable[R]], codes: Container[int] = ()) -> R:
-        """Call ``attempt``, and retry after a connection error or one of these error codes."""
-        backoff = RequestBackoff(self._cluster.request_timeout_s)
-        while True:
-            try:
-                return await attempt()
-            except (ConnectError, BrokerError) as error:
-                if isinstance(error, BrokerError) and error.code not in codes:
-                    raise
-                await backoff.wait(what, error)
-
     async def _change(self, what: str, request: Any, results: Callable[[Any], list[Any]]) -> Any:
         """Send a request that changes one resource, and return that resource's result.
 
@@ -193,7 +179,7 @@ class Admin(AsyncioOnly):
             check(result.error_code, what, result.error_message)
             return result
 
-        return await self._retry(what, attempt, NOT_CHANGED_YET)
+        return await self._cluster.retry(what, attempt, NOT_CHANGED_YET)
 
     @bounded
     async def list_topics(self) -> list[str]:
@@ -215,7 +201,7 @@ class Admin(AsyncioOnly):
                 raise BrokerError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"topic {name!r}")
         requested = [MetadataRequestTopic(name=name) for name in names] or None
         request = MetadataRequest(topics=requested, allow_auto_topic_creation=False)
-        response = await self._retry("describing topics", lambda: self._cluster.describe(request))
+        response = await self._cluster.retry("describing topics", lambda: self._cluster.describe(request))
         return {each.name: each for each in response.topics if each.name is not None}
 
     @bounded
@@ -265,7 +251,7 @@ class Admin(AsyncioOnly):
         """
         copies = copies_of(replicas)
         for request in copies_requests(topic, len((await self.describe_topics(topic))[0].partitions), copies):
-            await self._retry(
+            await self._cluster.retry(
                 f"changing the copies of {topic}", partial(ask_for_copies, self._cluster, request), PASSING
             )
 
@@ -279,14 +265,14 @@ class Admin(AsyncioOnly):
             if topic is None or len(topic.leaders) < partitions or min(topic.leaders, default=-1) < 0:
                 raise BrokerError(ErrorCode.LEADER_NOT_AVAILABLE, what)
 
-        await self._retry("waiting for leaders", attempt, [code for code in ErrorCode if code.is_retriable])
+        await self._cluster.retry("waiting for leaders", attempt, [code for code in ErrorCode if code.is_retriable])
 
     @bounded
     async def describe_configs(self, topic: str) -> dict[str, Config]:
         """A topic's settings, by name."""
         what = f"the settings of topic {topic}"
         request = describe_request(TOPIC, topic)
-        return configs_in(await self._retry(f"asking for {what}", lambda: self._cluster.ask(request)), what)
+        return configs_in(await self._cluster.retry(f"asking for {what}", lambda: self._cluster.ask(request)), what)
 
     @bounded
     async def alter_configs(self, topic: str, configs: Mapping[str, str | None]) -> None:
@@ -352,7 +338,7 @@ class Admin(AsyncioOnly):
                 check(response.error_code, what)
             return responses
 
-        return await self._retry(what, attempt, STILL_LOADING)
+        return await self._cluster.retry(what, attempt, STILL_LOADING)
 
     @bounded
     async def describe_group(self, group: str) -> GroupDescription:
@@ -368,7 +354,7 @@ class Admin(AsyncioOnly):
         coordinator = await self._cluster.coordinator(group)
         code = found.error_code or (ErrorCode.GROUP_ID_NOT_FOUND if found.group_state == "Dead" else 0)
         if code == ErrorCode.GROUP_ID_NOT_FOUND:  # DescribeGroups only finds classic groups
-            connection = await self._retry("describing a group", lambda: self._cluster.connection(coordinator))
+            connection = await self._cluster.retry("describing a group", lambda: self._cluster.connection(coordinator))
             for api_key, version, request, described in NEWER_GROUPS:
                 if connection.offers(api_key, version):
                     for newer in await ask(request(group_ids=[group])):
@@ -397,7 +383,9 @@ class Admin(AsyncioOnly):
         """
         what, requested = f"resetting group {group}", await self._offsets_at(offsets, topics)
         try:
-            await self._retry(what, lambda: commit(self._cluster, group, requested), [ErrorCode.REBALANCE_IN_PROGRESS])
+            await self._cluster.retry(
+                what, lambda: commit(self._cluster, group, requested), [ErrorCode.REBALANCE_IN_PROGRESS]
+            )
         except BrokerError as error:
             if error.code not in HAS_MEMBERS:
                 raise
@@ -446,12 +434,12 @@ class Admin(AsyncioOnly):
     async def list_users(self) -> dict[str, dict[str, int]]:
         """The users by name, with the iterations of each SCRAM mechanism."""
         request = DescribeUserScramCredentialsRequest(users=None)
-        return users.users_in(await self._retry("listing users", lambda: self._cluster.ask(request)))
+        return users.users_in(await self._cluster.retry("listing users", lambda: self._cluster.ask(request)))
 
     @bounded
     async def describe_cluster(self) -> ClusterDescription:
         """The nodes, and where clients reach them."""
-        await self._retry("describing the cluster", lambda: self._cluster.refresh(()))
+        await self._cluster.retry("describing the cluster", lambda: self._cluster.refresh(()))
         metadata = self._cluster.metadata
         return ClusterDescription(metadata.cluster_id, metadata.controller_id, tuple(metadata.nodes.values()))
 

@@ -104,7 +104,7 @@ async def _change(self: Any, group: str, request: Any, what: str) -> Any:
 async def describe_group_configs(self: Any, group: str) -> dict[str, Config]:
     """A group's configs, by name. The group needn't exist."""
     what, request = f"the configs of group {group}", config_requests.describe_request(config_requests.GROUP, group)
-    response = await self._retry(f"asking for {what}", lambda: self._cluster.ask(request))
+    response = await self._cluster.retry(f"asking for {what}", lambda: self._cluster.ask(request))
     return config_requests.configs_in(response, what)
 
 

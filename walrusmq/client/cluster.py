@@ -6,7 +6,7 @@ import asyncio
 import math
 import os
 import ssl
-from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Container, Coroutine, Iterable
 from functools import wraps
 from typing import Any, TypeVar, cast
 
@@ -164,7 +164,8 @@ class Cluster:
         closed_by: set[str] = set()
         while True:
             try:
-                return self._apply_metadata(await self.ask(MetadataRequest(topics=[])))
+                self._apply_metadata(await self.ask(MetadataRequest(topics=[])))
+                return
             except ConnectError as error:
                 is_repeated = error.address in closed_by
                 if error.reason != ConnectError.LOST or (is_repeated and self.login is not None):
@@ -203,6 +204,17 @@ class Cluster:
         """Ask any node. Raises ConnectError."""
         connection = await self.any_connection()
         return await connection.send(request, self.request_timeout_s, version=version)
+
+    async def retry(self, what: str, attempt: Callable[[], Awaitable[R]], codes: Container[int] = ()) -> R:
+        """Call ``attempt``, and retry after a connection error or one of these error codes, until the timeout."""
+        backoff = RequestBackoff(self.request_timeout_s)
+        while True:
+            try:
+                return await attempt()
+            except (ConnectError, BrokerError) as error:
+                if isinstance(error, BrokerError) and error.code not in codes:
+                    raise
+                await backoff.wait(what, error)
 
     async def ask_node(
         self, node_id: int, request: Any, *, version: int | None = None, purpose: str = "", wait_s: float = 0

@@ -74,9 +74,10 @@ async def ensure_group_config(cluster: Cluster, group: str, name: str, value: st
             return True
 
     try:
-        if has_it(await cluster.ask(request)):
+        if has_it(await cluster.retry(what, lambda: cluster.ask(request))):
             return
-        result = the_one((await cluster.ask(alter_request(GROUP, group, {name: value}))).responses, what)
+        response = await cluster.retry(what, lambda: cluster.ask(alter_request(GROUP, group, {name: value})))
+        result = the_one(response.responses, what)
         check(result.error_code, what, result.error_message)
     except BrokerError as error:
         if error.code is not ErrorCode.GROUP_AUTHORIZATION_FAILED:

@@ -174,7 +174,10 @@ class Connection(asyncio.BufferedProtocol):
         except ConnectError as error:
             if error.reason != ConnectError.LOST:
                 raise
-            message = "closed the connection at once: it may expect TLS (ssl_context=...), or not be a port for clients"
+            message = (
+                "closed the connection at once: it may expect TLS (ssl_context=...), not be a port for clients, "
+                "or have just stopped"
+            )
             if has_tls:  # with TLS 1.3, a broker checks the client's certificate only after the handshake
                 message = f"closed the connection after the TLS handshake: {CLIENT_CERTIFICATE}"
             raise ConnectError(ConnectError.TLS, self.address, message) from None

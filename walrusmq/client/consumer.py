@@ -457,7 +457,8 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         """
         reader, timestamp = self._running(), timestamp_of(moment)
         positions = [self._position(where) for where in partitions or reader.fetcher.positions]
-        await self._cluster.refresh({position.where.topic for position in positions})
+        topics = {position.where.topic for position in positions}
+        await self._cluster.retry("looking up topics", lambda: self._cluster.refresh(topics))
         ids = reader.topic_ids(position.where for position in positions)
         found = await find_offsets(
             self._cluster, {position.where: timestamp for position in positions}, self._isolation

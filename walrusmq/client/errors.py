@@ -67,7 +67,9 @@ def none_reached(problems: list[ConnectError]) -> ConnectError:
     for each in problems:
         addresses.setdefault(each.message, []).append(each.address)
     told = (ConnectError("", ", ".join(filter(None, those)), message) for message, those in addresses.items())
-    return ConnectError(problems[0].reason, "", "no broker can be reached: " + "; ".join(map(str, told)))
+    combined = ConnectError(problems[0].reason, "", "no broker can be reached: " + "; ".join(map(str, told)))
+    combined.is_retriable = problems[0].is_retriable
+    return combined
 
 
 class BrokerError(ClientError):

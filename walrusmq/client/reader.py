@@ -11,6 +11,7 @@ import contextlib
 import logging
 import sys
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping
+from functools import partial
 from time import monotonic
 
 from walrusmq.client.backoff import RequestBackoff
@@ -220,7 +221,8 @@ class Reader:
         """Look up topics. Only the first lookup of a name may auto-create it, so that a deleted topic stays deleted."""
         is_new = {name: name not in self._first_seen for name in names}
         for create in set(is_new.values()):
-            await self._cluster.refresh([name for name in is_new if is_new[name] == create], create=create)
+            alike = [name for name in is_new if is_new[name] == create]
+            await self._cluster.retry("looking up topics", partial(self._cluster.refresh, alike, create=create))
         topics = {name: await self._cluster.topic(name, create=create) for name, create in is_new.items()}
         self._remember(topics.values())
         return topics
@@ -229,7 +231,7 @@ class Reader:
         """Find the topics that already match the pattern when the consumer starts."""
         subscription, known = self.topics.subscription, self._cluster.metadata.topics
         if subscription.pattern is not None:
-            await self.topics.refresh()
+            await self._cluster.retry("looking up topics", self.topics.refresh)
             self._remember(known[name] for name in subscription.topics - subscription.names if name in known)
 
     def _remember(self, topics: Iterable[Topic]) -> None:

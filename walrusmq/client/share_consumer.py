@@ -176,11 +176,13 @@ class ShareConsumer(AsyncioOnly, Generic[K, V]):
 
     @bounded
     async def _join(self) -> None:
-        await self._cluster.refresh(self._member.topics, create=True)
-        for name in self._member.topics:
-            await self._cluster.topic(name, create=True)
+        cluster, topics = self._cluster, self._member.topics
+        await cluster.retry("looking up topics", lambda: cluster.refresh(topics, create=True))
+        for name in topics:
+            await cluster.topic(name, create=True)
         await self._member.join()
-        await self._cluster.refresh(self._member.topics)  # the partitions of a new topic have their leaders by now
+        # The partitions of a new topic have their leaders by now.
+        await cluster.retry("looking up topics", lambda: cluster.refresh(topics))
 
     async def close(self) -> None:
         """Send pending acknowledgements, release all unanswered records, leave the group, and disconnect.

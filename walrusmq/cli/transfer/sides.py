@@ -107,7 +107,7 @@ class Side(Admin):
 
     async def retried(self, what: str, attempt: Callable[[], Awaitable[R]]) -> R:
         """Call ``attempt``, and retry it after retriable errors until the timeout."""
-        return await self.call(self._retry(what, attempt, [code for code in ErrorCode if code.is_retriable]))
+        return await self.call(self._cluster.retry(what, attempt, [code for code in ErrorCode if code.is_retriable]))
 
     async def connect(self, where: TopicPartition) -> None:
         """Connect to a partition's leader, so that `produce` sends at once. Raises a ClientError."""
