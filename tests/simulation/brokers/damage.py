@@ -2,6 +2,9 @@
 
 With replication, only one machine (the *victim*) is damaged, so every record must survive. With one copy, records do
 get lost. Then only losses that the node can detect are injected, and it must not give any offset out again.
+
+A node treats a file that it can't read as damaged. So the victim isn't damaged while another disk fails its reads:
+those two disks may have a segment's only copies.
 """
 
 from __future__ import annotations
@@ -40,7 +43,7 @@ class Damage:
     def __init__(self, world: BrokerWorld) -> None:
         self._world = world
         self._chance = world.random("damage")
-        self._victim: Machine | None = None
+        self.victim: Machine | None = None
         self._harmed: set[tuple[int, str]] = set()
         self._past: list[dict[str, bytes]] = []
         """Earlier contents of the victim's files, by path, oldest first."""
@@ -49,8 +52,8 @@ class Damage:
         """Begin the damage, and return its faults for this seed. They replace all others that lose a disk."""
         if self._world.plan.copies == 1:
             return {self.lose_with_proof: 12} if self._world.plan.fsync == "batch" else {}
-        self._victim = self._chance.choice(self._world.in_service)
-        self._victim.disk.written_back.add(f"{DATA}/{MARK_FILE}")
+        self.victim = self._chance.choice(self._world.in_service)
+        self.victim.disk.written_back.add(f"{DATA}/{MARK_FILE}")
         self._remember()
         if self._chance.random() < OUTAGE_FRACTION:
             self._begin_with_an_outage()
@@ -60,7 +63,7 @@ class Damage:
         """Damage the victim while the cluster still trusts it. Later it has usually reported a loss already."""
         world = self._world
         world.run_for(US_PER_S)
-        self.damage_in_an_outage(self._victim, US_PER_S // 2)
+        self.damage_in_an_outage(self.victim, US_PER_S // 2)
         world.statistics.faults["damage in an outage"] += 1
         world.run_for(5 * US_PER_S // 2)
 
@@ -81,19 +84,22 @@ class Damage:
 
     def _remember(self) -> None:
         if not self._world.is_ending:
-            self._past.append({path: bytes(file.cached) for path, file in self._victim.disk.files(DATA)})
+            self._past.append({path: bytes(file.cached) for path, file in self.victim.disk.files(DATA)})
             self._world.events.after(US_PER_S // 2, self._remember)
 
     # With copies
 
     def damage_files(self, *_: object) -> None:
         """Damage one or more of the victim's files, whether or not its node is running."""
+        others = (each for each in self._world.in_service if each is not self.victim)
+        if any(each.sickness and each.sickness.fails_reads for each in others):
+            return
         for _ in range(self._chance.choice([1, 1, 3])):
-            self._harm_something(self._victim)
+            self._harm_something(self.victim)
 
     def damage_in_a_crash(self, _: Machine, duration_us: int) -> None:
         faults = self._world.faults
-        self._chance.choice([faults.kill, faults.cut_power])(self._victim, duration_us)
+        self._chance.choice([faults.kill, faults.cut_power])(self.victim, duration_us)
         self.damage_files()
 
     def damage_in_an_outage(self, _: Machine, duration_us: int) -> None:
@@ -104,10 +110,10 @@ class Damage:
         for machine in world.in_service:
             down_us = chance.randint(0, duration_us // 4)
             end(machine, down_us)
-            if machine is not self._victim and are_slow:
+            if machine is not self.victim and are_slow:
                 machine.disk.reads_slowly_until_us = world.events.now_us + down_us + 4 * US_PER_S
         if chance.random() < 0.8:
-            self.put_back(self._victim, DATA, chance.choice(self._past[-5:][:3]), only=self._is_about_logs)
+            self.put_back(self.victim, DATA, chance.choice(self._past[-5:][:3]), only=self._is_about_logs)
         else:
             self.damage_files()
 
@@ -140,7 +146,7 @@ class Damage:
         checks = self._world.checks
         checks.losers.add(machine)
         checks.will_be_damaged(machine, path)
-        if path.startswith(TOPICS) and self._victim is not None:
+        if path.startswith(TOPICS) and self.victim is not None:
             checks.records.lose(machine, checks.records.all)
         if path.startswith(f"{TOPICS}/journal") and self._world.plan.copies == 1:
             # after a log's sync has failed, the journal has the only durable copy of its last records

@@ -56,7 +56,10 @@ class SickDisks:
 
     def sicken_disk(self, machine: Machine, duration_us: int) -> None:
         """A fault of the turmoil, which ends by itself."""
-        self.infect(machine, self._draw())
+        sickness = self._draw()
+        if sickness.fails_reads:  # this counts as damage, which only one disk may have
+            machine = self._world.damage.victim or machine
+        self.infect(machine, sickness)
         self.cure_after(machine, duration_us)
 
     def last(self) -> None:

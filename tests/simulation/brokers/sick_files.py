@@ -39,6 +39,10 @@ class Sickness:
     struck: set[str] = field(default_factory=set, repr=False)
     """The paths on which a call has hung or failed so far."""
 
+    @property
+    def fails_reads(self) -> bool:
+        return self.calls >= READS and self.error != HANGS
+
     def __str__(self) -> str:
         return f"{self.name} ({self.paths or 'everywhere'})"
 
