@@ -37,7 +37,7 @@ class BitRot:
     def __init__(self, world: BrokerWorld) -> None:
         self._world = world
         self._chance = world.random("bit rot")
-        self._victim: Machine | None = None
+        self.victim: Machine | None = None
         verification.FRESH_S = FRESH_S
 
     def begin(self) -> dict[Callable[[Machine, int], object], int]:
@@ -50,19 +50,21 @@ class BitRot:
     def choose(self, victim: Machine) -> None:
         """Give this machine the bad disk. Reads see its damage at once, as if there were no page cache."""
         verification.FRESH_S = 0.0
-        self._victim = victim
+        self.victim = victim
 
     def rot_bits(self, *_: object) -> None:
         """Damage about half of the victim's logs, which consumers, compaction, uploads and repairs keep reading."""
+        if self._world.sick_disks.is_another_unreadable(self.victim):
+            return
         for topic, index, partition in self._world.checks.image.partitions():
             for segment in (*partition.sealed, partition.open):
                 path = log_path(topic, index, segment)
-                if self._victim.disk.content(path) and self._chance.random() < 0.5:
+                if self.victim.disk.content(path) and self._chance.random() < 0.5:
                     self._rot(path, self._has_proof(path))
 
     def rot_bits_before_a_start(self, _: Machine, duration_us: int) -> None:
         faults = self._world.faults
-        self._chance.choice([faults.kill, faults.stop, faults.cut_power])(self._victim, duration_us)
+        self._chance.choice([faults.kill, faults.stop, faults.cut_power])(self.victim, duration_us)
         self.rot_bits()
 
     def rot_bits_before_a_failover(self, machine: Machine, duration_us: int) -> None:
@@ -76,11 +78,11 @@ class BitRot:
         return not is_compacted or self._world.plan.local_retention_bytes is None
 
     def _rot(self, path: str, has_proof: bool) -> None:
-        chance, size = self._chance, len(self._victim.disk.content(path))
+        chance, size = self._chance, len(self.victim.disk.content(path))
         if chance.random() < 0.25:
             self.zero_sector(path, chance.randrange(size))
             return
-        starts = self._world.damage.batch_starts(self._victim, path) or [0]
+        starts = self._world.damage.batch_starts(self.victim, path) or [0]
         start = chance.choice([starts[-1], chance.choice(starts)])
         field = chance.choice([OFFSET, OFFSET[-1:], LENGTH, EPOCH, range(HEADER_BYTES), range(size - start)])
         position = start + chance.choice(field)
@@ -88,7 +90,7 @@ class BitRot:
             self.flip(path, position, chance.choice([0, chance.randrange(8)]))
 
     def flip(self, path: str, position: int, bit: int) -> None:
-        flipped = self._victim.disk.content(path)[position] ^ 1 << bit
+        flipped = self.victim.disk.content(path)[position] ^ 1 << bit
         self._change(path, position, bytes([flipped]), f"bit {bit} of byte {position} flipped in")
 
     def zero_sector(self, path: str, position: int) -> None:
@@ -96,7 +98,7 @@ class BitRot:
         self._change(path, start, bytes(SECTOR_BYTES), f"a zeroed sector at byte {start} of")
 
     def _change(self, path: str, position: int, data: bytes, what: str) -> None:
-        machine, records = self._victim, self._world.checks.records
+        machine, records = self.victim, self._world.checks.records
         self._world.damage.record_harm(machine, path, what)
         records.lose(machine, records.all)
         file = machine.disk.find(path)
@@ -105,7 +107,7 @@ class BitRot:
 
     def check_fetched(self, where: Where, data: bytes) -> None:
         """Check the checksums, lengths and epochs of fetched batches. `Checks.read` checks their offsets."""
-        if self._victim is None:
+        if self.victim is None:
             return
         checks = self._world.checks
         try:

@@ -2,9 +2,6 @@
 
 With replication, only one machine (the *victim*) is damaged, so every record must survive. With one copy, records do
 get lost. Then only losses that the node can detect are injected, and it must not give any offset out again.
-
-A node treats a file that it can't read as damaged. So the victim isn't damaged while another disk fails its reads:
-those two disks may have a segment's only copies.
 """
 
 from __future__ import annotations
@@ -91,8 +88,7 @@ class Damage:
 
     def damage_files(self, *_: object) -> None:
         """Damage one or more of the victim's files, whether or not its node is running."""
-        others = (each for each in self._world.in_service if each is not self.victim)
-        if any(each.sickness and each.sickness.fails_reads for each in others):
+        if self._world.sick_disks.is_another_unreadable(self.victim):
             return
         for _ in range(self._chance.choice([1, 1, 3])):
             self._harm_something(self.victim)

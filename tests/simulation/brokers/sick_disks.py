@@ -58,9 +58,13 @@ class SickDisks:
         """A fault of the turmoil, which ends by itself."""
         sickness = self._draw()
         if sickness.fails_reads:  # this counts as damage, which only one disk may have
-            machine = self._world.damage.victim or machine
+            machine = self._world.damage.victim or self._world.bit_rot.victim or machine
         self.infect(machine, sickness)
         self.cure_after(machine, duration_us)
+
+    def is_another_unreadable(self, victim: Machine) -> bool:
+        """Whether another disk fails its reads, which counts as damage. The two may have a segment's only copies."""
+        return any(each.sickness and each.sickness.fails_reads for each in self._world.in_service if each is not victim)
 
     def last(self) -> None:
         """In some seeds, check progress under a sickness. It is cured in the turmoil that follows."""
