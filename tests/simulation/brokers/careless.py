@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from simulation.brokers.plan import ROTATING
 from simulation.brokers.records import Sent, Where
-from simulation.brokers.wire import Client, Unanswered
+from simulation.brokers.wire import TIMEOUT_S, Client, Unanswered
 from simulation.events import US_PER_S
 
 from walrusmq.protocol.frames import encode_request
@@ -57,7 +57,8 @@ class Careless(Client):
 
     async def _refresh(self) -> None:
         request = MetadataRequest(topics=[MetadataRequestTopic(name=self.where[0])], allow_auto_topic_creation=False)
-        response = await self.ask_any(request, 9)
+        # With acks=0, this may wait behind batches on the same connection, so it gets as much time as a batch.
+        response = await self.ask_any(request, 9, TIMEOUT_S)
         (found,) = (each for each in response.topics[0].partitions if each.partition_index == self.where[1])
         self.expect_no_error(found, "Metadata")
         self.switches += found.leader_id != self.node_id
