@@ -37,6 +37,8 @@ def write_producers(
 ) -> None:
     """Write a segment's `.producers` file, after creating an empty log if there is none. Raises OSError."""
     files.close(files.open(folder.file(segment_id, LOG), create=True))
+    # Recovery takes this file as proof that the log existed. So a power loss must not keep the file and lose the log.
+    files.sync_folder(folder.path)
     payload = _FIRST_OFFSET.pack(first_offset) + encode_snapshot(snapshot)
     write_whole(files, folder.file(segment_id, PRODUCERS), wrap(_KIND, _VERSION, payload))
 

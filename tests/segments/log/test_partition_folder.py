@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from support.lossy_disk import LossyDisk
 from support.segment_stores import TOPIC_ID
 
 from walrusmq.runtime.files import OsFiles
@@ -19,6 +20,7 @@ from walrusmq.segments.log.partition_folder import (
     folder_name,
     parse_folder_name,
 )
+from walrusmq.segments.log.producer_files import write_producers
 from walrusmq.segments.segment import SealedSegment
 
 
@@ -38,6 +40,18 @@ def test_other_names_are_not_recognised(name: str) -> None:
 def test_parsing_any_name_never_raises(name: str) -> None:
     key = parse_folder_name(name)
     assert key is None or folder_name(*key) == name
+
+
+def test_a_power_loss_never_makes_a_new_log_look_deleted() -> None:
+    outcomes = set()
+    for seed in range(40):
+        disk = LossyDisk(seed)
+        folder = PartitionFolder(disk, "/topics", "t", TOPIC_ID, 0)
+        write_producers(disk, folder, 2, 10, [])
+        disk.crash()
+        outcomes.add((folder.had_log(2), disk.exists(folder.file(2, LOG))))
+    assert (True, True) in outcomes
+    assert (True, False) not in outcomes
 
 
 def test_a_segments_files_are_removed_together_and_missing_ones_are_ignored(tmp_path: Path) -> None:
