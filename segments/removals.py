@@ -3,16 +3,33 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
 
 from walrusmq.runtime.background import Background, BackgroundPool
+from walrusmq.runtime.backoff import Backoff
+
+logger = logging.getLogger("walrusmq.segments")
 
 MAX_REMOVAL_DELAY_S = 86_400.0
 """A cap on ``file.delete.delay.ms``, because a timer can't be set for hundreds of years."""
+FIRST_RETRY_S = 1.0
+LONGEST_RETRY_S = 30.0
+"""The first and the longest pause before a failed removal is repeated. It doubles each time."""
+
+
+@dataclass(slots=True)
+class _Removal:
+    what: str
+    work: Callable[[], None]
+    backoff: Backoff | None = None
+    """None until the first failure."""
 
 
 class Removals:
-    """Removes obsolete files after a delay. After a crash the next start removes them.
+    """Removes obsolete files after a delay, and retries until that works. After a crash the next start removes them.
 
     Removals have their own thread, because removing a topic with 10,000 partitions takes seconds.
     """
@@ -21,32 +38,43 @@ class Removals:
         """Work that is pending on ``writes`` runs first, because it may touch the files to be removed."""
         self._writes = writes
         self._background = Background("walrus-removals")
-        self._waiting: dict[asyncio.TimerHandle, tuple[str, Callable[[], None]]] = {}
+        self._waiting: dict[asyncio.TimerHandle, _Removal] = {}
+        self._is_stopping = False
 
-    def add(self, what: str, work: Callable[[], None], delay_ms: int) -> None:
-        """Run `work` after the delay. Called on the event loop's thread."""
-
-        def begin() -> None:
-            del self._waiting[timer]
-            self.start(what, work)
-
+    def add(self, what: str, work: Callable[[], None], delay_ms: int = 0) -> None:
+        """Run `work` after the delay. It must be safe to repeat. Called on the event loop's thread."""
         if delay_ms:
-            timer = asyncio.get_running_loop().call_later(min(delay_ms / 1000, MAX_REMOVAL_DELAY_S), begin)
-            self._waiting[timer] = what, work
+            self._start_later(_Removal(what, work), min(delay_ms / 1000, MAX_REMOVAL_DELAY_S))
         else:
-            self.start(what, work)
-
-    def start(self, what: str, work: Callable[[], None]) -> None:
-        """Run `work` as soon as possible."""
-        self._writes.drained().add_done_callback(lambda _: self._background.start(what, work))
+            self._start(_Removal(what, work))
 
     def hurry(self) -> None:
-        """Start all delayed removals now."""
-        waiting, self._waiting = self._waiting, {}
-        for timer, (what, work) in waiting.items():
+        """At shutdown, start all delayed removals now, and repeat none."""
+        waiting, self._waiting, self._is_stopping = self._waiting, {}, True
+        for timer, removal in waiting.items():
             timer.cancel()
-            self.start(what, work)
+            self._start(removal)
 
     async def stop(self) -> None:
         """Stop the thread once everything is removed. The caller must stop the ``writes`` threads first."""
         await self._background.stop()
+
+    def _start_later(self, removal: _Removal, delay_s: float) -> None:
+        timer: asyncio.TimerHandle = asyncio.get_running_loop().call_later(
+            delay_s, lambda: self._start(self._waiting.pop(timer))
+        )
+        self._waiting[timer] = removal
+
+    def _start(self, removal: _Removal) -> None:
+        self._writes.drained().add_done_callback(
+            lambda _: self._background.run(removal.work).add_done_callback(partial(self._ended, removal))
+        )
+
+    def _ended(self, removal: _Removal, running: asyncio.Future[None]) -> None:
+        if running.cancelled() or (error := running.exception()) is None:
+            return
+        if removal.backoff is None:
+            removal.backoff = Backoff(FIRST_RETRY_S, LONGEST_RETRY_S)
+            logger.warning("%s failed, and will be tried again: %s", removal.what, error)
+        if not self._is_stopping:
+            self._start_later(removal, removal.backoff.advance_s())

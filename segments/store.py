@@ -335,7 +335,7 @@ class SegmentStore:
     def own_folder(self, topic: str, topic_id: bytes, index: int) -> PartitionFolder:
         """Like `folder_of`, but prepare the folder for use, and move it back if it was set aside. Raises OSError."""
         folder = self.folder_of(topic, topic_id, index)
-        self.resources.commit.journal.finish_replay(folder)
+        self.resources.commit.journal.require_replay(folder, self.resources.file_thread(folder))
         name = folder_name(topic_id, index)
         if name in self._was_set_aside and name not in self._found:
             self._restore_set_aside(name, topic)
@@ -399,7 +399,9 @@ class SegmentStore:
         if self.followed.get(key) is None and self._offers.has(key, segment.id) and self.node_id in segment.members:
             return self.follow(topic, key, segment, config)
         find = partial(self._stored_copy, topic, key, sealed, segment)
-        return await self.followed.recover(key, segment, find, config, self.node_id)
+        follower = await self.followed.recover(key, segment, find, config, self.node_id)
+        self._clean_points.pop(key, None)  # the copy may change now, so the shutdown no longer vouches for it
+        return follower
 
     def _stored_copy(
         self, topic: str, key: PartitionKey, sealed: Sequence[SealedSegment], segment: OpenSegment
@@ -489,7 +491,7 @@ class SegmentStore:
             self._found.discard(name)
             self._expected.discard(name)
             path = f"{self._topics_folder}/{name}"
-            self.resources.removals.start(f"removing {path}", partial(self._remove_deleted, path))
+            self.resources.removals.add(f"removing {path}", partial(self._remove_deleted, path))
 
     def set_aside(self, topic_id: bytes, index: int) -> None:
         """Close a partition that has vanished from the image without a deletion, and set its files aside."""
@@ -513,7 +515,7 @@ class SegmentStore:
             if key[0] in deleted_topics:
                 path = f"{self._topics_folder}/{name}"
                 logger.info("removing %s: its topic was deleted", path)
-                self.resources.removals.start(f"removing {path}", partial(self._remove_deleted, path))
+                self.resources.removals.add(f"removing {path}", partial(self._remove_deleted, path))
             else:
                 self._set_aside(name)
 

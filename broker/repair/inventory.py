@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.repair.holder_changes import HolderChanges
     from walrusmq.segments.log_config import LogConfig
     from walrusmq.segments.sealed.local_segments import LocalSegment
-    from walrusmq.segments.segment import SealedSegment
+    from walrusmq.segments.segment import PartitionKey, SealedSegment
     from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.repair")
@@ -98,6 +98,8 @@ class Inventory:
         """The segments whose files didn't match the metadata in a directory listing, until they are checked."""
         self._state: object = None
         self._is_first_listing = True
+        self._unlisted: dict[PartitionKey, bool] = {}
+        """The partitions whose listing has failed, and whether it was their first. `_list_again` repeats them."""
 
     async def stop(self) -> None:
         """Abandon the work. The next start finds what is left."""
@@ -188,17 +190,22 @@ class Inventory:
 
     async def _list_all(self, _: None) -> None:
         await self._check_kept()
-        names = await self._store.resources.searches.run(self._store.partitions_on_disk)
+        try:
+            names = await self._store.resources.searches.run(self._store.partitions_on_disk)
+        except OSError as error:
+            logger.error("the partitions' folders can't be listed, so each one is tried: %s", error)
+            names = None
         for topic in list(self._image.topics.values()):
             async for index in self._parts.slicer.each(range(len(topic.partitions))):
-                if topic.partitions[index].sealed or (topic.id, index) in names:
+                if topic.partitions[index].sealed or names is None or (topic.id, index) in names:
                     await self._list(topic.id, index)
         self._is_first_listing = False
 
     async def _list(self, topic_id: bytes, index: int) -> None:
         """List a partition's files, and queue a check for each segment whose files differ from the metadata."""
-        topic = self._image.topics.get(topic_id)
-        if topic is None:
+        key, topic = (topic_id, index), self._image.topics.get(topic_id)
+        if topic is None or index >= len(topic.partitions):
+            self._unlisted.pop(key, None)
             return
         sealed, open_id = list(topic.partitions[index].sealed), topic.partitions[index].open.id
         try:
@@ -206,8 +213,13 @@ class Inventory:
                 self._store.own_folder(topic.name, topic_id, index).log_sizes
             )
         except OSError as error:
-            logger.error("the files of %s-%d can't be listed: %s", topic.name, index, error)
+            if key not in self._unlisted:
+                text = "the files of %s-%d can't be listed, which is tried again later: %s"
+                self._mending.log(logging.ERROR, text, topic.name, index, error)
+                self._unlisted[key] = self._is_first_listing
+                self._tasks.run(self._list_again(key), "listing a partition's files")
             return
+        is_first = self._unlisted.pop(key, False) or self._is_first_listing
         async for segment in self._parts.slicer.each(sealed):
             if self._store.holds(segment):
                 sizes = found.pop(segment.id, {})
@@ -218,14 +230,18 @@ class Inventory:
         # Only a partition with one copy can have segments that restored metadata doesn't know. In a replicated
         # partition, the other replicas have kept the metadata current. So there, a segment that the metadata lacks was
         # removed by compaction.
-        is_doubted = (
-            self._is_first_listing and self._store.is_restored and not topic.partitions[index].open.is_replicated
-        )
+        is_doubted = is_first and self._store.is_restored and not topic.partitions[index].open.is_replicated
         async for segment_id, sizes in self._parts.slicer.each(found.items()):
             if segment_id < open_id:
                 name = SegmentName(topic_id, index, segment_id)
                 self._add(name, sizes)
                 self._findings[name].may_be_unknown |= is_doubted and place_of(sealed, segment_id) is None
+
+    async def _list_again(self, key: PartitionKey) -> None:
+        backoff = Backoff(FIRST_RETRY_S, LAST_RETRY_S)
+        while key in self._unlisted:
+            await backoff.sleep()
+            await self._list(*key)
 
     async def _check_segment(self, name: SegmentName) -> None:
         findings = self._findings.setdefault(name, _Findings())

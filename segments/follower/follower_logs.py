@@ -76,6 +76,8 @@ class FollowerLogs:
         self._totals = ProducerTotals()
         self._recoveries = SharedWork()
         self._recovering: dict[PartitionKey, int] = {}
+        self._damaged: dict[PartitionKey, int] = {}
+        """The segments whose copies were closed as damaged. Their next recovery scans them from the start."""
         self._has_reported = False
         self.get = self._logs.get
         self._expiration_ms = expiration_ms
@@ -109,13 +111,19 @@ class FollowerLogs:
     async def recover(
         self, key: PartitionKey, segment: OpenSegment, find: Callable[[], StoredCopy], config: LogConfig, node_id: int
     ) -> FollowerLog:
-        """Open a copy from whatever is on the disk, unless that has been done. Raises KafkaStorageError."""
-        known = self._logs.get(key)
-        if known is not None:
-            return known
-        work = partial(self._recover, key, segment, find, config, is_member=node_id in segment.members)
-        self._recovering[key] = segment.id
-        return await self._recoveries.outcome((key, segment.id), work)
+        """Open a copy from whatever is on the disk, unless that has been done. Raises KafkaStorageError.
+
+        A copy with known damage is refused, until `verify` has had it truncated to its intact batches.
+        """
+        follower = self._logs.get(key)
+        if follower is None:
+            work = partial(self._recover, key, segment, find, config, is_member=node_id in segment.members)
+            self._recovering[key] = segment.id
+            follower = await self._recoveries.outcome((key, segment.id), work)
+        if follower.log.is_damaged:
+            self.verify(key, follower.log)
+            raise KafkaStorageError("its copy is damaged, and is being checked")
+        return follower
 
     async def _recover(
         self, key: PartitionKey, segment: OpenSegment, find: Callable[[], StoredCopy], config: LogConfig, *,
@@ -135,14 +143,15 @@ class FollowerLogs:
                 has_lost_power=stored.has_lost_power,
                 synced_bytes=stored.synced_bytes,
             )
-            if stored.point is not None and await thread.run(partial(log.ends_at, stored.point)):
+            is_damaged = self._damaged.get(key) == segment.id
+            if stored.point is not None and not is_damaged and await thread.run(partial(log.ends_at, stored.point)):
                 await thread.run(partial(scan.trust, stored.point))
             elif stored.folder.is_made:
                 await thread.run(stored.folder.make_again)
-                is_doubted = await thread.run(scan.scan_prefix)
+                is_doubted = await thread.run(partial(scan.scan_prefix, from_start=is_damaged)) or is_damaged
                 is_doubted |= stored.point is not None and stored.point.is_about(segment)
                 # Report before truncating. Otherwise a crash in between would leave no evidence of the loss.
-                if is_doubted and is_member:
+                if is_doubted and is_member and not is_damaged:
                     await self._report(log)
                 self._check_open(key, segment)
                 await thread.run(partial(scan.cut_to_prefix, is_kept=is_doubted))
@@ -152,6 +161,7 @@ class FollowerLogs:
             raise KafkaStorageError(f"its copy can't be read: {error}") from error
         self._check_open(key, segment)
         del self._recovering[key]
+        self._damaged.pop(key, None)
         follower = self.add(key, log, producers.snapshot(now_ms), config)
         follower.stop()
         return follower
@@ -189,7 +199,8 @@ class FollowerLogs:
         resources, segment, size = self._resources, log.segment, log.position
         check = partial(intact_bytes, resources.files, log.file.path, log.place())
         try:
-            if await resources.searches.run(check) == size:
+            log.is_damaged = await resources.searches.run(check) < size
+            if not log.is_damaged:
                 return
             logger.error("%s (%s) is damaged or missing: other copies replace it", log.file.path, log.folder.topic)
             await self._callbacks.report_loss()
@@ -200,6 +211,7 @@ class FollowerLogs:
                 await resources.file_thread(log.folder).run(partial(log.folder.remove_file, segment.id, CHECKPOINT))
             if follower is not None and follower.log is log and self._logs.get(key) is follower:
                 self.end(key)
+                self._damaged[key] = segment.id
         except OSError as error:
             logger.warning("%s (%s) can't be verified: %s", log.file.path, log.folder.topic, error)
 
@@ -210,6 +222,7 @@ class FollowerLogs:
     def end(self, key: PartitionKey) -> None:
         """Close a partition's copy, because its segment was sealed or deleted, or the node is shutting down."""
         self._recovering.pop(key, None)
+        self._damaged.pop(key, None)
         follower = self._logs.pop(key, None)
         if follower is None:
             return

@@ -184,8 +184,8 @@ def _read_open(partition: Partition, offset: int, max_bytes: int, minimum_one: b
     except OffsetInGap:
         return None
     except DamagedLog as damage:
-        if not log.has_logged_damage:
-            log.has_logged_damage = True
+        if not log.is_damaged:  # consumers keep retrying until it is repaired
+            log.is_damaged = True
             logger.warning("%s (%s) is damaged, and is sealed for repair: %s", log.file.path, partition.topic, damage)
         partition.mark_open_log_suspect()
         raise KafkaStorageError(f"{log.file.path} is damaged: {damage}") from damage

@@ -184,5 +184,6 @@ def max_timestamp_offset(files: Files, log: OpenLog) -> int:
         finally:
             files.close(fd)
     except (DamagedLog, OSError) as error:
+        log.is_damaged |= isinstance(error, DamagedLog)
         logger.error("%s can't be read: %s", log.file.path, error)
         return log.segment.first_offset

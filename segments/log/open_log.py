@@ -49,10 +49,10 @@ class OpenLog:
         "has_file",
         "has_final_end",
         "has_leftover",
-        "has_logged_damage",
         "id",
         "index_files",
         "indexes",
+        "is_damaged",
         "is_rewound",
         "position",
         "recent",
@@ -95,8 +95,8 @@ class OpenLog:
         """What `write` has written since the last request for a sync, so that the journal needn't read it back."""
         self.checkpoint_position = 0
         """The position of the last checkpoint, where a recovery starts scanning."""
-        self.has_logged_damage = False
-        """Whether a read has found damage and logged it. Consumers keep retrying until it is repaired."""
+        self.is_damaged = False
+        """Whether anything has found damage before `position`. A failover then can't rely on this log."""
         self.started_ms = -1
         """When the first batch came; -1 while there is none."""
         self.folders_to_sync: tuple[str, ...] = ()
@@ -152,6 +152,14 @@ class OpenLog:
     def lacks_file(self) -> bool:
         """Whether the next write has to make the file, which may take long on a busy disk."""
         return not (self.position or self.has_file or self.folders_to_sync or self.file_error)
+
+    @property
+    def needs_own_sync(self) -> bool:
+        """Whether a copy in the journal isn't enough for the next sync, because a seal or a checkpoint waits for it.
+
+        Nothing scans the bytes before either, so a hole that a damaged journal leaves there would go unnoticed.
+        """
+        return self.has_final_end or self.synced_position < self.checkpoint_position
 
     def make_file(self) -> tuple[tuple[str, ...], int]:
         """Create the file, on the file thread. Returns the arguments for `adopt_file`. Raises OSError."""

@@ -31,7 +31,7 @@ from walrusmq.segments.log.damage import (
     remove_ranges,
 )
 from walrusmq.segments.log.index_files import IndexFiles
-from walrusmq.segments.log.indexes import MAX_RELATIVE_OFFSET, SegmentIndexes
+from walrusmq.segments.log.indexes import MAX_RELATIVE_OFFSET
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import ABORTS, CHECKPOINT, INDEXES, LOG
 from walrusmq.segments.log.producer_files import load_producers
@@ -153,11 +153,11 @@ class LogRecovery:
         has_existed = size is None and (segment_id > 1 or not self._has_lost_power) and self._folder.had_log(segment_id)
         return judge(size, intact, synced_bytes=self._synced_bytes, has_existed=has_existed, is_followed=is_followed)
 
-    def scan(self, limit: int | None = None) -> None:
+    def scan(self, limit: int | None = None, *, from_start: bool = False) -> None:
         """Find out where the log ends, deal with what is torn or damaged, and sync it.
 
         With `limit`, only the log before that position is scanned, and the log's file isn't changed. That is used after
-        a failed sync, and by `scan_prefix`. Raises OSError.
+        a failed sync, and by `scan_prefix`. With `from_start`, the scan doesn't skip to the checkpoint. Raises OSError.
         """
         log, size, point = self._log, self._files.size_of(self._path), self._gather_proofs()
         end = min(size or 0, sys.maxsize if limit is None else limit)
@@ -170,7 +170,7 @@ class LogRecovery:
         fd = self._files.open(self._path)
         try:
             read = partial(self._files.pread, fd)
-            if point is None or point.position > end:
+            if point is None or point.position > end or from_start:
                 self._load_producers()
             else:
                 self._begin_at(point, read)
@@ -195,13 +195,13 @@ class LogRecovery:
         if limit is None:
             log.skip_to(self._synced_offset)
 
-    def scan_prefix(self) -> bool:
+    def scan_prefix(self, *, from_start: bool = False) -> bool:
         """For a replicated segment: find the end of the intact batches at the log's start, and change nothing.
 
         Returns whether batches that were acknowledged may be missing. A torn tail doesn't count, because it was never
         acknowledged. Raises OSError.
         """
-        self.scan(limit=self._files.size_of(self._path) or 0)
+        self.scan(limit=self._files.size_of(self._path) or 0, from_start=from_start)
         log = self._log
         if self.recovery.verdict.is_loss or self._folder.is_unsynced(log.segment.id):
             return True
@@ -393,7 +393,7 @@ class LogRecovery:
         if log.index_files.are_behind(point.position):
             self.recovery.rebuilt.append("indexes")
         if covered < point.position:
-            _complete_indexes(log.indexes, read, log.place(), self._path)
+            _complete_indexes(log, read)
         log.indexes.max_timestamp = point.max_timestamp
         self._producers.restore(decode_snapshot(point.producers))
         if log.transactions.abort_count:
@@ -410,6 +410,7 @@ class LogRecovery:
             try:
                 aborts = find_aborts(read, point.position, self._log.place(), transactions.crossing)
             except DamagedLog as damage:
+                self._log.is_damaged = True
                 logger.error("%s is damaged, and its aborted transactions can't be found: %s", self._path, damage)
                 return
             self.recovery.rebuilt.append("aborted transactions")
@@ -439,10 +440,11 @@ def started_ms(first_timestamp: int, now_ms: int) -> int:
     return now_ms if first_timestamp == NO_TIMESTAMP else min(first_timestamp, now_ms)
 
 
-def _complete_indexes(indexes: SegmentIndexes, read: Read, place: LogPlace, path: str) -> None:
-    """Index the rest of the log. At damage, log an error and stop: the first read of that part starts the repair."""
-    offset, begin = indexes.offsets.floor_position(place.size_bytes)
+def _complete_indexes(log: OpenLog, read: Read) -> None:
+    """Index the rest of the log. At damage, log an error and stop: a failover or a read then starts the repair."""
+    offset, begin = log.indexes.offsets.floor_position(log.position)
     try:
-        indexes.add_batches(scan_log(read, begin, place.size_bytes, offset, place))
+        log.indexes.add_batches(scan_log(read, begin, log.position, offset, log.place()))
     except DamagedLog as damage:
-        logger.error("%s is damaged though it was synced, and that part can't be read: %s", path, damage)
+        log.is_damaged = True
+        logger.error("%s is damaged though it was synced, and that part can't be read: %s", log.file.path, damage)

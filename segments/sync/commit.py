@@ -204,7 +204,7 @@ class CommitThread:
             if handle is not None:
                 handle.pin()
                 self._pinned += 1
-            sync = LogSync(log, handle, done, needs_file or log.has_final_end)
+            sync = LogSync(log, handle, done, needs_file or log.needs_own_sync)
             if log.recent and self._recent_bytes < MAX_RECENT_BYTES:
                 sync.recent = log.recent
                 self._recent_bytes += len(log.recent)

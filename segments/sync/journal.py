@@ -15,10 +15,13 @@ import logging
 import math
 import os
 from collections.abc import Callable, Collection, Iterable, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
+from dataclasses import dataclass, field
+from functools import partial
 from threading import Lock
 from typing import TypeVar
 
+from walrusmq.runtime.background import Background
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.files import Buffer, Files
@@ -67,6 +70,17 @@ class _DriveFlushFailed(OSError):
     """On macOS, several syncs share one flush of the drive's cache. That flush failed, so none of them is durable."""
 
 
+@dataclass(slots=True)
+class _Postponed:
+    """A partition's logs that couldn't be replayed at startup, and so may lack acknowledged batches."""
+
+    error: OSError
+    logged_errno: int | None
+    logs: list[JournaledLog] = field(default_factory=list)
+    is_queued: bool = False
+    """Whether another attempt is waiting or running."""
+
+
 class Journal:
     """Keeps a synced copy of small appends until their own logs are synced.
 
@@ -96,8 +110,8 @@ class Journal:
         """Whether the journal has been written to since the node started."""
         self.is_in_use = False
         """Whether the journal accepts entries. It does after `start`, unless a log couldn't be replayed."""
-        self._unreplayed: dict[str, list[tuple[JournaledLog, OSError]]] = {}
-        """The logs that may lack acknowledged batches, and why, by their partition's folder."""
+        self._postponed: dict[str, _Postponed] = {}
+        """By the path of the partition's folder."""
         self._is_copy = False
 
     def start(
@@ -129,7 +143,7 @@ class Journal:
             in_parallel(lambda log: self._replay(log, replayed), list(found.values()))
             logger.info("replayed the journal after an unclean stop: %d logs", len(replayed))
         self.expected.rewrite(without=JOURNAL_FILES)
-        if self._unreplayed:
+        if self._postponed:
             self._cancel_replayed([found[log_id] for log_id in sorted(replayed)])
             return
         for file in self._turns:  # the older file first, because the newer file may cancel entries in the older one
@@ -176,45 +190,56 @@ class Journal:
         """Keep the next start from replaying these logs again. If that fails, they can't be used yet either."""
         try:
             if logs:
-                self._turns[1].append(_synced_entries(log.log_id for log in logs))
+                self._cancel(logs)
         except OSError as error:
             for log in logs:
                 self._postpone(log, error)
-        finally:
-            self._turns[1].close()
+
+    def _cancel(self, logs: list[JournaledLog]) -> None:
+        with self._lock, closing(self._turns[1]) as file:
+            file.append(_synced_entries(log.log_id for log in logs))
 
     def _postpone(self, log: JournaledLog, error: OSError) -> None:
         folder, path = log.place(self._files, self._folder)
-        advice = "Its partition waits for free space" if error.errno == errno.ENOSPC else "Fix that, and start again"
-        why = f"the journal has records for {path}, which can't be written: {error}. {advice}"
+        lacks = "free space" if error.errno == errno.ENOSPC else "that to be fixed"
+        why = f"the journal has records for {path}, which can't be written: {error}. Its partition waits for {lacks}"
         logger.error("%s", why)
-        self._unreplayed.setdefault(folder.path, []).append((log, OSError(error.errno, why)))
+        self._postponed.setdefault(folder.path, _Postponed(OSError(error.errno, why), error.errno)).logs.append(log)
 
     def postponed_folders(self) -> set[str]:
-        """The names of the folders in which `finish_replay` will create a log. They may not exist yet."""
-        waiting = self._unreplayed.items()
-        return {os.path.basename(path) for path, logs in waiting if any(log.topic is not None for log, _ in logs)}
+        """The names of the folders in which a postponed replay will create a log. They may not exist yet."""
+        waiting = self._postponed.items()
+        return {os.path.basename(path) for path, each in waiting if any(log.topic is not None for log in each.logs)}
 
-    def finish_replay(self, folder: PartitionFolder) -> None:
-        """Replay a partition's logs now, if a full disk prevented that at startup.
+    def require_replay(self, folder: PartitionFolder, thread: Background) -> None:
+        """Raise OSError if a partition must not be opened, because its logs couldn't be replayed at startup.
 
-        Raises OSError if the partition must not be opened, because one of its logs still can't be written.
+        The replay is then tried again on the partition's ``thread``, so a later call may succeed.
         """
-        waiting = self._unreplayed.get(folder.path)
+        waiting = self._postponed.get(folder.path)
         if waiting is None:
             return
-        logs = [log for log, _ in waiting]
-        needed_bytes = GROWTH_BYTES + sum(len(run.data) for log in logs for run in log.runs)
-        lacked_space = all(error.errno == errno.ENOSPC for _, error in waiting)
-        if lacked_space and DiskSpace.of(self._files, self._folder).free_bytes > needed_bytes:
-            del self._unreplayed[folder.path]
-            replayed: set[bytes] = set()
-            for log in logs:
-                self._replay(log, replayed)
-            self._cancel_replayed([log for log in logs if log.log_id in replayed])
-        if waiting := self._unreplayed.get(folder.path):
-            raise OSError(*waiting[0][1].args)
-        logger.info("replayed the journal for %s, now that the disk has room", folder.path)
+        if not waiting.is_queued:
+            waiting.is_queued = True
+            thread.start(f"replaying the journal for {folder.path}", partial(self._finish_replay, folder.path))
+        raise OSError(*waiting.error.args)
+
+    def _finish_replay(self, path: str) -> None:
+        waiting = self._postponed[path]
+        needed_bytes = GROWTH_BYTES + sum(len(run.data) for log in waiting.logs for run in log.runs)
+        try:
+            if DiskSpace.of(self._files, self._folder).free_bytes > needed_bytes:
+                for log in waiting.logs:
+                    log.replay(self._files, self._folder, is_copy=self._is_copy)
+                self._cancel(waiting.logs)
+                del self._postponed[path]
+                logger.info("replayed the journal for %s, now that the disk takes it", path)
+        except OSError as error:
+            if error.errno != waiting.logged_errno:
+                waiting.logged_errno = error.errno
+                logger.error("the journal still can't be replayed for %s: %s", path, error)
+        finally:
+            waiting.is_queued = False
 
     def has(self, log: OpenLog) -> bool:
         """Whether a replay would write to this log."""
@@ -347,9 +372,9 @@ class Journal:
             logger.warning("the journal couldn't be emptied, so the next start replays it: %s", error)
             self._needs_replay = True
         finally:
-            self.is_in_use = self.has_files = False
-            for file in self._turns:
+            for file in self._turns if self.is_in_use else ():  # otherwise a postponed replay may be using one
                 file.close()
+            self.is_in_use = self.has_files = False
         return not self._needs_replay
 
     def _write(self, entries: bytes) -> bool:

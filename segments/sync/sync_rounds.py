@@ -85,7 +85,7 @@ class SyncRounds:
         logs = {sync.log for sync in last}  # other waiting logs may be sealed, and then need their own file synced
         if self.journal.is_in_use and len(logs) > MAX_STOP_FILE_SYNCS:
             for sync in [*last, *(each for each in waiting if each.log in logs)]:
-                sync.needs_file, sync.recent = sync.log.has_final_end, None
+                sync.needs_file, sync.recent = sync.log.needs_own_sync, None
 
     def run(self, syncs: list[LogSync]) -> None:
         """Sync each log once, even if it was requested several times. The last request has the furthest end."""

@@ -23,6 +23,7 @@ from walrusmq.protocol.records.batch import Producer
 from walrusmq.segments.leader import thresholds
 from walrusmq.segments.log import index_files
 from walrusmq.segments.log.expected_files import EXPECTED_FILE
+from walrusmq.segments.log.open_log import OpenLog
 
 VALUES = [b"value %d " % number * 5 for number in range(5)]
 ALL = dict(enumerate(VALUES))
@@ -211,7 +212,16 @@ async def test_damage_in_the_journal_loses_only_its_frames(single, harm, lost):
     assert "topics/set-aside/journal-1" in single.set_aside
 
 
-async def test_a_checkpoint_does_not_hide_what_the_journal_has_lost(single, monkeypatch):
+async def test_the_records_before_a_checkpoint_do_not_depend_on_the_journal(single, monkeypatch):
+    monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", 400)
+    await single.crash(through_journal=True)
+    assert single.log.with_suffix(".checkpoint").exists()
+    flip(single.journal, 1)
+    await single.check(ALL, is_loss=True)
+
+
+async def test_a_checkpoint_of_an_earlier_release_does_not_hide_what_the_journal_has_lost(single, monkeypatch):
+    monkeypatch.setattr(OpenLog, "needs_own_sync", property(lambda log: log.has_final_end))
     monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", 400)
     await single.crash(through_journal=True)
     assert single.log.with_suffix(".checkpoint").exists()

@@ -306,15 +306,17 @@ async def test_a_journal_that_an_earlier_release_has_ignored_is_void_unless_it_w
 
 
 @pytest.mark.posix("it expects POSIX's form of a path or of an error")
-async def test_a_log_that_cannot_be_replayed_closes_only_its_partition_until_the_next_start(node, caplog):
+async def test_a_log_that_cannot_be_replayed_closes_only_its_partition_and_the_next_start_replays_it(node, caplog):
     await node.write(0, 1)
     path = path_of(node, 0)
     await node.cut_power()
-    node.disk.fail("pwrite", errno.EACCES, path=str(path))
+    node.disk.fail("pwrite", errno.EACCES, path=str(path), times=3)
     node.start()
-    with pytest.raises(OSError, match=f"the journal has records for {path}.*Permission denied"):
-        node[0]
-    assert "Fix that, and start again" in caplog.text
+    for _ in range(2):
+        with pytest.raises(OSError, match=f"the journal has records for {path}.*Permission denied"):
+            node[0]
+        await node.store.background.drained()
+    assert caplog.text.count("Permission denied") == 1
     assert node.stored(1) == node.acknowledged[1]
     assert await node.write(1, 2) == [None, None]
     sealed = await node.roll(1)
@@ -324,14 +326,21 @@ async def test_a_log_that_cannot_be_replayed_closes_only_its_partition_until_the
     assert sealed.read_bytes() == b"other bytes"
 
 
-@pytest.mark.parametrize("is_journal_full", [False, True])
-async def test_a_replay_that_found_the_disk_full_is_finished_once_there_is_room(node, is_journal_full):
+@pytest.mark.parametrize("error", [errno.ENOSPC, errno.EIO])
+@pytest.mark.parametrize("does_journal_fail", [False, True])
+async def test_a_replay_that_has_failed_is_finished_on_a_thread_once_the_disk_works(node, error, does_journal_fail):
     await node.write(0, 1)
     path = path_of(node, 0)
     await node.cut_power()
-    for full in (path, *(node.folder.glob("topics/journal-*") if is_journal_full else ())):
-        node.disk.fail("pwrite", errno.ENOSPC, path=str(full))
-    node.start().check()
+    for failing in (path, *(node.folder.glob("topics/journal-*") if does_journal_fail else ())):
+        node.disk.fail("pwrite", error, path=str(failing))
+    node.start()
+    with node.disk.held("pwrite"):
+        for index in (0, 1) if does_journal_fail else (0,):
+            with pytest.raises(OSError, match="the journal has records"):
+                node[index]
+    await node.store.background.drained()
+    node.check()
     sealed = await node.roll(0)
     await node.store.stop()
     sealed.write_bytes(b"other bytes")

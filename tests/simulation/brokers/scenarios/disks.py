@@ -1,14 +1,18 @@
-"""Scenarios in which whole disks hang, fill up, or go back to a snapshot."""
+"""Scenarios in which disks hang, fail, fill up, or go back to a snapshot."""
 
 from __future__ import annotations
 
+import errno
+
+from simulation.brokers.disk import TOPICS
 from simulation.brokers.full_disks import fill_all_disks
+from simulation.brokers.machine import Machine
 from simulation.brokers.plan import COMPACTED, EXPIRING, ROTATING
 from simulation.brokers.rollbacks import roll_back_a_disk
 from simulation.brokers.scene import Scene, scenario
 from simulation.brokers.sick_files import HANGS, SYNCS, Sickness
 from simulation.brokers.wire import Client
-from simulation.events import US_PER_S
+from simulation.events import US_PER_MS, US_PER_S
 
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
@@ -92,3 +96,54 @@ def a_topic_is_deleted_through_a_node_that_lags(scene: Scene) -> None:
     deleting = scene.spawn(admin.ask(lagging.host, request, 5, 5))
     scene.until(deleting.done)
     assert not deleting.result().responses[0].error_code, deleting.result()
+
+
+def _sicken(scene: Scene, machine: Machine, calls: set[str], paths: str, duration_ms: int) -> None:
+    sickness = Sickness(f"{' and '.join(sorted(calls))} fail", frozenset(calls), errno.EIO, paths)
+    scene.sick_disks.infect(machine, sickness)
+    scene.sick_disks.cure_after(machine, duration_ms * US_PER_MS)
+    machine.start()
+    scene.wait(duration_ms)
+    assert sickness.struck, f"{machine} hasn't met its sick disk"
+
+
+@scenario(topics=(EXPIRING,), segment_entries=2, patience_us=20 * US_PER_S)
+def the_removal_of_an_expired_segment_fails(scene: Scene) -> None:
+    scene.sealed_segment()
+    scene.until(lambda: scene.checks.partition(scene.where).log_start_offset)
+    _sicken(scene, scene.machine_of(scene.checks.partition(scene.where).open.leader), {"unlink"}, r"\.log$", 600)
+
+
+@scenario(topics=(EXPIRING,), segment_entries=2, snapshot_entries=1, patience_us=20 * US_PER_S)
+def a_returning_node_cannot_list_its_expired_segments(scene: Scene) -> None:
+    scene.sealed_segment()
+    scene.followers[0].kill()
+    scene.until(lambda: scene.checks.partition(scene.where).log_start_offset)
+    _sicken(scene, scene.followers[0], {"listdir"}, r"/topics/\w+-0$", 2_500)
+
+
+@scenario(**JOURNALED, patience_us=20 * US_PER_S)
+def a_disk_fails_while_its_journal_is_replayed(scene: Scene) -> None:
+    """All three nodes are needed for three copies, so this one must get its partitions back without a restart."""
+    scene.start_clients()
+    scene.wait(500)
+    scene.cut_power(scene.leader)
+    _sicken(scene, scene.leader, {"pwrite"}, r"/topics/.*\.log$", 500)
+
+
+@scenario(**JOURNALED | {"checkpoint_bytes": 600}, think_s=0.02)
+def the_journal_goes_back_in_a_power_loss_of_all_machines(scene: Scene) -> None:
+    """The logs keep their sizes, and have zeros wherever only the journal had the records."""
+    scene.start_clients()
+    scene.wait(100)
+    victim = scene.damage.victim = scene.leader
+    older = {path: bytes(file.cached) for path, file in victim.disk.files(TOPICS)}
+    scene.wait(700)
+    for path, file in victim.disk.files(TOPICS):
+        if path.endswith(".log"):
+            file.stable += bytes(len(file.cached) - len(file.stable))
+        elif "/journal" not in path:
+            file.sync(file.cached)
+    for machine in scene.machines:
+        scene.cut_power(machine)
+    scene.damage.put_back(victim, TOPICS, older, only=lambda path: "/journal" in path)

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from simulation.brokers.bit_rot import EPOCH, OFFSET
-from simulation.brokers.checks import log_path
+from simulation.brokers.checks import HOLDERS, log_path
 from simulation.brokers.clients import Consumer
 from simulation.brokers.machine import Machine
 from simulation.brokers.plan import COMPACTED
-from simulation.brokers.scene import Scene, scenario
+from simulation.brokers.scene import LONG_US, Scene, scenario
+from simulation.events import US_PER_S
+from simulation.violations import Violation
 
+from walrusmq.protocol.records.header import HEADER_BYTES
 from walrusmq.segments.segment import OpenSegment, SealedSegment
 
 
@@ -66,3 +69,35 @@ def an_offset_flips_into_a_gap_of_a_compacted_log(scene: Scene) -> None:
         scene.produce()
     scene.bit_rot.flip(*found)
     _consume(scene)
+
+
+@scenario(nodes=3, assigned=(1, 2, 3), patience_us=20 * US_PER_S)
+def the_longest_copy_is_damaged_after_a_clean_stop(scene: Scene) -> None:
+    """The shutdown vouches for the log's end. But only this copy has the last record, and no node can copy that."""
+    leader, *followers = scene.machines
+    scene.produce()
+    for follower in followers:
+        scene.cut(leader, follower)
+    scene.produce()
+    for follower in followers:
+        follower.kill()
+    leader.stop(LONG_US)
+    scene.until(lambda: leader.node is None)
+    path, starts = _log_on(scene, leader, scene.checks.partition(scene.where).open)
+    scene.bit_rot.flip(path, starts[1] + HEADER_BYTES, 0)
+
+
+@scenario(checkpoint_bytes=1)
+def a_member_finds_damage_before_its_checkpoint(scene: Scene) -> None:
+    """It has to rebuild its indexes, and so reads batches that a recovery usually skips."""
+    path, starts = _open_log(scene)
+    for machine in (scene.leader, *scene.followers):
+        machine.kill()
+    scene.leader.disk.wipe(path.replace(".log", ".index"))
+    scene.bit_rot.zero_sector(path, starts[1])
+    for machine in (scene.leader, *scene.followers):
+        machine.start()
+    scene.until(lambda: scene.checks.partition(scene.where).sealed)
+    (segment,) = scene.checks.partition(scene.where).sealed
+    if scene.leader.node_id in segment.holders and not scene.checks.has_copy(scene.leader, path, segment):
+        raise Violation(HOLDERS, f"{scene.leader} holds {segment}, although it has found its copy damaged")
