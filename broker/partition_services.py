@@ -122,7 +122,7 @@ class PartitionServices:
         """Repair and open the partitions that this node leads, once it has registered."""
         parts = self._parts
         repair = StartupRepair(parts.me, parts.image, parts.proposer, self._store, parts.settings, parts.clock)
-        await repair.run(restored)
+        await repair.run(restored, self.led)
         if any(restored):
             folder.stamps.renew()
         opened.push_async_callback(self._store.background.run, folder.stamps.renew)

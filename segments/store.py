@@ -262,8 +262,7 @@ class SegmentStore:
             producers.restored_offset = open_segment.first_offset
         if not is_restored and is_taken_over(sealed, open_segment):
             producers.await_hand_over(self.resources.clock.now_ms())
-        point = self._clean_points.pop(key, None)
-        point = offered or point
+        point = offered or self._clean_points.get(key)
         recovery, is_missing = None, False
         if point is not None and (log.ends_at(point) or (is_missing := self._is_missing(log, point))):
             log.resume(point)
@@ -284,6 +283,7 @@ class SegmentStore:
             on_full=on_full, recovery=recovery, unloaded=point, cannot_load=is_missing,
         )  # fmt: skip
         self._partitions[key] = partition
+        self._clean_points.pop(key, None)
         return partition
 
     def may_have_unrecorded(self, topic_id: bytes, index: int, segment: OpenSegment, *, is_compacted: bool) -> bool:
@@ -617,8 +617,12 @@ class SegmentStore:
         point: RecoveryPoint | None, log_start_offset: int,
     ) -> Recovery:  # fmt: skip
         scan = self._scan_of(log, producers, sealed, point, log_start_offset)
-        scan.scan()
-        log.folder.remove_leftovers(sealed, log.segment.id, self.holds_alone)
+        try:
+            scan.scan()
+            log.folder.remove_leftovers(sealed, log.segment.id, self.holds_alone)
+        except OSError:
+            producers.clear()  # they count towards the node's limit, and the next attempt finds them again
+            raise
         recovery = scan.recovery
         may_have_lost = log.position > 0 and config.effective_durability is not Durability.BATCH
         recovery.needs_rollover = may_have_lost or recovery.damaged_bytes > 0 or recovery.has_lost

@@ -114,7 +114,7 @@ class StateLog:
         topic = self.topic
         assert topic is not None
         if not topic.partitions[index].sealed and index not in self._led.by_id.get(topic.id, {}):
-            return (topic.id, index) not in self._led.awaiting_space
+            return (topic.id, index) not in self._led.unopened
         partition = self.led(index)
         return partition is not None and partition.log_start_offset == partition.log_end_offset
 

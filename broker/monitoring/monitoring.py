@@ -85,7 +85,7 @@ class Monitoring:
         )
         self.readiness = Readiness(
             services.me, lifecycle, services.store, services.proposer, partitions.leases, services.disk,
-            self.catching_up, services.store_problems,
+            self.catching_up, services.store_problems, partitions.led.unopened,
         )  # fmt: skip
         self.loop_lag = LoopLag(in_step)
         metrics = services.metrics

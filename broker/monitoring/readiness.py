@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from itertools import islice
 
 from walrusmq.broker.cluster.errors import RemovedFromCluster
 from walrusmq.broker.cluster.outvoted import outvoted_problems
@@ -14,6 +15,7 @@ from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.runtime.disk_health import LOG_FAILS, DiskHealth
 from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.lifecycle import Lifecycle
+from walrusmq.segments.segment import PartitionKey
 from walrusmq.segments.store import SegmentStore
 
 #: The limit on /readyz lines of each kind.
@@ -34,6 +36,7 @@ class Readiness:
     def __init__(
         self, me: NodeIdentity, lifecycle: Lifecycle, store: SegmentStore, proposer: Proposer, leases: Leases,
         disk: DiskHealth, catching_up: CatchingUp, store_problems: Callable[[], list[str]],
+        unopened: Mapping[PartitionKey, str],
     ) -> None:  # fmt: skip
         self._me = me
         self._lifecycle = lifecycle
@@ -43,6 +46,7 @@ class Readiness:
         self._disk = disk
         self._catching_up = catching_up
         self._store_problems = store_problems
+        self._unopened = unopened
 
     def unready(self) -> list[str]:
         """The lines of a 503 from /readyz: the `reasons`, or else the copies that the node waits for."""
@@ -61,6 +65,8 @@ class Readiness:
         lines += [f"{stuck} of its partitions can't open their next segment, and take no records"] if stuck else []
         if unloaded := sum(each.cannot_load and each.unloaded is not None for each in self._store):
             lines.append(f"{unloaded} of its partitions can't read their open log, and take no records")
+        if self._unopened:
+            lines.append(f"{len(self._unopened)} of its partitions can't be opened: its log says why")
         if self._disk.is_stalled and not self._disk.fault and (call := self._disk.slow_call) is not None:
             lines.append(f"the disk of {self._disk.folder} doesn't answer: {call.name} of {call.path} is under way")
         return self._reasons(lines) + self.outvoted()
@@ -100,6 +106,7 @@ class Readiness:
         except OSError as error:
             return [f"warning: the data folder can't be read: {error}"]
         lines = [f"warning: {line}" for line in self.outvoted()]
+        lines += [f"warning: {why}" for why in islice(self._unopened.values(), MAX_REASONS)]
         lines += [f"warning: {name} was set aside: the log says why and what to do" for name in names[:MAX_REASONS]]
         if is_full:  # the node may be ready all the same: other nodes take over the partitions that have copies
             lines.append("warning: No space left on the disk. Make room, and the node takes segments again")

@@ -69,11 +69,11 @@ class StartupRepair:
         self.lacks_floors = False
         """Whether `raise_floors_later` must be run, because some node doesn't support floors yet."""
 
-    async def run(self, restored: Restored) -> None:
+    async def run(self, restored: Restored, led: LedPartitions) -> None:
         """Check each partition that this node leads.
 
-        Normally, a partition that fails is logged and skipped. After a restore, the KafkaError or OSError is raised,
-        because a skipped partition would reuse offsets.
+        Normally, a partition whose files fail stays closed until its check succeeds. After a restore, the KafkaError or
+        OSError is raised, because the next start would no longer know that the partition must skip offsets.
         """
         is_restored = any(restored)
         if is_restored:
@@ -91,7 +91,7 @@ class StartupRepair:
             )
         if restored.metadata:
             await self._raise_floors()
-        check = self._continue_after_gap if is_restored else self._check
+        check = self._continue_after_gap if is_restored else partial(self._check_or_postpone, led)
         for some in batches(self._led_alone(), PARTITIONS_AT_ONCE):
             checks = [check(topic, index) for topic, index in some if is_restored or self._is_suspect(topic, index)]
             for outcome in await asyncio.gather(*checks, return_exceptions=True):
@@ -153,13 +153,17 @@ class StartupRepair:
             topic.id, index, partition.open, is_compacted=is_compacted(topic, self._settings)
         )
 
+    async def _check_or_postpone(self, led: LedPartitions, topic: TopicImage, index: int) -> None:
+        try:
+            await self._check(topic, index)
+        except OSError as error:
+            led.open_later(topic, index, error, partial(self._check, topic, index))
+
     async def _check(self, topic: TopicImage, index: int) -> None:
         try:
             await self._record_found(topic, index)
             if await self._has_lost_end(topic, index):
                 await self._continue_after_gap(topic, index)
-        except OSError as error:
-            logger.error("%s-%d can't be read: the node continues without it: %s", topic.name, index, error)
         except KafkaError as error:
             logger.error("segments of %s-%d can't be recorded, and are set aside: %s", topic.name, index, error)
 

@@ -6,11 +6,10 @@ ended: it accepts no more records, and waits for a failover.
 
 from __future__ import annotations
 
-import asyncio
 import errno
 import logging
 from bisect import bisect_left
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from operator import attrgetter
 from typing import Any, TypeVar
 
@@ -50,6 +49,7 @@ from walrusmq.protocol.errors import (
     UnknownTopicId,
     UnknownTopicOrPartition,
 )
+from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.leader.append_queue import AppendQueue
@@ -68,8 +68,9 @@ NO_EPOCH = -1
 PARTITIONS_AT_ONCE = 200
 """Partitions that are closed or configured before other work gets its turn."""
 MAX_SHARED_CONFIGS = 1000
-SPACE_CHECK_S = 1.0
-"""How often a partition that waits for disk space tries to open."""
+FIRST_OPEN_RETRY_S = 1.0
+LONGEST_OPEN_RETRY_S = 30.0
+"""The pauses between attempts to open a partition. They don't grow while it only waits for disk space."""
 
 Topic = dict[int, "Partition"]
 
@@ -92,13 +93,13 @@ class LedPartitions:
         "_slicer",
         "_store",
         "_tasks",
-        "awaiting_space",
         "by_id",
         "by_name",
         "hand_overs",
         "is_starting",
         "moves",
         "traffic",
+        "unopened",
     )  # fmt: skip
 
     def __init__(
@@ -131,8 +132,8 @@ class LedPartitions:
         """Begins to stream a new open segment to its followers."""
         self.is_starting = False
         """While this is set, `get` opens no partition. See `defer_opening`."""
-        self.awaiting_space: set[PartitionKey] = set()
-        """The partitions that stay closed until the disk has room for their records from the journal."""
+        self.unopened: dict[PartitionKey, str] = {}
+        """The partitions that stay closed until their files can be used, and why."""
 
     @property
     def appends(self) -> AppendQueue:
@@ -154,7 +155,7 @@ class LedPartitions:
             return None
         partition = self.by_id.get(known.id, {}).get(index)
         if partition is None and self.leads(known.partitions[index]) and not self.is_starting:
-            return None if (known.id, index) in self.awaiting_space else self._open(known, index)
+            return None if (known.id, index) in self.unopened else self._open(known, index)
         return partition
 
     def leads(self, partition: PartitionImage) -> bool:
@@ -208,8 +209,8 @@ class LedPartitions:
             return UnknownTopicOrPartition(
                 f"topic {known.name} has {len(known.partitions)} partitions, and no partition {index}"
             )
-        if (known.id, index) in self.awaiting_space:
-            return KafkaStorageError(f"{known.name}/{index} can't be recovered until its disk has room")
+        if (known.id, index) in self.unopened:
+            return KafkaStorageError(f"{known.name}/{index} can't be opened: the log of its node says why")
         return NotLeaderOrFollower(f"node {self._me.node_id} doesn't lead {known.name}/{index}")
 
     def defer_opening(self) -> None:
@@ -306,31 +307,47 @@ class LedPartitions:
             has_files = bool(image.sealed) or self._store.has_files(topic.id, index)
             if not has_files or index in self.by_id.get(topic.id, ()):
                 continue
-            if not self.leads(image) or (topic.id, index) in self.awaiting_space:
+            if self.leads(image) and (topic.id, index) not in self.unopened:
+                try:
+                    self._open(topic, index)
+                except OSError as error:
+                    self.open_later(topic, index, error)
+
+    def open_later(
+        self, topic: TopicImage, index: int, error: OSError, prepare: Callable[[], Awaitable[None]] | None = None
+    ) -> None:
+        """Keep a partition closed because its files can't be used, and keep trying to open it.
+
+        ``prepare`` must succeed first. It may raise OSError.
+        """
+        folder = self._store.folder_of(topic.name, topic.id, index).path
+        why = self.unopened[topic.id, index] = f"{topic.name}-{index} can't be opened from {folder}: {error}"
+        logger.error("%s. The node continues without it, and keeps trying", why)
+        longest_s = FIRST_OPEN_RETRY_S if error.errno == errno.ENOSPC else LONGEST_OPEN_RETRY_S
+        work = self._keep_opening(topic.id, index, Backoff(FIRST_OPEN_RETRY_S, longest_s), prepare)
+        self._tasks.run(work, f"opening {topic.name}/{index}")
+
+    async def _keep_opening(
+        self, topic_id: bytes, index: int, backoff: Backoff, prepare: Callable[[], Awaitable[None]] | None
+    ) -> None:
+        while (topic_id, index) in self.unopened:
+            await backoff.sleep()
+            if self.is_starting:
                 continue
-            if self._lacks_space(topic, index):
-                self.awaiting_space.add((topic.id, index))
-                self._tasks.run(self._open_with_space(topic.id, index), f"opening {topic.name}/{index}")
+            try:
+                if prepare is not None and self._led_topic(topic_id, index):
+                    await prepare()
+                if (topic := self._led_topic(topic_id, index)) is not None:
+                    self._seal_after_crash(self._open(topic, index))
+                    logger.info("%s-%d is open now", topic.name, index)
+            except OSError as error:
+                logger.debug("a partition still can't be opened: %s", error)
             else:
-                self._open(topic, index)
+                del self.unopened[topic_id, index]
 
-    def _lacks_space(self, topic: TopicImage, index: int) -> bool:
-        """Prepare the partition's folder, and return whether the disk is too full for that. Raises other OSErrors."""
-        try:
-            self._store.own_folder(topic.name, topic.id, index)
-        except OSError as error:
-            if error.errno != errno.ENOSPC:
-                raise
-            return True
-        return False
-
-    async def _open_with_space(self, topic_id: bytes, index: int) -> None:
-        while (topic := self._image.topics.get(topic_id)) is not None and self.leads(topic.partitions[index]):
-            if not self._lacks_space(topic, index):
-                self._seal_after_crash(self._open(topic, index))
-                break
-            await asyncio.sleep(SPACE_CHECK_S)
-        self.awaiting_space.remove((topic_id, index))
+    def _led_topic(self, topic_id: bytes, index: int) -> TopicImage | None:
+        topic = self._image.topics.get(topic_id)
+        return topic if topic is not None and self.leads(topic.partitions[index]) else None
 
     def _open(self, topic: TopicImage, index: int) -> Partition:
         image = topic.partitions[index]

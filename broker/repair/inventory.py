@@ -31,7 +31,7 @@ from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.work_queue import WorkQueue
 from walrusmq.segments.log.partition_folder import LOG, OF_A_SEGMENT, PartitionFolder
-from walrusmq.segments.sealed.copied_files import cut, first_offset_in
+from walrusmq.segments.sealed.copied_files import cut, first_offsets_in, is_of_another_segment
 from walrusmq.segments.segment import place_of
 
 if TYPE_CHECKING:
@@ -342,15 +342,13 @@ class Inventory:
         partition, log = topic.partitions[name.partition], (name.segment_id, generation)
         work = partial(folder.remove_log, *log)
         if size:
-            read = partial(first_offset_in, self._store.files, folder.file(name.segment_id, LOG, generation))
-            first_offset = await self._transfers.run(name, read)
-            if first_offset is None:
-                is_known = current is not None
-            elif current is not None:
-                is_known = current.segment.first_offset <= first_offset < current.segment.end_offset
-            else:
-                has_left = config.compaction is not None or _was_sealed_empty(partition, name.segment_id, first_offset)
-                is_known = (has_left and not findings.may_be_unknown) or first_offset < partition.log_start_offset
+            read = partial(first_offsets_in, self._store.files, folder.file(name.segment_id, LOG, generation))
+            offsets = await self._transfers.run(name, read)
+            if current is not None:
+                is_known = not is_of_another_segment(offsets, current.segment)
+            elif is_known := bool(offsets):
+                has_left = config.compaction is not None or _was_sealed_empty(partition, name.segment_id, offsets[-1])
+                is_known = (has_left and not findings.may_be_unknown) or offsets[-1] < partition.log_start_offset
             if not is_known:
                 work = partial(folder.set_aside_unknown, *log)
             elif current is not None and await self._is_needed(current, generation, size):

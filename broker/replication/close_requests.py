@@ -205,10 +205,13 @@ class CloseHandler:
         follower.retry()
         pulled = bytearray()
         while (position := follower.log.position) < size_bytes:
-            part = await self._reads.read(source, name, LOG, position + len(pulled), size_bytes)
-            if not part:
+            try:
+                part = await self._reads.read(source, name, LOG, position + len(pulled), size_bytes)
+                if not part:
+                    raise KafkaStorageError(f"the copy on node {source} is damaged, or ends before byte {size_bytes}")
+            except KafkaStorageError:
                 await self._reads.doubt(source, name)
-                raise KafkaStorageError(f"the copy on node {source} is damaged, or ends before byte {size_bytes}")
+                raise
             pulled += part
             if whole := _whole_batches(pulled):
                 follower.append(position, bytes(pulled[:whole]))

@@ -25,7 +25,7 @@ from walrusmq.segments.log.producers import Producers, ProducerTotals, Snapshot
 from walrusmq.segments.log.recovery import LogRecovery
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.resources import StoreResources
-from walrusmq.segments.sealed.copied_files import intact_bytes
+from walrusmq.segments.sealed.copied_files import is_intact
 from walrusmq.segments.segment import OpenSegment, PartitionKey, SealedSegment
 
 logger = logging.getLogger("walrusmq.segments")
@@ -196,10 +196,10 @@ class FollowerLogs:
         self._recoveries.task((key, log.segment.id, "verify"), partial(self._verify, key, log))
 
     async def _verify(self, key: PartitionKey, log: OpenLog) -> None:
-        resources, segment, size = self._resources, log.segment, log.position
-        check = partial(intact_bytes, resources.files, log.file.path, log.place())
+        resources, segment = self._resources, log.segment
+        check = partial(is_intact, resources.files, log.file.path, log.place())
         try:
-            log.is_damaged = await resources.searches.run(check) < size
+            log.is_damaged = not await resources.searches.run(check)
             if not log.is_damaged:
                 return
             logger.error("%s (%s) is damaged or missing: other copies replace it", log.file.path, log.folder.topic)

@@ -200,7 +200,7 @@ class SealedLog:
             raise OSError(f"{self.file.path} is damaged, and couldn't be salvaged: {failed.reason}")
         if self._damage is not None:
             self._wait_or_salvage(self._damage)
-        if not self._is_checked:
+        if not self._is_checked or self._damage is not None:  # a repair may have set the file aside
             self._check_size()
         index_files = IndexFiles(self._files, self._folder, self.segment.id, self.segment.generation)
         indexes, covered = index_files.load(self.segment.first_offset, self.size_bytes)

@@ -139,7 +139,7 @@ async def search_sealed(
     indexes = log.indexes()
     try:
         return await first_in_log(files, searches, log.file, indexes, log.place(), timestamp, start_offset)
-    except DamagedLog:
+    except (DamagedLog, FileNotFoundError):
         log.repair()
         raise
 

@@ -104,7 +104,8 @@ def cut_region(
     if that batch doesn't fit, or if many files are pinned. Raises OffsetInGap, KafkaStorageError or DamagedLog if the
     log is damaged, OSError if it can't be read.
 
-    The region is found by unverified headers, so the caller must verify it.
+    The region is found by unverified headers, so the caller must verify it, from the index entry before it. Batches
+    that the search has passed before that entry are verified here.
     """
     if not (minimum_one or file.may_be_pinned):
         return None
@@ -118,9 +119,10 @@ def cut_region(
         if base_offset != offset:
             indexed = start
             start, size = find_batch(files, handle.fd, indexed, limit, offset)
-            if start == limit:
-                for _ in scan_log(partial(files.pread, handle.fd), indexed, limit, base_offset, place()):
+            if start == limit or index.floor_position(start)[1] != indexed:
+                for _ in scan_log(partial(files.pread, handle.fd), indexed, start, base_offset, place()):
                     pass  # a damaged offset or length would look like a gap
+            if start == limit:
                 raise OffsetInGap
     target = start + max_bytes
     if target >= limit:
@@ -163,7 +165,7 @@ def _read_verified(
         return read()
     except IndexBeingRebuilt:
         raise
-    except (DamagedLog, KafkaStorageError):
+    except (DamagedLog, KafkaStorageError, FileNotFoundError):
         log.repair()
     try:
         return read()

@@ -10,6 +10,7 @@ import logging
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
+from itertools import islice
 
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.protocol.records.scan import DamagedLog, Read, scan_headers
@@ -59,16 +60,26 @@ def copied_path(folder: PartitionFolder, segment_id: int, generation: int, suffi
     return folder.file(segment_id, suffix, generation if suffix in OF_A_LOG else 0)
 
 
-def first_offset_in(files: Files, path: str) -> int | None:
-    """The offset at which a log begins. None if it doesn't begin with an intact batch."""
+def first_offsets_in(files: Files, path: str) -> list[int]:
+    """The offsets that tell which segment a log belongs to. Empty if it doesn't begin with an intact batch.
+
+    No checksum covers the first batch's offset. So the second batch's is listed too, unless it confirms the first.
+    """
+    headers = []
     try:
         with suppress(DamagedLog), _opened(files, path) as fd:
-            for _, header in scan_log(partial(files.pread, fd), 0, files.size(fd), 0, LogPlace(0, None)):
-                return header.base_offset
+            for _, header in islice(scan_log(partial(files.pread, fd), 0, files.size(fd), 0, LogPlace(0, None)), 2):
+                headers.append(header)
     except OSError as error:
         if error.errno not in (errno.ENOENT, errno.EIO):
             raise
-    return None
+    is_confirmed = len(headers) == 2 and headers[1].base_offset == headers[0].last_offset + 1
+    return [header.base_offset for header in headers[: 1 if is_confirmed else 2]]
+
+
+def is_of_another_segment(first_offsets: list[int], segment: SealedSegment) -> bool:
+    """Whether a log that has this segment's name holds other records, judging by its `first_offsets_in`."""
+    return bool(first_offsets) and not any(segment.first_offset <= each < segment.end_offset for each in first_offsets)
 
 
 def cut(files: Files, path: str, size_bytes: int) -> None:
@@ -100,18 +111,20 @@ def set_aside_surplus(files: Files, folder: PartitionFolder, segment_id: int, en
         )  # fmt: skip
 
 
-def intact_bytes(files: Files, path: str, place: LogPlace) -> int:
-    """Return the length of a log's intact prefix, up to `place.size_bytes`. Raises OSError."""
+def is_intact(files: Files, path: str, place: LogPlace) -> bool:
+    """Whether a log can be read and verified up to `place.size_bytes`. Raises OSError unless the file is to blame."""
     try:
         with _opened(files, path) as fd:
             pace, end = Pace(), min(place.size_bytes, files.size(fd))
             for _ in scan_log(partial(files.pread, fd), 0, end, place.first_offset, place):
                 pace.step()
-    except FileNotFoundError:
-        return 0
-    except DamagedLog as damage:
-        return damage.position
-    return end
+    except DamagedLog:
+        return False
+    except OSError as error:
+        if error.errno not in (errno.ENOENT, errno.EIO):
+            raise
+        end = 0
+    return end == place.size_bytes
 
 
 @contextmanager
@@ -163,8 +176,7 @@ class LogCopy:
     def begin(self) -> None:
         """Call this before anything is added. A file that has the records of another segment is set aside."""
         files, folder, segment = self._files, self._folder, self._segment
-        first_offset = first_offset_in(files, self.path)
-        if first_offset is not None and not segment.first_offset <= first_offset < segment.end_offset:
+        if is_of_another_segment(first_offsets_in(files, self.path), segment):
             folder.set_aside_unknown(segment.id, segment.generation)
         self._is_unsynced = folder.is_unsynced(segment.id)
 

@@ -78,7 +78,7 @@ class LocalSegments:
             return BatchRange(b"", log.segment.end_offset)
         except IndexBeingRebuilt:
             raise
-        except (DamagedLog, KafkaStorageError) as damage:
+        except (DamagedLog, KafkaStorageError, FileNotFoundError) as damage:
             log.repair()
             raise KafkaStorageError(f"{log.file.path} is damaged: {damage}") from damage
 

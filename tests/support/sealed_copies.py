@@ -61,13 +61,13 @@ def copy_if_there(source: str, target: str) -> None:
         shutil.copy2(source, target)
 
 
-def flip(path: Path, position: int) -> None:
+def flip(path: Path, position: int, bit: int = 6) -> None:
     """Change one bit in place."""
     with path.open("r+b") as file:
         file.seek(position)
         byte = file.read(1)[0]
         file.seek(position)
-        file.write(bytes([byte ^ 0x40]))
+        file.write(bytes([byte ^ 1 << bit]))
 
 
 async def create(nodes: Sequence[Node], leader: int = 1, **configs: str) -> None:

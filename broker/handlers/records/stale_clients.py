@@ -55,7 +55,7 @@ def stands_in(context: Context, topic: TopicKey, index: int) -> bool:
     """Whether this node may forward requests for a partition: it is a past or upcoming leader with a valid lease."""
     node = context.node
     known = node.image.topic(topic)
-    if known is None or not 0 <= index < len(known.partitions) or (known.id, index) in node.led.awaiting_space:
+    if known is None or not 0 <= index < len(known.partitions) or (known.id, index) in node.led.unopened:
         return False
     if node.led.moves.is_redirecting or not node.store.resources.lease.is_valid:
         return False

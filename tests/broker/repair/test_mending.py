@@ -208,3 +208,24 @@ async def test_a_salvage_on_a_full_disk_is_retried_without_writing_to_the_metada
         flip(log_of(nodes[0]), in_batch(nodes[0], 3))
         assert await consume(nodes[0], 9) == VALUES[:3] + VALUES[4:]
     assert versions == [0, 0, 0]
+
+
+@pytest.mark.parametrize("bit", [1, 3, 5])
+async def test_a_flipped_first_offset_costs_the_only_copy_one_batch(tmp_path, bit):
+    async with three_nodes(tmp_path, **SETTINGS) as nodes:
+        one = nodes[0]
+        await create(nodes)
+        await write_segment(nodes)
+        await write_segment(nodes)
+        flip(log_of(one, sealed(one)[1]), 7, bit)
+        assert await consume(one, 19) == VALUES + VALUES[1:]
+
+
+async def test_consumers_get_past_a_segment_whose_only_copy_has_no_intact_batch(tmp_path):
+    async with three_nodes(tmp_path, **SETTINGS) as nodes:
+        one = nodes[0]
+        await create(nodes)
+        await write_segment(nodes, VALUES[:1])
+        await put(nodes, "t", b"later")
+        flip(log_of(one), 100)
+        assert await consume(one, 1) == [b"later"]

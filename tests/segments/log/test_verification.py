@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -25,11 +26,15 @@ from support.segment_stores import (
 )
 
 from walrusmq.protocol.errors import KafkaStorageError
+from walrusmq.protocol.records.batch import decode_batches
 from walrusmq.runtime.files import OsFiles
 from walrusmq.segments.leader.partition_lookups import offset_for_timestamp
 from walrusmq.segments.log import scanner, verification
 from walrusmq.segments.log.verification import BATCH_COST_BYTES, FRESH_S
 from walrusmq.segments.log_config import Durability, LogConfig
+from walrusmq.segments.sealed.local_segments import LocalSegment
+from walrusmq.segments.segment import OpenSegment
+from walrusmq.segments.store import NodeCallbacks
 
 NEVER = LogConfig(durability=Durability.NEVER)
 SIZE = len(batch("0"))
@@ -242,4 +247,65 @@ async def test_a_batch_beyond_the_budget_is_verified_on_a_thread(tmp_path, monke
     else:
         assert len(read_batches(partition, 0)) == 1
     assert store.resources.handles.pinned == 0
+    await store.stop()
+
+
+def first_read(partition, offset):
+    """The first batch that a consumer gets, or None if it has to ask again."""
+    try:
+        return next(iter(read_batches(partition, offset, 3000)), None)
+    except KafkaStorageError:
+        return None
+
+
+async def first_read_for_another_node(partition, store, offset):
+    held = LocalSegment("t", partition.topic_id, 0, partition.chain.sealed[0])
+    store.held.forget(held.key)
+    try:
+        return next(decode_batches((await store.read_held(held, offset, 3000)).records))
+    except KafkaStorageError:
+        return None
+
+
+@pytest.mark.parametrize("reader", ["open", "sealed", "another node"])
+async def test_no_flipped_bit_in_a_header_makes_a_read_skip_or_change_a_batch(tmp_path, reader):
+    """Three batches share an index entry. The damaged copy is never mended, so each read meets the damage."""
+    store = a_store(tmp_path, callbacks=NodeCallbacks(mender=lambda: lambda *_: True))
+    image = Image(open=OpenSegment(1, 1, 0, 0, (1, 2)))
+    partition = a_partition(store, image, NEVER)
+    for _ in range(48):
+        append(partition, *[bytes(480)] * 3)
+    log = Path(partition.log.file.path)
+    batches = list(decode_batches(content(log)))
+    if reader != "open":
+        await roll(partition, image)
+    size = batches[0].header.size_bytes
+    for number, at, bit in product((0, 3, 5, 47), (0, 7, 8, 10, 11, 15, 16, 23, 26), range(8)):
+        flip(log, number * size + at, bit)
+        for wanted in batches[number : number + 2]:
+            if reader == "sealed":
+                partition.chain.replace(0, image.sealed[0])
+            offset = wanted.header.last_offset
+            if reader == "another node":
+                found = await first_read_for_another_node(partition, store, offset)
+            else:
+                found = first_read(partition, offset)
+            assert found in (None, wanted), f"bit {bit} of byte {at} of batch {number}"
+            assert found is None or wanted is not batches[number]
+        flip(log, number * size + at, bit)
+    await store.stop()
+
+
+async def test_a_sealed_log_that_vanishes_after_its_first_read_is_reported(tmp_path):
+    reports = []
+    store = a_store(tmp_path, callbacks=NodeCallbacks(mender=lambda: lambda *what: not reports.append(what[-1])))
+    image = Image()
+    partition = a_partition(store, image, NEVER)
+    log = fill(partition)
+    await roll(partition, image)
+    assert offsets(partition) == [0, 1, 2]
+    partition.chain.log(0).file.close()  # as when many files are open
+    log.unlink()
+    assert read_bytes(partition, 0) == b""
+    assert set(reports) == {f"only 0 of its {3 * SIZE} bytes are there"}
     await store.stop()

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import errno
+import re
+
 from simulation.brokers.bit_rot import EPOCH, OFFSET
 from simulation.brokers.checks import HOLDERS, log_path
 from simulation.brokers.clients import Consumer
 from simulation.brokers.machine import Machine
 from simulation.brokers.plan import COMPACTED
 from simulation.brokers.scene import LONG_US, Scene, scenario
+from simulation.brokers.sick_files import READS, Sickness
 from simulation.events import US_PER_S
 from simulation.violations import Violation
 
@@ -101,3 +105,17 @@ def a_member_finds_damage_before_its_checkpoint(scene: Scene) -> None:
     (segment,) = scene.checks.partition(scene.where).sealed
     if scene.leader.node_id in segment.holders and not scene.checks.has_copy(scene.leader, path, segment):
         raise Violation(HOLDERS, f"{scene.leader} holds {segment}, although it has found its copy damaged")
+
+
+@scenario(patience_us=20 * US_PER_S)
+def the_longest_copy_has_a_bad_sector(scene: Scene) -> None:
+    """A follower knows its size from memory, but can't read the last record, which no other member has."""
+    short, long = scene.closers()
+    scene.produce()
+    path, _ = _log_on(scene, long, scene.checks.partition(scene.where).open)
+    scene.cut(scene.leader, short)
+    scene.faults.stall_disk(scene.leader, US_PER_S)
+    scene.produce()
+    scene.cut_power(scene.leader)
+    scene.sick_disks.infect(long, Sickness("a bad sector", READS, errno.EIO, f"{re.escape(path)}$", True))
+    scene.wait(1_000)  # until the network has given up the record

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import errno
+import re
+
 from simulation.brokers.checks import log_path
 from simulation.brokers.clients import IdempotentProducer, Producer
 from simulation.brokers.disk import DATA, TOPICS
 from simulation.brokers.plan import COMPACTED, EXPIRING, ROTATING
 from simulation.brokers.scene import Scene, scenario
+from simulation.brokers.sick_files import READS, Sickness
 from simulation.brokers.transactions import FIRST_PROTOCOL, CommittedReader, TransactionalProducer
+from simulation.events import US_PER_S
 
 from walrusmq.broker.coordination.state_log import state_partition
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
@@ -112,3 +117,17 @@ def a_log_vanishes_after_a_restart_has_dropped_it_from_the_expected_files(scene:
     machine.disk.wipe(f"{DATA}/{EXPECTED_FILE}")
     scene.restart(machine)
     _lose_open_log(scene)
+
+
+@scenario(**SINGLE | {"topics": (ROTATING, COMPACTED)}, patience_us=20 * US_PER_S)
+def an_open_log_cannot_be_read_after_a_crash(scene: Scene) -> None:
+    """The node starts, serves its other partition, and opens this one by itself once the disk reads again."""
+    scene.produce()
+    path = log_path(scene.checks.image.topics_by_name[ROTATING], 0, scene.checks.partition(scene.where).open)
+    scene.sick_disks.infect(scene.leader, Sickness("a bad sector", READS, errno.EIO, f"{re.escape(path)}$"))
+    scene.restart(scene.leader)
+    writing = scene.spawn(IdempotentProducer(scene, "idempotent", (COMPACTED, 0)).produce(1))
+    scene.until(writing.done)
+    assert scene.checks.known((COMPACTED, 0)).end == 1
+    assert any(path.rpartition("/")[0] in line for line in scene.leader.node.monitoring.readiness.warnings())
+    scene.sick_disks.cure_after(scene.leader, 0)
