@@ -246,7 +246,9 @@ class TransactionalProducer(Client):
         """Raises Refused unless the request is worth sending again."""
         if code in RETRIED:
             return
-        if code not in TIMED_OUT and not self.checks.has_lost_data:
+        may_be_stale = any(map(self.world.faults.may_be_misjudged, self.world.machines))
+        is_unknown_to_old_coordinator = code == ErrorCode.INVALID_PRODUCER_ID_MAPPING and may_be_stale
+        if code not in TIMED_OUT and not (self.checks.has_lost_data or is_unknown_to_old_coordinator):
             self.checks.fail(NO_SURPRISE, f"{what} of {self.name} got error {code}")
         raise Refused
 
