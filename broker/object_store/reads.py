@@ -26,9 +26,10 @@ from walrusmq.segments.reads.lookups import first_in_log
 from walrusmq.segments.reads.reading import NOTHING_HERE, cut_region
 
 if TYPE_CHECKING:
-    from walrusmq.broker.object_store.cache import BlockCache, CachedBlock
+    from walrusmq.broker.object_store.cache import BlockCache, CachedBlock, Key
     from walrusmq.broker.object_store.downloads import Downloads
     from walrusmq.broker.object_store.health import Health
+    from walrusmq.runtime.files import Buffer
     from walrusmq.segments.leader.partition import Partition
     from walrusmq.segments.resources import StoreResources
     from walrusmq.segments.segment import SealedSegment
@@ -40,8 +41,11 @@ MAX_AHEAD_BYTES = 32 << 20
 MAX_AHEAD = 16
 MAX_AWAITED = 32
 """The limits on parallel downloads: for read-ahead, and for waiting consumers. Each keeps a block in memory."""
+MAX_COPIED_BYTES = 4 << 20
+"""How much is copied from blocks in memory in one iteration of the event loop. That takes about 6 ms."""
 ROOM_POLL_S = 0.02
 WHAT = "be read"  # in reports, this follows "the object store can't"
+CACHING = "be cached on this node's disk"
 
 Place = tuple[str, int]
 """An object's key, and an offset."""
@@ -60,6 +64,7 @@ class StoredReads:
         self._work = SharedWork()
         self._ahead = Tasks(logger)
         self._tables_ahead = Tasks(logger)
+        self._copied_bytes = 0
 
     async def stop(self) -> None:
         """Cancel the downloads in progress."""
@@ -112,7 +117,7 @@ class StoredReads:
                     start = max(start_offset, block.first_offset)
                     place = _place_of(segment, block)._replace(leader_epoch=None)
                     found = await first_in_log(
-                        shared.files, shared.searches, cached.file, cached.indexes, place, timestamp, start
+                        cached.files, shared.searches, cached.file, cached.indexes, place, timestamp, start
                     )
                     if found is not None:
                         return found
@@ -129,14 +134,16 @@ class StoredReads:
         self, partition: Partition, segment: SealedSegment, table: Table, number: int, cached: CachedBlock,
         offset: int, max_bytes: int, minimum_one: bool,
     ) -> FileRegion | bytes | None:  # fmt: skip
-        files, block, index = self._shared.files, table.blocks[number], cached.indexes.offsets
+        files, block, index = cached.files, table.blocks[number], cached.indexes.offsets
         assert cached.file is not None
         offset = max(offset, block.first_offset)
         self._cache.use((segment.stored_key, number))
         verifier, place = self._shared.verifier, partial(_place_of, segment, block)
-        is_fresh = self._shared.clock.monotonic() - cached.filled_s < FRESH_S
+        is_fresh = cached.is_in_memory or self._shared.clock.monotonic() - cached.filled_s < FRESH_S
         allowed_bytes = verifier.allowance(max_bytes, minimum_one)
         max_bytes = max_bytes if is_fresh else allowed_bytes
+        if cached.is_in_memory:
+            max_bytes = max(0, min(max_bytes, MAX_COPIED_BYTES - self._copied_bytes))
         region = cut_region(files, cached.file, index, place, offset, None, block.size_bytes, max_bytes, minimum_one)
         if not is_fresh:
             region = verifier.verified(region, index, place(), partition.notify)
@@ -145,14 +152,24 @@ class StoredReads:
         cached.is_finished = region.position + region.size == block.size_bytes
         if cached.is_finished:
             self._cache.finish((segment.stored_key, number))
-        if not segment.abort_count and segment.end_offset <= partition.last_stable_offset:
+        if cached.is_in_memory:
+            self._count_copy(region.size)
+        elif not segment.abort_count and segment.end_offset <= partition.last_stable_offset:
             return region
         return self._with_aborts(region, segment, table, block, cached, offset)
+
+    def _count_copy(self, size_bytes: int) -> None:
+        if not self._copied_bytes:
+            asyncio.get_running_loop().call_soon(self._forget_copies)
+        self._copied_bytes += size_bytes
+
+    def _forget_copies(self) -> None:
+        self._copied_bytes = 0
 
     def _with_aborts(
         self, region: FileRegion, segment: SealedSegment, table: Table, block: Block, cached: CachedBlock, offset: int
     ) -> bytes:
-        files, offsets = self._shared.files, range(offset, block.end_offset)
+        files, offsets = cached.files, range(offset, block.end_offset)
         region.handle.pin()  # the next call may unpin the file, which we still need
         try:
             cut = cut_committed(
@@ -195,12 +212,19 @@ class StoredReads:
         if (cached := self._cache.get(key)) is None or cached.file is not None:
             return
         try:
-            await self._cache.fill(key, await self._downloads.block(segment, block))
-        except OSError as error:
-            raise StoreError(f"this node's cache can't be written: {error}") from error
+            await self._fill(key, await self._downloads.block(segment, block))
         finally:
             if cached.file is None:
                 self._cache.remove(key)
+
+    async def _fill(self, key: Key, data: Buffer) -> None:
+        try:
+            await self._cache.fill(key, data)
+        except OSError as error:
+            self._health.failed(CACHING, error)
+            self._cache.fill_in_memory(key, data)
+        else:
+            self._health.worked(CACHING)
 
     def _read_ahead(self, partition: Partition, segment: SealedSegment, table: Table, number: int, so_far: int) -> None:
         """Prefetch what follows a block, at its first read. The distance doubles each time, up to `MAX_AHEAD_BYTES`."""

@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import errno
+import os
+from itertools import cycle
 from pathlib import Path
+from typing import Any
 
 import pytest
 from support.buckets import MemoryBucket
@@ -13,6 +17,7 @@ from support.reading import found_in, only_partition
 from support.sealed_copies import VALUES, consume, create, holders, sealed, write_segment
 from support.tiered import configure, fetch_error, in_folder, in_memory, only_stored, stored, warnings
 from support.waiting import until
+from support.wire_sharer import Sharer, share_group
 from support.wire_transactions import Route, WireProducer
 
 from walrusmq.broker.object_store import cache, objects, reads
@@ -28,6 +33,19 @@ def small_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(objects, "INDEX_INTERVAL_BYTES", 200)
 
 
+def fail_cache_writes(monkeypatch: pytest.MonkeyPatch, code: int = errno.ENOSPC) -> None:
+    def fail(*_: object) -> None:
+        raise OSError(code, os.strerror(code))
+
+    monkeypatch.setattr(cache, "write_exactly", fail)
+
+
+@pytest.fixture(params=["room on the disk", "a full disk"])
+def any_disk(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    if request.param == "a full disk":
+        fail_cache_writes(monkeypatch)
+
+
 async def offset_at(wire: Wire, timestamp: int) -> int:
     topic = ListOffsetsTopic(name="t", partitions=[ListOffsetsPartition(partition_index=0, timestamp=timestamp)])
     answer = only_partition(await wire.ask(ListOffsetsRequest(replica_id=-1, topics=[topic]), 11))
@@ -35,7 +53,7 @@ async def offset_at(wire: Wire, timestamp: int) -> int:
     return answer.offset
 
 
-@pytest.mark.usefixtures("small_blocks")
+@pytest.mark.usefixtures("small_blocks", "any_disk")
 async def test_every_offset_is_read_from_the_store_also_after_a_restart(tmp_path: Path) -> None:
     given = in_folder(tmp_path / "bucket")
     async with running_node(tmp_path / "1", **given) as node:
@@ -54,7 +72,7 @@ async def test_every_offset_is_read_from_the_store_also_after_a_restart(tmp_path
     assert not (tmp_path / "1" / "cache").exists()
 
 
-@pytest.mark.usefixtures("small_blocks")
+@pytest.mark.usefixtures("small_blocks", "any_disk")
 async def test_offsets_by_time_and_the_special_offsets(tmp_path: Path) -> None:
     bucket = MemoryBucket()
     async with running_node(tmp_path, **in_memory(bucket)) as node, await Wire.to(node) as wire:
@@ -77,7 +95,7 @@ async def test_offsets_by_time_and_the_special_offsets(tmp_path: Path) -> None:
             assert await offset_at(wire, timestamp) == expected
 
 
-@pytest.mark.usefixtures("small_blocks")
+@pytest.mark.usefixtures("small_blocks", "any_disk")
 async def test_committed_readers_skip_aborted_and_open_transactions(tmp_path: Path) -> None:
     async with running_node(tmp_path, **in_memory(MemoryBucket(), transaction_state_log_num_partitions=1)) as node:
         await create([node], local_retention_bytes="0")
@@ -102,6 +120,7 @@ async def test_committed_readers_skip_aborted_and_open_transactions(tmp_path: Pa
         assert await route.committed("t") == expected
 
 
+@pytest.mark.usefixtures("any_disk")
 async def test_a_committed_reader_stops_at_an_open_transaction_in_a_segment_without_aborts(tmp_path: Path) -> None:
     async with running_node(tmp_path, **in_memory(MemoryBucket(), transaction_state_log_num_partitions=1)) as node:
         await create([node], local_retention_bytes="0")
@@ -110,6 +129,17 @@ async def test_a_committed_reader_stops_at_an_open_transaction_in_a_segment_with
         await roll([node], "t", 1)
         await only_stored([node])
         assert found_in(await route.fetch("t", 0, max_wait_ms=5000)) == [(0, b"plain")]
+
+
+@pytest.mark.usefixtures("small_blocks", "any_disk")
+async def test_a_share_group_reads_from_the_store(tmp_path: Path) -> None:
+    async with running_node(tmp_path, **in_memory(MemoryBucket(), offsets_topic_num_partitions=1)) as node:
+        await share_group([node])
+        await create([node], local_retention_bytes="0")
+        await write_segment([node])
+        await only_stored([node])
+        async with await Sharer.at(node) as sharer:
+            assert [value for _, value, _ in await sharer.take(len(VALUES))] == VALUES
 
 
 async def test_all_partitions_of_a_fetch_are_asked_for_at_once_and_producers_go_on(tmp_path: Path) -> None:
@@ -131,7 +161,7 @@ async def test_all_partitions_of_a_fetch_are_asked_for_at_once_and_producers_go_
         assert [(0, b"old")] in [found_in(each) for each in answer.responses[0].partitions]
 
 
-@pytest.mark.usefixtures("small_blocks")
+@pytest.mark.usefixtures("small_blocks", "any_disk")
 async def test_a_consumer_is_read_ahead_for_into_later_segments(tmp_path: Path) -> None:
     async with running_node(tmp_path, **in_memory(bucket := MemoryBucket())) as node, await Wire.to(node) as wire:
         await create([node], local_retention_bytes="0")
@@ -191,6 +221,83 @@ async def test_the_cache_drops_what_is_read_once_and_keeps_what_is_read_again(
         assert node.object_store.cache.size_bytes > 20 * 70_000
         bucket.is_gone = True
         assert await consume(node, 20) == values
+
+
+@pytest.mark.parametrize("code", [errno.ENOSPC, errno.EROFS, errno.EIO, errno.EMFILE], ids=errno.errorcode.get)
+async def test_a_cache_that_cannot_be_written_is_reported_until_it_works_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, code: int
+) -> None:
+    monkeypatch.setattr(reads, "FRESH_S", 0.0)
+    async with running_node(tmp_path, **in_memory(MemoryBucket())) as node:
+        await create([node], local_retention_bytes="0")
+        await write_segment([node])
+        await only_stored([node])
+        with monkeypatch.context() as broken:
+            fail_cache_writes(broken, code)
+            assert await fetch_error(node) == ErrorCode.NONE
+            assert await consume(node, 10) == VALUES
+            assert os.strerror(code) in warnings(node)
+        await write_segment([node])
+        await only_stored([node])
+        assert await consume(node, 20) == VALUES * 2
+        assert len(list((tmp_path / "cache").iterdir())) == 1
+        assert not warnings(node)
+
+
+@pytest.mark.parametrize("failing", [(True,), (True, False)], ids=["every write fails", "every other write fails"])
+async def test_blocks_that_cannot_be_written_stay_within_the_limit_on_memory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failing: tuple[bool, ...]
+) -> None:
+    monkeypatch.setattr(objects, "BLOCK_BYTES", 1 << 16)
+    monkeypatch.setattr(reads, "BLOCK_BYTES", 1 << 16)
+    monkeypatch.setattr(cache, "MAX_MEMORY_BYTES", 250_000)
+    values, fails, write = [bytes([number]) * 40_000 for number in range(40)], cycle(failing), cache.write_exactly
+
+    def write_or_fail(*arguments: Any) -> None:
+        if next(fails):
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        write(*arguments)
+
+    monkeypatch.setattr(cache, "write_exactly", write_or_fail)
+    async with running_node(tmp_path, **in_memory(MemoryBucket())) as node:
+        await create([node], local_retention_bytes="0")
+        await write_segment([node], values)
+        await only_stored([node])
+        used_bytes = []
+
+        async def read_from(offset: int) -> None:
+            async with await Wire.to(node) as wire:
+                while offset < len(values):
+                    data = only_partition(await wire.ask(fetch("t", offset, max_wait_ms=20_000), 12))
+                    assert not data.error_code
+                    found = found_in(data)
+                    assert found == list(enumerate(values))[offset:][: max(1, len(found))]
+                    offset += len(found)
+                    used_bytes.append(node.object_store.cache.memory_bytes)
+
+        await asyncio.gather(*map(read_from, range(0, 40, 4)))
+        assert 0 < max(used_bytes) <= 250_000
+
+
+async def test_one_response_copies_only_a_limited_amount_from_memory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(reads, "MAX_COPIED_BYTES", 2500)
+    fail_cache_writes(monkeypatch)
+    async with running_node(tmp_path, **in_memory(MemoryBucket())) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t", 4, local_retention_bytes="0", retention_ms="-1")
+        for index in range(4):
+            await put([node], "t", bytes(1000), partition=index)
+            await roll([node], "t", 1, index)
+        await until(lambda: not any(each.sealed[0].holders for each in node.image.topics_by_name["t"].partitions))
+
+        async def count_served(*indexes: int) -> int:
+            request = fetch("t", 0, max_wait_ms=20_000)
+            request.topics[0].partitions = [FetchPartition(partition=at, partition_max_bytes=9999) for at in indexes]
+            return sum(bool(each.records) for each in (await wire.ask(request, 12)).responses[0].partitions)
+
+        assert [await count_served(index) for index in range(4)] == [1] * 4
+        assert [await count_served(0, 1, 2, 3), await count_served(2, 3)] == [2, 2]
 
 
 async def test_a_store_that_is_gone_or_damaged_gives_a_retriable_error_and_says_why(tmp_path: Path) -> None:
