@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
-from itertools import chain
+from itertools import chain, pairwise
 from struct import Struct
 
 from walrusmq.protocol.records.header import BatchHeader, pack_place, parse_header
@@ -22,7 +22,7 @@ from walrusmq.runtime.background import Pace
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import read_exactly, read_whole, write_exactly, write_whole
 from walrusmq.segments.log.abort_files import find_aborts, read_aborts, write_aborts
-from walrusmq.segments.log.damage import scan_intact
+from walrusmq.segments.log.damage import SECTOR_BYTES, scan_intact
 from walrusmq.segments.log.gaps import Gaps, encode_gaps, load_gaps
 from walrusmq.segments.log.index_files import IndexFiles
 from walrusmq.segments.log.indexes import SegmentIndexes
@@ -39,7 +39,6 @@ WRITE_BYTES = 1 << 20
 _KIND = b"WQcc"
 _VERSION = 2
 _CLEANED = Struct("<qi")  # offset, leader epoch
-SECTOR_BYTES = 4096
 
 
 def read_cleaned_offset(files: Files, folder: PartitionFolder, leader_epoch: int) -> int:
@@ -123,12 +122,12 @@ def _read_readable(files: Files, fd: int, size: int, position: int) -> bytes:
     except OSError as error:
         if error.errno != errno.EIO:
             raise
-    if size <= SECTOR_BYTES:
-        return bytes(size)
+    # Retry within the disk's own sectors. A piece that spans two of them would fail if either is bad.
     end = position + size
-    return b"".join(
-        _read_readable(files, fd, min(SECTOR_BYTES, end - at), at) for at in range(position, end, SECTOR_BYTES)
-    )
+    borders = range(position - position % SECTOR_BYTES + SECTOR_BYTES, end, SECTOR_BYTES)
+    if not borders:
+        return bytes(size)
+    return b"".join(_read_readable(files, fd, after - at, at) for at, after in pairwise([position, *borders, end]))
 
 
 def first_timestamp(files: Files, folder: PartitionFolder, segment: SealedSegment) -> int:

@@ -2,9 +2,15 @@
 
 from __future__ import annotations
 
+import errno
+import os
 from dataclasses import replace
+from itertools import accumulate, pairwise
 from pathlib import Path
+from random import Random
 
+import pytest
+from support.seeds import seeds
 from support.segment_stores import TOPIC_ID
 
 from walrusmq.protocol.records.batch import Record, encode_batch
@@ -73,6 +79,49 @@ def test_a_salvage_keeps_every_intact_batch(tmp_path):
         new, lost_bytes = salvage(OsFiles(), copy._folder, SEGMENT, 0, 7)
         assert Path(copy._folder.log_of(new)).read_bytes() == b"".join(BATCHES[:number] + BATCHES[number + 1 :])
         assert lost_bytes == len(BATCHES[0])
+
+
+class BadSectors(OsFiles):
+    """A disk on which every read that touches one of these byte ranges fails."""
+
+    def __init__(self, bad: list[range]) -> None:
+        self._bad = bad
+
+    def is_readable(self, start: int, end: int) -> bool:
+        return not any(start < each.stop and each.start < end for each in self._bad)
+
+    def pread(self, fd: int, size: int, position: int, /) -> bytes:
+        if not self.is_readable(position, position + size):
+            raise OSError(errno.EIO, os.strerror(errno.EIO))
+        return super().pread(fd, size, position)
+
+
+@pytest.mark.parametrize("sector_bytes", [512, 4096])
+@pytest.mark.parametrize("seed", seeds(5, 200))
+def test_a_salvage_loses_only_the_batches_that_touch_an_unreadable_sector(
+    tmp_path: Path, seed: int, sector_bytes: int
+) -> None:
+    chance = Random(seed)
+    offsets = list(accumulate(chance.choices([1, 2], k=100)))
+    values = [chance.randbytes(chance.randrange(chance.choice([20, 200, 2 * sector_bytes]))) for _ in offsets]
+    batches = [
+        encode_batch([Record(offset, 1000, None, value)], base_offset=offset, leader_epoch=3)
+        for offset, value in zip(offsets, values, strict=True)
+    ]
+    log, spans = b"".join(batches), list(pairwise(accumulate(map(len, batches), initial=0)))
+    segment = SealedSegment(1, 1, 3, offsets[0], offsets[-1] + 1, len(log), 1000, offsets[0], (1,))
+    folder = PartitionFolder(OsFiles(), str(tmp_path), "t", TOPIC_ID, 0)
+    Path(folder.path).mkdir()
+    Path(folder.log_of(segment)).write_bytes(log)
+    sectors = [range(at, at + sector_bytes) for at in range(0, len(log), sector_bytes)]
+    for sector in sectors:
+        bad = [sector, *chance.sample(sectors, chance.randrange(3))]
+        disk = BadSectors(bad)
+        new, _ = salvage(disk, folder, segment, 0, 7)
+        kept = Path(folder.log_of(new)).read_bytes()
+        # A batch also survives if its unreadable bytes happen to be zeros.
+        pairs = zip(batches, spans, strict=True)
+        assert kept == b"".join(batch for batch, span in pairs if disk.is_readable(*span) or batch in kept), bad
 
 
 def test_a_log_whose_sync_failed_is_written_again_even_after_another_generation_was_copied(tmp_path: Path) -> None:
