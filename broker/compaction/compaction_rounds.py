@@ -10,6 +10,7 @@ import logging
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
+from operator import attrgetter
 from typing import NamedTuple, TypeVar
 
 from walrusmq.broker.metadata.commands import Confirmation
@@ -147,6 +148,7 @@ class CompactionRounds:
         newest = NewestOffsets(DEFAULT_MAX_KEYS)
         files = self._files_of(partition, due.rules)
         try:
+            await self._restore_gaps(partition, [each for each in before if each.id <= due.plan.dirty[-1].id])
             await self._read(
                 partition, due.plan.dirty, partial(files.collect_keys, due.plan.dirty, due.cleaned_offset, newest)
             )
@@ -199,6 +201,20 @@ class CompactionRounds:
             crossing_aborts(partition),
         )
 
+    async def _restore_gaps(self, partition: Partition, segments: Sequence[SealedSegment]) -> None:
+        """Get the lists of gaps that this node lacks. Raises _SegmentsGone, ReplicaNotAvailable, OSError.
+
+        Without its list, a log's wrong offset would look valid, and the new generation would spread it to all replicas.
+        """
+        for segment in filter(attrgetter("generation"), segments):
+            current = find_sealed(self._image, SegmentName(partition.topic_id, partition.index, segment.id))
+            if partition.is_gone or current is None or current.segment.generation != segment.generation:
+                raise _SegmentsGone
+            try:
+                await self._changes.transfers.restore_gaps(current)
+            except StaleMove as error:
+                raise _SegmentsGone from error
+
     async def _compact(
         self,
         partition: Partition,
@@ -209,6 +225,7 @@ class CompactionRounds:
         may_leave: bool,
     ) -> None:
         """Compact one segment. Raises _SegmentsGone."""
+        await self._restore_gaps(partition, [segment])  # again, because a round can take minutes
         name = SegmentName(partition.topic_id, partition.index, segment.id)
         current = find_sealed(self._image, name)
         if partition.is_gone or current is None or current.segment.generation != segment.generation:

@@ -30,6 +30,7 @@ from walrusmq.protocol.messages.internal.hold_segment import HoldSegmentRequest,
 from walrusmq.runtime.background import BackgroundPool
 from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.throttle import Throttle
+from walrusmq.runtime.whole_files import write_whole
 from walrusmq.segments.log.partition_folder import GAPS, LOG, PartitionFolder
 from walrusmq.segments.sealed.copied_files import PART_BYTES, LogCopy, set_aside_surplus
 from walrusmq.segments.sealed.local_segments import LocalSegment
@@ -108,6 +109,10 @@ def find_sealed(image: ClusterImage, name: SegmentName) -> LocalSegment | None:
     sealed = topic.partitions[name.partition].sealed
     place = place_of(sealed, name.segment_id)
     return None if place is None else LocalSegment(topic.name, topic.id, name.partition, sealed[place])
+
+
+def _described(failures: dict[int, Exception]) -> list[str]:
+    return [f"node {source}: {error}" for source, error in failures.items()]
 
 
 class Transfers:
@@ -235,6 +240,21 @@ class Transfers:
             return self._store.resources.report_damage(self.folder_of(held), held.segment, str(damage))
         return False
 
+    async def restore_gaps(self, held: LocalSegment) -> None:
+        """If this node lacks a compacted log's list of gaps, get it from another holder, unless none has it.
+
+        Raises ReplicaNotAvailable while a holder that may have it can't send it, StaleMove, OSError.
+        """
+        image, segment = self._image, held.segment
+        copy = LogCopy(self._store.files, self.folder_of(held), segment)
+        if not segment.size_bytes or not await self.run(name_of(held), copy.lacks_gaps):
+            return
+        others = [each for each in segment.holders if each != self._parts.me.node_id and each in image.nodes]
+        down = [f"node {each} is down" for each in others if not image.is_live(each)]
+        failures = await self._pull_gaps(held, copy, list(filter(image.is_live, others)))
+        if await self.run(name_of(held), copy.lacks_gaps) and (why := "; ".join(down + _described(failures))):
+            raise ReplicaNotAvailable(f"segment {segment.id} needs the .gaps file of another holder ({why})")
+
     async def caught_up(self, name: SegmentName, applied_index: int) -> LocalSegment:
         """Wait until the metadata has reached ``applied_index``, and return the segment.
 
@@ -320,7 +340,10 @@ class Transfers:
             transfer = self.in_progress[log] = Transfer(held)
             try:
                 copy = await self.begin_copy(held)
-                await self._pull_gaps(held, copy, sources)
+                failures = await self._pull_gaps(held, copy, sources)
+                is_cut_off = sources and all(isinstance(failures.get(each), TransportError) for each in sources)
+                if is_cut_off and not segment.stored_key:
+                    raise ReplicaNotAvailable(f"no node can be reached ({'; '.join(_described(failures))})")
                 while not copy.is_whole:
                     self._check_wanted(held)
                     if await self.run(name_of(held), copy.check) is not None:
@@ -386,23 +409,35 @@ class Transfers:
         if current is None or current.segment.generation > held.segment.generation:
             raise StaleMove(f"segment {held.segment.id} is gone, or was compacted")
 
-    async def _pull_gaps(self, held: LocalSegment, copy: LogCopy, sources: Sequence[int]) -> None:
-        """Get a compacted log's list of gaps, if any source has one. Raises ReplicaNotAvailable, OSError."""
-        name, unreachable = name_of(held), []
+    async def _pull_gaps(self, held: LocalSegment, copy: LogCopy, sources: Sequence[int]) -> dict[int, Exception]:
+        """Get a compacted log's list of gaps, if any source has one. Raises StaleMove, OSError.
+
+        Returns the errors of the sources that may have the list, but couldn't send it.
+        """
+        name = name_of(held)
+        failures: dict[int, Exception] = {}
         for source in sources if held.segment.generation else ():
             if not await self.run(name, copy.lacks_gaps):
-                return
+                break
             data = bytearray()
             try:
                 while part := await self._copy_reads.read(source, LogName(*held.key), GAPS, len(data)):
                     data += part
-            except TransportError as error:
-                unreachable.append(f"node {source}: {error}")
-            except KafkaError as error:  # older releases don't know this file
+            except InvalidRequest as error:  # older releases don't know this file
                 logger.debug("the gaps of segment %d can't be copied: %s", held.segment.id, error)
-            await self.run(name, partial(copy.add_gaps, bytes(data)))
-        if unreachable and len(unreachable) == len(sources) and not held.segment.stored_key:
-            raise ReplicaNotAvailable(f"no node can be reached ({'; '.join(unreachable)})")
+            except (TransportError, KafkaError) as error:
+                failures[source] = error
+            self._check_wanted(held)
+            await self.run(name, partial(self._add_gaps, held, copy, bytes(data)))
+        return failures
+
+    def _add_gaps(self, held: LocalSegment, copy: LogCopy, data: bytes) -> None:
+        """Use another node's list of gaps, if it is valid. Called on a thread. Raises OSError."""
+        copy.add_gaps(data)
+        # Compaction and salvage read the list from the disk, even if `copy` is never finished.
+        if not copy.lacks_gaps() and self._store.files.exists(copy.path):
+            path = self.folder_of(held).file(held.segment.id, GAPS, held.segment.generation)
+            write_whole(self._store.files, path, data)
 
     async def _pull(self, transfer: Transfer, copy: LogCopy, sources: Sequence[int]) -> None:
         """Get at least the next batch, from the first source that has it intact. Raises as `complete`."""

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-from contextlib import AsyncExitStack
+from collections.abc import Callable, Sequence
+from contextlib import AsyncExitStack, nullcontext
 from functools import partial
 from pathlib import Path
 
@@ -15,6 +16,7 @@ from support.embedded_clusters import again, leading, roll, three_nodes
 from support.reading import only_partition
 from support.sealed_copies import (
     SETTINGS,
+    assign,
     consume,
     content,
     copied,
@@ -28,11 +30,16 @@ from support.sealed_copies import (
 )
 from support.waiting import until
 
-from walrusmq.protocol.errors import NotEnoughReplicas
-from walrusmq.protocol.records.batch import Record, encode_batch
+from walrusmq.broker.node import Node
+from walrusmq.broker.repair.copy_reads import CopyReads, LogName
+from walrusmq.consensus.transport.errors import TransportError
+from walrusmq.protocol.errors import InvalidRequest, KafkaStorageError, NotEnoughReplicas, ReplicaNotAvailable
+from walrusmq.protocol.records.batch import Record, decode_batches, encode_batch
+from walrusmq.segments.log.partition_folder import GAPS
 from walrusmq.segments.sealed.compacted_files import read_cleaned_offset, write_cleaned_offset
 
 BY_HAND = {**SETTINGS, **PATIENT, "log_cleaner_backoff_ms": 600_000}
+UNSCRUBBED = {**BY_HAND, "scrub_bytes_per_second": 0}
 KEPT = [b"b1", b"a2", b"c1"]
 
 
@@ -54,6 +61,41 @@ def has_just_the_chain(node):
 
 def continues_after_the_gap(node):
     return node.image.topics_by_name["t"].partitions[0].open.first_offset > sealed(node)[-1].end_offset
+
+
+async def write_keys(nodes: Sequence[Node], keys: bytes) -> None:
+    """Seal a segment with a batch for each key."""
+    async with await Wire.to(nodes[0]) as wire:
+        for key in keys:
+            batch = encode_batch([Record(0, 1000, bytes([key]), b"value")])
+            assert only_partition(await wire.ask(produce("t", batch), 9)).error_code == 0
+    await roll(nodes, "t", 1)
+
+
+async def compact_once(nodes: Sequence[Node]) -> None:
+    """Leave offsets 0, 1, 3, 4 and 5 in the first segment. The next round removes offset 0."""
+    await create(nodes, cleanup_policy="compact")
+    await write_keys(nodes, b"abccde")
+    await copied(nodes, 3)
+    await nodes[0].partitions.cleaner.compact_all()
+    await write_keys(nodes, b"a")
+    await copied(nodes, 3)
+    await until(lambda: all(sealed(node)[0].generation for node in nodes))
+
+
+def gaps_of(node: Node) -> Path:
+    return log_of(node).with_suffix(".gaps")
+
+
+def offsets_of(node: Node) -> list[int]:
+    return [batch.header.base_offset for batch in decode_batches(content(log_of(node)) or b"")]
+
+
+def move_offset_3_into_the_gap(node: Node) -> None:
+    with log_of(node).open("r+b") as log:
+        log.seek(sealed(node)[0].size_bytes // 5 * 2)
+        log.write((2).to_bytes(8))
+    assert offsets_of(node) == [0, 1, 2, 4, 5]
 
 
 async def test_all_holders_get_the_new_generation_and_remove_the_old_even_one_that_was_down(tmp_path):
@@ -118,6 +160,83 @@ async def test_the_damage_of_the_leaders_copy_is_not_spread(tmp_path, position):
         await until(lambda: sealed(one)[1].version == damaged.version + 2)
         await one.partitions.cleaner.compact_all()
         assert await consume(one, 3) == KEPT
+
+
+@pytest.mark.parametrize("loss", [Path.unlink, partial(flip, position=20)], ids=["missing", "damaged"])
+async def test_a_leader_without_its_gaps_does_not_spread_a_wrong_offset(
+    tmp_path: Path, loss: Callable[[Path], None]
+) -> None:
+    async with three_nodes(tmp_path, **UNSCRUBBED) as nodes:
+        one, two, _ = nodes
+        await compact_once(nodes)
+        for node in (one, two):
+            loss(gaps_of(node))
+        move_offset_3_into_the_gap(one)
+        damaged = sealed(one)[0]
+        await one.partitions.cleaner.compact_all()
+        assert sealed(one)[0].generation == damaged.generation
+        await until(lambda: sealed(one)[0].version == damaged.version + 2)
+        await one.partitions.cleaner.compact_all()
+        await until(lambda: all(sealed(node)[0].generation > damaged.generation for node in nodes))
+        assert [offsets_of(node) for node in nodes] == [[1, 3, 4, 5]] * 3
+
+
+async def test_a_log_whose_gaps_no_holder_has_is_compacted(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path, **UNSCRUBBED) as nodes:
+        await compact_once(nodes)
+        for node in nodes:
+            gaps_of(node).unlink()
+        await nodes[0].partitions.cleaner.compact_all()
+        assert offsets_of(nodes[0]) == [1, 3, 4, 5]
+
+
+async def test_a_holder_that_is_down_does_not_delay_compaction_if_another_has_the_gaps(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path, **UNSCRUBBED) as nodes:
+        one, two, _ = nodes
+        await compact_once(nodes)
+        gaps_of(one).unlink()
+        await two.stop()
+        await until(lambda: not one.image.is_live(2))
+        await one.partitions.cleaner.compact_all()
+        assert offsets_of(one) == [1, 3, 4, 5]
+
+
+async def test_a_holder_that_may_have_the_gaps_delays_compaction_until_it_is_replaced(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path, **UNSCRUBBED) as nodes:
+        one, two, three = nodes
+        await compact_once(nodes)
+        for node in (one, two):
+            gaps_of(node).unlink()
+        await three.stop()
+        await until(lambda: not one.image.is_live(3))
+        with pytest.raises(ReplicaNotAvailable, match="node 3"):
+            await one.partitions.cleaner.compact_all()
+        await assign(one, 2)
+        await until(lambda: holders(one) == [{1, 2}] * 2)
+        await one.partitions.cleaner.compact_all()
+        assert offsets_of(one) == [1, 3, 4, 5]
+
+
+@pytest.mark.parametrize("error", [TransportError, KafkaStorageError, InvalidRequest])
+async def test_a_live_holder_that_cannot_send_the_gaps_delays_compaction_unless_its_release_has_none(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error: type[Exception]
+) -> None:
+    async with three_nodes(tmp_path, **UNSCRUBBED) as nodes:
+        one, read = nodes[0], CopyReads.read
+        await compact_once(nodes)
+        gaps_of(one).unlink()
+
+        async def read_all_but_gaps(self: CopyReads, node_id: int, log: LogName, file: str, *part: int) -> bytes:
+            if file == GAPS:
+                raise error("no gaps")
+            return await read(self, node_id, log, file, *part)
+
+        with monkeypatch.context() as broken:
+            broken.setattr(CopyReads, "read", read_all_but_gaps)
+            with nullcontext() if error is InvalidRequest else pytest.raises(ReplicaNotAvailable, match="no gaps"):
+                await one.partitions.cleaner.compact_all()
+        await one.partitions.cleaner.compact_all()
+        assert offsets_of(one) == [1, 3, 4, 5]
 
 
 async def test_a_backup_whose_files_were_compacted_after_its_metadata_was_copied_has_every_key(tmp_path):
