@@ -37,7 +37,7 @@ from walrusmq.runtime.time_slicer import batches
 from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.restarts.folder_use import Restored
 from walrusmq.segments.restarts.unrecorded import FoundSegments, set_aside_later_logs
-from walrusmq.segments.segment import SealedSegment, place_of
+from walrusmq.segments.segment import PartitionKey, SealedSegment, place_of
 from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.partitions")
@@ -66,6 +66,8 @@ class StartupRepair:
         self._store = store
         self._settings = settings
         self._clock = clock
+        self._lost_ends: set[PartitionKey] = set()
+        """The partitions that must skip offsets. A check that fails halfway may have removed the evidence for that."""
         self.lacks_floors = False
         """Whether `raise_floors_later` must be run, because some node doesn't support floors yet."""
 
@@ -97,7 +99,6 @@ class StartupRepair:
             for outcome in await asyncio.gather(*checks, return_exceptions=True):
                 if outcome is not None:
                     raise outcome
-        self._store.settle_losses()
         if len(self._image.nodes) > 1:
             await self._set_aside_later_logs()
 
@@ -162,8 +163,10 @@ class StartupRepair:
     async def _check(self, topic: TopicImage, index: int) -> None:
         try:
             await self._record_found(topic, index)
-            if await self._has_lost_end(topic, index):
+            if (topic.id, index) in self._lost_ends or await self._has_lost_end(topic, index):
+                self._lost_ends.add((topic.id, index))
                 await self._continue_after_gap(topic, index)
+                self._lost_ends.remove((topic.id, index))
         except KafkaError as error:
             logger.error("segments of %s-%d can't be recorded, and are set aside: %s", topic.name, index, error)
 

@@ -221,6 +221,7 @@ class LedPartitions:
         """At startup, open partitions with files, set aside unknown ones, and seal segments after a crash."""
         self.is_starting = False
         self._open_with_files()
+        self._settle_losses()
         known = {(topic.id, index) for topic, index, _ in self._image.partitions()}
         self._store.clear_strays(known, self._image.deleted_topics)
         for partition in self:
@@ -344,6 +345,11 @@ class LedPartitions:
                 logger.debug("a partition still can't be opened: %s", error)
             else:
                 del self.unopened[topic_id, index]
+                self._settle_losses()
+
+    def _settle_losses(self) -> None:
+        if not self.unopened:  # otherwise the next start needs the same evidence
+            self._store.settle_losses()
 
     def _led_topic(self, topic_id: bytes, index: int) -> TopicImage | None:
         topic = self._image.topics.get(topic_id)

@@ -171,13 +171,14 @@ def _read_open(partition: Partition, offset: int, max_bytes: int, minimum_one: b
         partition.load()
     log, ends, limit = partition.log, partition.read_ends, partition.high_position
     resources, index = partition.resources, log.indexes.offsets
-    is_fresh = partition.fresh_offsets.is_fresh(offset, partition.high_watermark, resources.clock.monotonic())
+    start = ends.get(offset)
+    first_read = index.floor(offset)[0] if start is None else offset  # a search reads the headers before the offset
+    is_fresh = partition.fresh_offsets.is_fresh(first_read, partition.high_watermark, resources.clock.monotonic())
     if not is_fresh:
         max_bytes = resources.verifier.allowance(max_bytes, minimum_one)
     elif minimum_one:
         resources.verifier.begin_response()
     try:
-        start = ends.get(offset)
         region = cut_region(resources.files, log.file, index, log.place, offset, start, limit, max_bytes, minimum_one)
         if not is_fresh:
             region = resources.verifier.verified(region, index, log.place(), partition.notify)

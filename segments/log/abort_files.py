@@ -12,9 +12,9 @@ from struct import Struct
 
 from walrusmq.protocol.records.scan import Read
 from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import read_whole, write_whole
+from walrusmq.runtime.whole_files import write_whole
 from walrusmq.segments.log.scanner import LogPlace, scan_log
-from walrusmq.segments.log.small_files import little_endian, unwrap, wrap
+from walrusmq.segments.log.small_files import little_endian, read_derived, unwrap, wrap
 from walrusmq.segments.log.transactions import AbortFinder, Aborts, marker_at
 from walrusmq.segments.segment import Abort
 
@@ -49,7 +49,7 @@ def read_aborts(files: Files, path: str, position: int, end_offset: int) -> Abor
 
     Returns None if the file is missing or invalid, or doesn't cover the log that far. Raises OSError.
     """
-    aborts, covered = decode_aborts(read_whole(files, path) or b"") or (None, 0)
+    aborts, covered = decode_aborts(read_derived(files, path)) or (None, 0)
     if aborts is None or covered < position:
         return None
     return aborts if covered == position else aborts.before(end_offset)

@@ -13,7 +13,7 @@ from struct import Struct
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import read_whole, write_whole
 from walrusmq.segments.log.partition_folder import CHECKPOINT, TOPIC_ID_BYTES, PartitionFolder
-from walrusmq.segments.log.small_files import unwrap, wrap
+from walrusmq.segments.log.small_files import read_derived, unwrap, wrap
 from walrusmq.segments.segment import OpenSegment
 
 CHECKPOINT_INTERVAL_BYTES = 32 << 20
@@ -76,8 +76,7 @@ def _decode(data: bytes, at: int) -> tuple[RecoveryPoint, int]:
 
 def read_checkpoint(files: Files, folder: PartitionFolder, segment_id: int, first_offset: int) -> RecoveryPoint | None:
     """The segment's last checkpoint, or None if it is missing or invalid. Raises OSError."""
-    data = read_whole(files, folder.file(segment_id, CHECKPOINT))
-    payload = unwrap(_CHECKPOINT_KIND, _VERSION, data) if data else None
+    payload = unwrap(_CHECKPOINT_KIND, _VERSION, read_derived(files, folder.file(segment_id, CHECKPOINT)))
     if payload is None:
         return None
     point, _ = _decode(payload, 0)

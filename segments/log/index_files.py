@@ -14,10 +14,10 @@ from struct import Struct
 
 from walrusmq.protocol.records.crc import crc32c
 from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import read_whole, write_exactly
+from walrusmq.runtime.whole_files import write_exactly
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.partition_folder import INDEX, TIMES, PartitionFolder
-from walrusmq.segments.log.small_files import little_endian
+from walrusmq.segments.log.small_files import little_endian, read_derived
 
 SMALL_REST_BYTES = 64 << 10
 """How much of a log's tail may be missing from the index files.
@@ -104,8 +104,8 @@ class IndexFiles:
 
         The rest of each file is overwritten by the next `write`. Raises OSError.
         """
-        index_data = read_whole(self._files, self._index_path) or b""
-        times_data = read_whole(self._files, self._times_path) or b""
+        index_data = read_derived(self._files, self._index_path)
+        times_data = read_derived(self._files, self._times_path)
         indexes, index_covered, times_covered = self._decode(index_data, times_data, first_offset, end_position)
         covered = min(index_covered, times_covered)
         if index_covered != times_covered:
@@ -119,7 +119,7 @@ class IndexFiles:
 
     def synced_bytes(self) -> int:
         """How much of the log the offset index proves to have been synced. Raises OSError."""
-        offsets, data = SegmentIndexes(0).offsets, read_whole(self._files, self._index_path) or b""
+        offsets, data = SegmentIndexes(0).offsets, read_derived(self._files, self._index_path)
         return decode_blocks(data, (offsets.relative_offsets, offsets.positions), sys.maxsize)[1]
 
     def _decode(

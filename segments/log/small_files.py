@@ -6,12 +6,14 @@ because a log can be read without any of them.
 
 from __future__ import annotations
 
+import errno
 import sys
 from array import array
 from struct import Struct
 
 from walrusmq.protocol.records.crc import crc32c
-from walrusmq.runtime.files import Buffer
+from walrusmq.runtime.files import Buffer, Files
+from walrusmq.runtime.whole_files import read_whole
 
 _HEAD = Struct("<4sHxxIQ")  # kind, version, CRC-32C of the payload, its size
 
@@ -21,6 +23,19 @@ def little_endian(column: array[int]) -> array[int]:
     if sys.byteorder == "big":
         column.byteswap()
     return column
+
+
+def read_derived(files: Files, path: str) -> bytes:
+    """The content of a file that can be rebuilt from its log. Empty if it is missing, or has a bad sector.
+
+    Raises other OSErrors.
+    """
+    try:
+        return read_whole(files, path) or b""
+    except OSError as error:
+        if error.errno != errno.EIO:  # `ReadErrors` logs an EIO
+            raise
+        return b""
 
 
 def wrap(kind: bytes, version: int, payload: bytes) -> bytes:

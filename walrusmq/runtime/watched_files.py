@@ -70,6 +70,8 @@ class WatchedFiles:
             return call(*arguments)
         except OSError as error:
             self.record_failure(name, path, error, is_write)
+            if name == "pread" and error.errno is not None and error.filename is None:
+                error.filename = path  # so that each message about the error names the file
             raise
         finally:
             del self.under_way[number]

@@ -13,7 +13,12 @@ from support.copied_topic import Nodes, copied_topic
 from support.embedded import Wire, fetch
 from support.embedded_clusters import roll
 from support.reading import found_in, only_partition
+from support.sick_disk import sick
 from support.waiting import PATIENCE_S, until
+
+from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.records.batch import Producer
+from walrusmq.segments.leader import thresholds
 
 VALUE = b"x" * 100_000
 
@@ -101,3 +106,62 @@ async def test_in_a_cluster_the_scrubber_drops_the_unreadable_batch_of_an_only_c
         await until(lambda: nodes.partition().sealed[0].generation > 0)
         sector.is_bad = False  # another file may get the old log's inode
         assert await nodes.read() == {0: VALUE, 2: VALUE}
+
+
+@pytest.mark.parametrize(("suffix", "is_killed"), [(".checkpoint", True), (".index", True), (".times", False)])
+async def test_an_unreadable_file_that_can_be_rebuilt_blocks_no_partition(tmp_path, monkeypatch, suffix, is_killed):
+    monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", len(VALUE))
+    async with copied_topic(tmp_path, 1) as nodes:
+        await nodes.create(1)
+        for _ in range(3):
+            await nodes.put(VALUE)
+        await until(nodes.log_path(1).with_suffix(".checkpoint").exists)
+        await (nodes.kill(1) if is_killed else nodes.pop(1).stop())
+        with sick(nodes.disks[1], ("pread",), errno.EIO, suffix):
+            await nodes.start(1)
+            assert await nodes.put(b"new") == 3
+            assert await nodes.read() == {0: VALUE, 1: VALUE, 2: VALUE, 3: b"new"}
+
+
+@pytest.mark.parametrize("name", ["segments.clean", "metadata.mark", "00000000000000000001.log"])
+async def test_a_node_that_cannot_read_one_of_its_own_files_names_it_and_changes_nothing(tmp_path, name):
+    async with copied_topic(tmp_path, 1) as nodes:
+        await nodes.create(1)
+        await nodes.put(b"kept")
+        await nodes.pop(1).stop()
+        with sick(nodes.disks[1], ("pread",), errno.EIO, name), pytest.raises(OSError, match=f"output error.*{name}"):
+            await nodes.start(1)
+        await nodes.start(1)
+        assert await nodes.read() == {0: b"kept"}
+
+
+async def test_a_clean_stop_keeps_the_proof_of_a_log_that_could_not_be_opened(tmp_path):
+    async with copied_topic(tmp_path, 1) as nodes:
+        await nodes.create(1)
+        await nodes.put(b"a", b"b", b"c")
+        path = nodes.log_path(1)
+        await nodes.kill(1)
+        with sick(nodes.disks[1], ("pread",), errno.EIO, f"-0/{path.name}"):
+            await nodes.start(1)
+            assert (await nodes.send(b"refused")).error_code == ErrorCode.KAFKA_STORAGE_ERROR
+            await nodes.pop(1).stop()
+        os.truncate(path, 0)  # as a check of the file system may do
+        await nodes.start(1)
+        assert await nodes.put(b"new") >= 3
+
+
+async def test_a_read_error_does_not_make_a_node_forget_that_a_log_is_short(tmp_path, monkeypatch):
+    monkeypatch.setattr(thresholds, "CHECKPOINT_INTERVAL_BYTES", 2 * len(VALUE))
+    async with copied_topic(tmp_path, 1) as nodes:
+        await nodes.create(1)
+        for sequence in range(3):
+            last = await nodes.put(VALUE, producer=Producer(7, 0, sequence))
+        path = nodes.log_path(1)
+        await until(path.with_suffix(".checkpoint").exists)
+        await nodes.kill(1)
+        os.truncate(path, path.stat().st_size // 3)
+        with sick(nodes.disks[1], ("pread",), errno.EIO, "0000000002.producers"):
+            await nodes.start(1)
+            assert nodes[1].led.unopened
+        await until(lambda: not nodes[1].led.unopened)
+        assert await nodes.put(b"new") > last

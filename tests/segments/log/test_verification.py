@@ -309,3 +309,15 @@ async def test_a_sealed_log_that_vanishes_after_its_first_read_is_reported(tmp_p
     assert read_bytes(partition, 0) == b""
     assert set(reports) == {f"only 0 of its {3 * SIZE} bytes are there"}
     await store.stop()
+
+
+async def test_a_read_of_fresh_records_does_not_believe_the_older_headers_before_them(tmp_path):
+    store = a_store(tmp_path)
+    partition = a_partition(store, config=NEVER)
+    log = fill(partition, 2)
+    read_bytes(partition, 0, SIZE)
+    append(partition, "2")
+    flip(log, SIZE + FIELDS["middle offset"])
+    with pytest.raises(KafkaStorageError, match=log.name):
+        read_bytes(partition, 2)
+    await store.stop()
