@@ -98,6 +98,8 @@ class CompactionRounds:
         self._pace = Pace()
         self._cleaned_offsets: dict[Partition, tuple[int, int]] = {}
         """By partition: the offset up to which it is compacted, and the leader epoch of that compaction."""
+        self._lost: dict[Partition, set[SealedSegment]] = {}
+        """The segments whose only log is gone. They stay in the metadata, and rounds skip them as consumers do."""
 
     async def stop(self) -> None:
         """Abandon the current round, and stop the thread."""
@@ -107,9 +109,20 @@ class CompactionRounds:
     def forget_closed(self) -> None:
         """Forget the partitions that are gone."""
         self._cleaned_offsets = {each: offset for each, offset in self._cleaned_offsets.items() if not each.is_gone}
+        self._lost = {each: segments for each, segments in self._lost.items() if not each.is_gone}
+
+    def _readable(self, partition: Partition) -> list[SealedSegment]:
+        lost = self._lost.get(partition, ())
+        return [segment for segment in partition.chain.sealed if segment not in lost]
 
     async def due(self, partition: Partition, rules: Compaction) -> DueRound | None:
         """The round that is due for a partition, if any."""
+        try:
+            return await self._due(partition, rules)
+        except _SegmentsGone:
+            return None
+
+    async def _due(self, partition: Partition, rules: Compaction) -> DueRound | None:
         if not partition.chain.sealed or partition.is_gone or len(self._image.live_nodes) < self._needed(partition):
             return None
         folder, now_ms = partition.log.folder, self._clock.now_ms()
@@ -124,17 +137,19 @@ class CompactionRounds:
         if partition.config.is_stored:
             crossing = self._image.partition(partition.topic_id, partition.index).open.transactions
             stable_offset = min([stable_offset, *(each.first_offset for each in crossing)])
-        sealed = [segment for segment in partition.chain.sealed if segment.end_offset <= stable_offset]
+        sealed = [segment for segment in self._readable(partition) if segment.end_offset <= stable_offset]
         if rules.min_lag_ms:
-            sealed = await self._background.run(partial(_dated, self._store.files, folder, sealed, cleaned_offset))
+            work = partial(_dated, self._store.files, folder, sealed, cleaned_offset)
+            sealed = await self._read(partition, sealed, work)
         plan = plan_cleaning(sealed, cleaned_offset, now_ms, rules.min_lag_ms)
         if not plan.dirty:
             return None
         if plan.dirty_ratio <= rules.min_dirty_ratio:
             if rules.max_lag_ms == FOREVER:
                 return None
-            work = partial(first_timestamp, self._store.files, folder, plan.dirty[0])
-            if await self._background.run(work) > now_ms - rules.max_lag_ms:  # without a timestamp, it may be overdue
+            oldest = partial(first_timestamp, self._store.files, folder, plan.dirty[0])
+            # without a timestamp, it may be overdue
+            if await self._read(partition, plan.dirty[:1], oldest) > now_ms - rules.max_lag_ms:
                 return None
         return DueRound(partition, rules, plan, cleaned_offset)
 
@@ -152,7 +167,7 @@ class CompactionRounds:
             await self._read(
                 partition, due.plan.dirty, partial(files.collect_keys, due.plan.dirty, due.cleaned_offset, newest)
             )
-            segments = list(partition.chain.sealed)
+            segments = self._readable(partition)
             for segment in segments:
                 if segment.first_offset < newest.end_offset:
                     # keep the last segment, or readers would find nothing before an empty open segment
@@ -288,7 +303,15 @@ class CompactionRounds:
                     raise _SegmentsGone from error
                 if isinstance(error, DamagedLog) and await self._salvage(current):
                     raise _SegmentsGone from error
+                if await self._is_lost(partition, segment):
+                    logger.error("%s is compacted without segment %d, whose only log is gone", partition, segment.id)
+                    self._lost.setdefault(partition, set()).add(segment)
+                    raise _SegmentsGone from error
             raise
+
+    async def _is_lost(self, partition: Partition, segment: SealedSegment) -> bool:
+        size_of = partial(self._store.files.size_of, partition.log.folder.log_of(segment))
+        return bool(segment.size_bytes) and self._store.holds_alone(segment) and not await self._background.run(size_of)
 
     async def _salvage(self, held: LocalSegment) -> bool:
         """On a single node, replace a damaged log with its intact batches, so that compaction can continue."""

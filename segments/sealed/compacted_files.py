@@ -20,7 +20,7 @@ from walrusmq.protocol.records.record_bytes import batch_keys
 from walrusmq.protocol.records.scan import DamagedLog, Read, scan_headers
 from walrusmq.runtime.background import Pace
 from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import read_exactly, read_whole, write_exactly, write_whole
+from walrusmq.runtime.whole_files import read_exactly, write_exactly, write_whole
 from walrusmq.segments.log.abort_files import find_aborts, read_aborts, write_aborts
 from walrusmq.segments.log.damage import SECTOR_BYTES, scan_intact
 from walrusmq.segments.log.gaps import Gaps, encode_gaps, load_gaps
@@ -28,7 +28,7 @@ from walrusmq.segments.log.index_files import IndexFiles
 from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.partition_folder import ABORTS, CLEANED_FILE, GAPS, LOG, PartitionFolder
 from walrusmq.segments.log.scanner import LogPlace, read_batch, scan_log
-from walrusmq.segments.log.small_files import unwrap, wrap
+from walrusmq.segments.log.small_files import read_derived, unwrap, wrap
 from walrusmq.segments.log.transactions import NO_ABORTS, UNKNOWN_EPOCH, AbortFinder, Aborts, marker_at
 from walrusmq.segments.sealed.compaction import CompactionRules, Kept, NewestOffsets, Outcomes, compacted
 from walrusmq.segments.segment import NO_TIMESTAMP, Abort, SealedSegment
@@ -46,8 +46,7 @@ def read_cleaned_offset(files: Files, folder: PartitionFolder, leader_epoch: int
 
     An offset from an earlier epoch is ignored, because another leader or a restore may have replaced the logs.
     """
-    data = read_whole(files, f"{folder.path}/{CLEANED_FILE}")
-    payload = unwrap(_KIND, _VERSION, data) if data else None
+    payload = unwrap(_KIND, _VERSION, read_derived(files, f"{folder.path}/{CLEANED_FILE}"))
     offset, epoch = (0, leader_epoch) if payload is None else _CLEANED.unpack(payload)
     return int(offset) if epoch == leader_epoch else 0
 

@@ -339,6 +339,7 @@ async def test_a_damaged_partition_is_logged_and_the_others_are_still_compacted(
             (bad,) = node.led.by_name["bad"].values()
             path = Path(bad.log.folder.path) / "0000000001.log"
             path.unlink()
+            path.mkdir()
             for topic in ("bad", "t"):
                 await set_policy(node, topic, "compact")
             await compacted(node)
@@ -347,7 +348,7 @@ async def test_a_damaged_partition_is_logged_and_the_others_are_still_compacted(
             counted = dict(node.metrics.read())
             assert counted[COMPACTION_FAILURES] == {(): 1}
             assert counted[COMPACTIONS] == {(): 1}
-        assert "bad-0 can't be compacted, retrying in 60 s: [Errno 2]" in caplog.text
+        assert "bad-0 can't be compacted, retrying in 60 s: [Errno " in caplog.text
         assert "Traceback" not in caplog.text
 
     with caplog.at_level(logging.ERROR):

@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from support.copied_topic import PATIENT
+from support.copied_topic import PATIENT, copied_topic
 from support.embedded import Wire, produce
 from support.embedded_clusters import again, leading, roll, three_nodes
 from support.reading import only_partition
@@ -28,7 +28,7 @@ from support.sealed_copies import (
     logs_of,
     sealed,
 )
-from support.waiting import until
+from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.node import Node
 from walrusmq.broker.repair.copy_reads import CopyReads, LogName
@@ -271,3 +271,23 @@ async def test_a_leader_trusts_only_the_cleaned_offset_of_its_own_epoch(tmp_path
         await roll(nodes, "t", 2)
         await two.partitions.cleaner.compact_all()
         assert await consume(two, 3) == KEPT
+
+
+@pytest.mark.parametrize("count", [1, 3])
+@pytest.mark.parametrize("is_removed", [False, True])
+async def test_a_segment_that_is_lost_does_not_stop_the_compaction_of_the_others(tmp_path, count, is_removed):
+    async with copied_topic(tmp_path, count, log_cleaner_backoff_ms=10**7) as nodes:
+        await nodes.create(1, cleanup_policy="compact")
+        for key, repeats in ((b"a", 1), (b"b", 5)):
+            for _ in range(repeats):
+                await nodes.put(b"value", key=key)
+            await nodes[1].rollovers.begin(nodes[1].led.get("t", 0), "manual")
+        nodes.log_path(1).unlink() if is_removed else flip(nodes.log_path(1), 66)
+        async with asyncio.timeout(PATIENCE_S):
+            while not nodes.partition().sealed[-1].generation:
+                await nodes[1].partitions.cleaner.compact_all()
+                await asyncio.sleep(0)
+        assert nodes.partition().sealed[0].end_offset == 1, "the metadata keeps it, since its file may be put back"
+        await nodes.pop(1).stop()
+        await nodes.start(1)
+        assert await nodes.read() == {5: b"value"}
