@@ -37,7 +37,7 @@ def outvoted_problem(path: str) -> str:
     return (
         f"the cluster has gone back to an older state, and lacks records that this node has kept in {path}. "
         f"`walrusmq dump {path}` lists them, and `walrusmq dump FILE --export | walrusmq produce TOPIC --json` sends "
-        "them again. Then delete that folder"
+        "them again. Groups may skip records until they are reset: see docs/backup.md. Then delete that folder"
     )
 
 

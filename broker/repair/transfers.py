@@ -358,7 +358,7 @@ class Transfers:
                     self.register_folder(held)
         self._parts.metrics.repaired_segments += 1
         if copy.was_damaged:
-            logger.info("%s (%s) was repaired from another copy", copy.path, held.topic)
+            logger.warning("%s (%s) had damage, and was repaired from another copy", copy.path, held.topic)
 
     async def set_aside_surplus(self, name: SegmentName) -> None:
         """Save a log's batches beyond its sealed end, before the log is truncated or removed. Raises OSError.

@@ -245,7 +245,8 @@ def copies(cluster: DescribeClusterResponse) -> list[Finding]:
     are_up = all(node.state in UP for node in cluster.details)
     details = "`walrusmq state TOPIC --all` lists the segments"
     if what := outage(counted):
-        advice = "start the nodes that are down" if counted.awaited_nodes else "a failover is under way: run this again"
+        advice = "a failover is under way: run this again. It can't finish while the disks are full"
+        advice = "start the nodes that are down" if counted.awaited_nodes else advice
         topics = some_of(counted.unavailable_topics, counted.unavailable_topic_count)
         findings.append(Finding(Verdict.BAD, f"{what}, in {topics}", f"{advice}. {details}"))
     if what := shortage(counted):

@@ -13,12 +13,14 @@ from support.copied_topic import Nodes, copied_topic
 from support.embedded import Wire, fetch
 from support.embedded_clusters import roll
 from support.reading import found_in, only_partition
+from support.sealed_copies import content
 from support.sick_disk import sick
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.segments.leader import thresholds
+from walrusmq.segments.log.expected_files import EXPECTED_FILE
 
 VALUE = b"x" * 100_000
 
@@ -140,6 +142,7 @@ async def test_a_clean_stop_keeps_the_proof_of_a_log_that_could_not_be_opened(tm
         await nodes.create(1)
         await nodes.put(b"a", b"b", b"c")
         path = nodes.log_path(1)
+        await until(lambda: path.name.encode() in (content(path.parents[2] / EXPECTED_FILE) or b""))
         await nodes.kill(1)
         with sick(nodes.disks[1], ("pread",), errno.EIO, f"-0/{path.name}"):
             await nodes.start(1)
