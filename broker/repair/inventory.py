@@ -131,13 +131,8 @@ class Inventory:
     def follow(self, index: int, command: Any, result: Any) -> None:
         """Look at the segments that an applied command concerns."""
         match command:
-            case RolloverSegment() if not (
-                result.sealed.leader == self._parts.me.node_id and self._store.holds(result.sealed)
-            ):
+            case RolloverSegment():  # even the leader's own file may be missing, or have bytes of a failed write
                 self._changed(command, [result.sealed])
-            case RolloverSegment() if result.sealed.size_bytes and len(result.sealed.holders) > 1:
-                # the leader's own file may have been deleted while it was open
-                self._add(SegmentName(command.topic_id, command.partition, result.sealed.id), ())
             case SetHolders():
                 self._changed(command, [result.old])
             case MoveSegment():

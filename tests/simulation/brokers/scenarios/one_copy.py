@@ -15,6 +15,7 @@ from simulation.brokers.transactions import FIRST_PROTOCOL, CommittedReader, Tra
 from simulation.events import US_PER_S
 
 from walrusmq.broker.coordination.state_log import state_partition
+from walrusmq.broker.metadata.commands import AssignPartition
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
 from walrusmq.segments.log.expected_files import EXPECTED_FILE
 
@@ -131,3 +132,16 @@ def an_open_log_cannot_be_read_after_a_crash(scene: Scene) -> None:
     assert scene.checks.known((COMPACTED, 0)).end == 1
     assert any(path.rpartition("/")[0] in line for line in scene.leader.node.monitoring.readiness.warnings())
     scene.sick_disks.cure_after(scene.leader, 0)
+
+
+@scenario(**SINGLE, fsync="interval", patience_us=20 * US_PER_S)
+def a_segments_first_sync_fails_and_its_log_cannot_be_truncated(scene: Scene) -> None:
+    """The partition moves, so its empty segment leaves the metadata, and nothing will ever expire the file."""
+    calls = frozenset({"fdatasync", "ftruncate"})
+    scene.sick_disks.infect(scene.leader, Sickness("syncs and cuts fail", calls, errno.EIO, r"/topics/.*\.log$"))
+    scene.produce()
+    topic_id = scene.checks.image.topics_by_name[ROTATING].id
+    scene.deliver(AssignPartition(topic_id=topic_id, copies=1, assigned=[1], is_reassignment=True))
+    scene.until(lambda: scene.checks.partition(scene.where).open.id > 1)
+    scene.sick_disks.cure_after(scene.leader, 0)
+    assert not scene.checks.partition(scene.where).sealed
