@@ -122,7 +122,9 @@ class Operator:
             is_gone = node_id not in world.checks.image.nodes
             if is_gone and response.error_code in (ErrorCode.NONE, ErrorCode.BROKER_ID_NOT_REGISTERED):
                 break
-            if "--lose-records" in (response.error_message or "") and len(world.checks.losers) > 1:
+            # A node that is only down comes back with its records, so the operator waits for it.
+            may_give_up = machine.is_retired and len(world.checks.losers) > 1
+            if may_give_up and "--lose-records" in (response.error_message or ""):
                 self._give_up(client.chance.choice(world.in_service), node_id)
             await asyncio.sleep(RETRY_S)
         machine.is_retired = True
