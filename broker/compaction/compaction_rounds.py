@@ -115,6 +115,9 @@ class CompactionRounds:
         lost = self._lost.get(partition, ())
         return [segment for segment in partition.chain.sealed if segment not in lost]
 
+    def _is_whole(self, partition: Partition) -> bool:
+        return len(self._readable(partition)) == len(partition.chain.sealed)
+
     async def due(self, partition: Partition, rules: Compaction) -> DueRound | None:
         """The round that is due for a partition, if any."""
         try:
@@ -138,10 +141,12 @@ class CompactionRounds:
             crossing = self._image.partition(partition.topic_id, partition.index).open.transactions
             stable_offset = min([stable_offset, *(each.first_offset for each in crossing)])
         sealed = [segment for segment in self._readable(partition) if segment.end_offset <= stable_offset]
+        by_id = {segment.id: segment for segment in sealed}
         if rules.min_lag_ms:
             work = partial(_dated, self._store.files, folder, sealed, cleaned_offset)
             sealed = await self._read(partition, sealed, work)
         plan = plan_cleaning(sealed, cleaned_offset, now_ms, rules.min_lag_ms)
+        plan = plan._replace(dirty=[by_id[each.id] for each in plan.dirty])  # `_read` compares them with the metadata
         if not plan.dirty:
             return None
         if plan.dirty_ratio <= rules.min_dirty_ratio:
@@ -176,9 +181,10 @@ class CompactionRounds:
             return
         cleaned_offset = max(newest.end_offset, due.cleaned_offset)
         self._cleaned_offsets[partition] = cleaned_offset, epoch
-        await self._background.run(
-            partial(write_cleaned_offset, self._store.files, partition.log.folder, cleaned_offset, epoch)
-        )
+        if self._is_whole(partition):  # if a skipped log is put back, this round's keys must still be applied to it
+            await self._background.run(
+                partial(write_cleaned_offset, self._store.files, partition.log.folder, cleaned_offset, epoch)
+            )
         old_bytes = _bytes_before(before, cleaned_offset)
         new_bytes = _bytes_before(partition.chain.sealed, cleaned_offset)
         self._metrics.compactions += 1
@@ -211,6 +217,7 @@ class CompactionRounds:
                 producers.last_offsets(now_ms),
                 partition.config.max_unpacked_bytes,
                 producers.last_markers(now_ms),
+                may_expire=self._is_whole(partition),
             ),
             _WhileLed(self._pace, partition),
             crossing_aborts(partition),

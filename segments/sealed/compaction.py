@@ -154,6 +154,12 @@ class CompactionRules:
     """The limit on a batch's decompressed size."""
     last_markers: Container[int] = ()
     """The offsets of the remembered producers' last markers, which are kept so that their state can be rebuilt."""
+    may_expire: bool = True
+    """False while a segment is skipped, because its records may need the tombstones and markers after them."""
+
+    def has_expired(self, horizon_ms: int | None) -> bool:
+        """Whether a tombstone or a marker with this delete horizon may be removed."""
+        return self.may_expire and horizon_ms is not None and self.now_ms >= horizon_ms
 
     def is_producers_end(self, header: BatchHeader) -> bool:
         """Whether a batch is the last one of a producer."""
@@ -241,7 +247,7 @@ def _kept(data: bytes | memoryview, newest: NewestOffsets, rules: CompactionRule
     """
     header, records = unpack(data, rules.max_unpacked_bytes)
     horizon = header.delete_horizon_ms
-    is_over = horizon is not None and rules.now_ms >= horizon
+    is_over = rules.has_expired(horizon)
     kept = bytearray()
     count, latest, has_tombstones = 0, NO_TIMESTAMP, False
     for start, end, timestamp_delta, offset_delta, key_at, key_bytes, _, value_bytes in walk(records, header, pause):
@@ -278,7 +284,7 @@ def _kept_marker(data: bytes | memoryview, rules: CompactionRules) -> Kept | Non
     if horizon is None:
         with suppress(KafkaError):
             return _with_horizon(header, unpack(data)[1], Codec.NONE, rules, no_pause)
-    elif rules.now_ms >= horizon and header.base_offset not in rules.last_markers:
+    elif rules.has_expired(horizon) and header.base_offset not in rules.last_markers:
         return None
     return Kept(data, header, True)
 

@@ -291,3 +291,45 @@ async def test_a_segment_that_is_lost_does_not_stop_the_compaction_of_the_others
         await nodes.pop(1).stop()
         await nodes.start(1)
         assert await nodes.read() == {5: b"value"}
+
+
+async def write_segment(nodes, *pairs, timestamp=1000):
+    async with await Wire.to(nodes.leader) as wire:
+        for key, value in pairs:
+            batch = encode_batch([Record(0, timestamp, key, value)])
+            assert only_partition(await wire.ask(produce("t", batch), 9)).error_code == 0
+    await nodes.leader.rollovers.begin(nodes.leader.led.get("t", 0), "manual")
+
+
+async def test_a_lost_segment_that_is_put_back_revives_no_deleted_key(tmp_path):
+    async def compact_often():
+        for _ in range(4):
+            await write_segment(nodes, (b"b", b"other"))
+            await nodes[1].partitions.cleaner.compact_all()
+
+    async with copied_topic(tmp_path, 1, log_cleaner_backoff_ms=10**7) as nodes:
+        await nodes.create(1, cleanup_policy="compact", delete_retention_ms="0", min_cleanable_dirty_ratio="0")
+        await write_segment(nodes, (b"a", b"deleted"))
+        await write_segment(nodes, (b"a", None))
+        path = nodes.log_path(1)
+        backup = path.read_bytes()
+        path.unlink()
+        await compact_often()
+        await nodes.pop(1).stop()
+        path.write_bytes(backup)
+        await nodes.start(1)
+        assert await nodes.read() == {0: b"deleted", 1: None, 5: b"other"}
+        await compact_often()
+        assert await nodes.read() == {9: b"other"}
+
+
+async def test_damage_does_not_stop_the_compaction_of_records_without_timestamps(tmp_path):
+    async with copied_topic(tmp_path, 1, log_cleaner_backoff_ms=10**7) as nodes:
+        await nodes.create(1, cleanup_policy="compact", min_compaction_lag_ms="1")
+        for _ in range(2):
+            await write_segment(nodes, (b"a", b"1"), (b"a", b"2"), timestamp=-1)
+        flip(nodes.log_path(1), 66)
+        async with asyncio.timeout(PATIENCE_S):
+            while not nodes.partition().sealed[-1].generation:
+                await nodes[1].partitions.cleaner.compact_all()
+        assert await nodes.read() == {3: b"2"}
