@@ -75,6 +75,7 @@ class Removals:
             return
         if removal.backoff is None:
             removal.backoff = Backoff(FIRST_RETRY_S, LONGEST_RETRY_S)
-            logger.warning("%s failed, and will be tried again: %s", removal.what, error)
+            bug = None if isinstance(error, OSError) else error
+            logger.warning("%s failed, and will be tried again: %s", removal.what, error, exc_info=bug)
         if not self._is_stopping:
             self._start_later(removal, removal.backoff.advance_s())

@@ -26,12 +26,13 @@ from walrusmq.segments.leader.append_queue import AppendQueue, AskAboutEarlier
 from walrusmq.segments.leader.partition import Partition, RequestRollover
 from walrusmq.segments.leader.queued_batches import TicketSource
 from walrusmq.segments.leader.slow_writes import SlowWrites
-from walrusmq.segments.log.checkpoint import MARKER_FILE, Points, RecoveryPoint, consume_marker
+from walrusmq.segments.log.checkpoint import MARKER_FILE, Points, RecoveryPoint, read_marker, remove_marker
 from walrusmq.segments.log.journal_files import JOURNAL_FILES
+from walrusmq.segments.log.offset_floors import keep_end_of_short_log
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import CLEANED_FILE, LOG, PartitionFolder, folder_name, parse_folder_name
 from walrusmq.segments.log.producer_snapshots import decode_snapshot
-from walrusmq.segments.log.producers import DEFAULT_EXPIRATION_MS, Producers, ProducerTotals
+from walrusmq.segments.log.producers import DEFAULT_EXPIRATION_MS, Producers, ProducerTotals, Snapshot
 from walrusmq.segments.log.recovery import LogRecovery, Recovery
 from walrusmq.segments.log.sealed_log import ReportDamage, SealedLog
 from walrusmq.segments.log.set_aside import SET_ASIDE, names_set_aside, set_aside
@@ -64,6 +65,14 @@ class NodeCallbacks(NamedTuple):
 
 
 WITHOUT_NODE = NodeCallbacks()
+
+
+class ScannedLog(NamedTuple):
+    """An open log that `SegmentStore.scan_ahead` has recovered."""
+
+    log: OpenLog
+    producers: Snapshot
+    recovery: Recovery
 
 
 class SegmentStore:
@@ -155,7 +164,10 @@ class SegmentStore:
             self._topics_folder, is_outdated=was_clean, is_copy=is_restored, has_lost_power=self._has_lost_power,
             on_loss=self._handle_journal_loss,
         )  # fmt: skip
-        self._clean_points = consume_marker(self.files, self.folder)
+        self._clean_points = read_marker(self.files, self.folder)
+        for key, point in () if is_restored else self._clean_points.items():
+            keep_end_of_short_log(self.files, self.folder_of("", *key), point)
+        remove_marker(self.files, self.folder)
         others = {SET_ASIDE, *STAMP_FILES, *RUN_FILES, *JOURNAL_FILES}
         self._found = set(self.files.listdir(self._topics_folder)) - others
         self._found_after_crash = set() if was_clean else set(self._found)
@@ -239,6 +251,23 @@ class SegmentStore:
         name = folder_name(topic_id, index)
         return name in self._found or name in self._was_set_aside or (topic_id, index) in self._clean_points
 
+    async def scan_ahead(
+        self, topic: str, key: PartitionKey, sealed: Sequence[SealedSegment], segment: OpenSegment,
+        log_start_offset: int,
+    ) -> ScannedLog | None:  # fmt: skip
+        """Recover an unreplicated log on a thread, so that `open_partition` doesn't hold up a running node.
+
+        Returns None if there is no such log, or if its end is known. Raises OSError.
+        """
+        folder = self.own_folder(topic, *key)
+        has_end = key in self._clean_points or self._offers.has(key, segment.id)
+        if segment.is_replicated or has_end or not folder.is_made:
+            return None
+        log, producers = self.resources.make_log(folder, segment), Producers(self._producer_id_expiration_ms)
+        scan = self._scan_of(log, producers, sealed, None, log_start_offset)
+        await self.resources.file_thread(folder).run(scan.recover)
+        return ScannedLog(log, producers.snapshot(self.resources.clock.now_ms()), scan.recovery)
+
     def open_partition(
         self,
         topic: str,
@@ -249,6 +278,7 @@ class SegmentStore:
         open_segment: OpenSegment,
         log_start_offset: int,
         on_full: RequestRollover | None = None,
+        scanned: ScannedLog | None = None,
     ) -> Partition:
         """Open a partition with the segments that the image lists, and recover its log if needed. Raises OSError."""
         key = (topic_id, index)
@@ -264,7 +294,11 @@ class SegmentStore:
             producers.await_hand_over(self.resources.clock.now_ms())
         point = offered or self._clean_points.get(key)
         recovery, is_missing = None, False
-        if point is not None and (log.ends_at(point) or (is_missing := self._is_missing(log, point))):
+        if scanned is not None and scanned.log.segment == open_segment:
+            log, folder, recovery, point = scanned.log, scanned.log.folder, scanned.recovery, None
+            self._finish_recovery(log, recovery, sealed, config)
+            producers.restore(scanned.producers)
+        elif point is not None and (log.ends_at(point) or (is_missing := self._is_missing(log, point))):
             log.resume(point)
             recovery = Recovery(was_clean=True)
         elif folder.is_made:
@@ -618,12 +652,17 @@ class SegmentStore:
     ) -> Recovery:  # fmt: skip
         scan = self._scan_of(log, producers, sealed, point, log_start_offset)
         try:
-            scan.scan()
-            log.folder.remove_leftovers(sealed, log.segment.id, self.holds_alone)
+            scan.recover()
+            self._finish_recovery(log, scan.recovery, sealed, config)
         except OSError:
             producers.clear()  # they count towards the node's limit, and the next attempt finds them again
             raise
-        recovery = scan.recovery
+        return scan.recovery
+
+    def _finish_recovery(
+        self, log: OpenLog, recovery: Recovery, sealed: Sequence[SealedSegment], config: LogConfig
+    ) -> None:
+        log.folder.remove_leftovers(sealed, log.segment.id, self.holds_alone)
         may_have_lost = log.position > 0 and config.effective_durability is not Durability.BATCH
         recovery.needs_rollover = may_have_lost or recovery.damaged_bytes > 0 or recovery.has_lost
         if recovery.scanned_bytes or recovery.rebuilt:
@@ -635,4 +674,3 @@ class SegmentStore:
                 log.end_offset,
                 recovery,
             )
-        return recovery

@@ -157,7 +157,7 @@ class StartupRepair:
     async def _check_or_postpone(self, led: LedPartitions, topic: TopicImage, index: int) -> None:
         try:
             await self._check(topic, index)
-        except OSError as error:
+        except (OSError, KafkaError) as error:
             led.open_later(topic, index, error, partial(self._check, topic, index))
 
     async def _check(self, topic: TopicImage, index: int) -> None:
@@ -168,6 +168,8 @@ class StartupRepair:
                 await self._continue_after_gap(topic, index)
                 self._lost_ends.remove((topic.id, index))
         except KafkaError as error:
+            if (topic.id, index) in self._lost_ends:  # it must not open before its gap is recorded
+                raise
             logger.error("segments of %s-%d can't be recorded, and are set aside: %s", topic.name, index, error)
 
     async def _has_lost_end(self, topic: TopicImage, index: int) -> bool:

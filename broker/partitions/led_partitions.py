@@ -57,7 +57,7 @@ from walrusmq.segments.leader.chain_changes import move_log_start, switch_genera
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.segment import OpenSegment, PartitionKey, SealedSegment, place_of
-from walrusmq.segments.store import SegmentStore
+from walrusmq.segments.store import ScannedLog, SegmentStore
 
 logger = logging.getLogger("walrusmq.partitions")
 
@@ -315,16 +315,17 @@ class LedPartitions:
                     self.open_later(topic, index, error)
 
     def open_later(
-        self, topic: TopicImage, index: int, error: OSError, prepare: Callable[[], Awaitable[None]] | None = None
+        self, topic: TopicImage, index: int, error: Exception, prepare: Callable[[], Awaitable[None]] | None = None
     ) -> None:
         """Keep a partition closed because its files can't be used, and keep trying to open it.
 
-        ``prepare`` must succeed first. It may raise OSError.
+        ``prepare`` must succeed first. It may raise OSError or KafkaError.
         """
         folder = self._store.folder_of(topic.name, topic.id, index).path
         why = self.unopened[topic.id, index] = f"{topic.name}-{index} can't be opened from {folder}: {error}"
         logger.error("%s. The node continues without it, and keeps trying", why)
-        longest_s = FIRST_OPEN_RETRY_S if error.errno == errno.ENOSPC else LONGEST_OPEN_RETRY_S
+        lacks_space = isinstance(error, OSError) and error.errno == errno.ENOSPC
+        longest_s = FIRST_OPEN_RETRY_S if lacks_space else LONGEST_OPEN_RETRY_S
         work = self._keep_opening(topic.id, index, Backoff(FIRST_OPEN_RETRY_S, longest_s), prepare)
         self._tasks.run(work, f"opening {topic.name}/{index}")
 
@@ -338,14 +339,21 @@ class LedPartitions:
             try:
                 if prepare is not None and self._led_topic(topic_id, index):
                     await prepare()
+                scanned = await self._scan_ahead(topic_id, index)
                 if (topic := self._led_topic(topic_id, index)) is not None:
-                    self._seal_after_crash(self._open(topic, index))
+                    self._seal_after_crash(self._open(topic, index, scanned))
                     logger.info("%s-%d is open now", topic.name, index)
-            except OSError as error:
+            except (OSError, KafkaError) as error:
                 logger.debug("a partition still can't be opened: %s", error)
             else:
                 del self.unopened[topic_id, index]
                 self._settle_losses()
+
+    async def _scan_ahead(self, topic_id: bytes, index: int) -> ScannedLog | None:
+        if (topic := self._led_topic(topic_id, index)) is None:
+            return None
+        key, image = (topic_id, index), topic.partitions[index]
+        return await self._store.scan_ahead(topic.name, key, image.sealed, image.open, image.log_start_offset)
 
     def _settle_losses(self) -> None:
         if not self.unopened:  # otherwise the next start needs the same evidence
@@ -355,11 +363,11 @@ class LedPartitions:
         topic = self._image.topics.get(topic_id)
         return topic if topic is not None and self.leads(topic.partitions[index]) else None
 
-    def _open(self, topic: TopicImage, index: int) -> Partition:
+    def _open(self, topic: TopicImage, index: int, scanned: ScannedLog | None = None) -> Partition:
         image = topic.partitions[index]
         partition = self._store.open_partition(
             topic.name, topic.id, index, self.log_config(topic), image.sealed, image.open, image.log_start_offset,
-            on_full=self._rollovers.begin,
+            on_full=self._rollovers.begin, scanned=scanned,
         )  # fmt: skip
         self.traffic.opened(partition, self._settings.metrics_partitions)
         partitions = self.by_id.get(topic.id)

@@ -2,7 +2,7 @@
 
 - A replicated open segment is sealed, because only sealed segments can be repaired.
 - A sealed log is repaired from another copy. Rewriting a bad sector makes the disk remap it.
-- An index file is removed, and later rebuilt from the log.
+- An index file is removed, and later rebuilt from the log. A list of gaps is removed, and later copied again.
 """
 
 from __future__ import annotations
@@ -53,14 +53,14 @@ class ReadErrors:
         if place is None or suffix not in OF_A_LOG:
             return False
         segment = partition.sealed[place]
-        if segment.generation != int(named[2] or 0) or not store.holds(segment):
+        if segment.generation != int(named[2] or 0):
             return False
         folder = store.folder_of(topic.name, *key)
-        if suffix != LOG:
+        if suffix != LOG:  # even if this node has given up its copy, or the file would fail each new copy too
             store.resources.file_thread(folder).start(f"removing {path}", partial(self._remove, path))
             return False
         # Don't give up the only copy: the error may be temporary, and consumers never return to what they skipped.
-        if store.holds_alone(segment):
+        if store.holds_alone(segment) or not store.holds(segment):
             return False
         return store.resources.report_damage(folder, segment, f"it can't be read: {reason}")
 

@@ -93,13 +93,12 @@ Points = dict[tuple[bytes, int], RecoveryPoint]
 """The exact ends of partitions by (topic id, partition)."""
 
 
-def consume_marker(files: Files, folder: str) -> Points:
-    """Read and remove the marker of the last shutdown, if that was clean. Raises OSError."""
-    points, path = read_marker(files, folder), f"{folder}/{MARKER_FILE}"
+def remove_marker(files: Files, folder: str) -> None:
+    """Remove the marker of the last shutdown, if that was clean. Raises OSError."""
+    path = f"{folder}/{MARKER_FILE}"
     if files.exists(path):
         files.unlink(path)
         files.sync_folder(folder)
-    return points
 
 
 def read_marker(files: Files, folder: str) -> Points:

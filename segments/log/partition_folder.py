@@ -23,13 +23,13 @@ TOPIC_NAME_FILE = "topic"
 CLEANED_FILE = "cleaned"
 """Records how far the segments have been compacted. Without it, they all count as new."""
 LOG, INDEX, TIMES, PRODUCERS, CHECKPOINT = "log", "index", "times", "producers", "checkpoint"
-ABORTS, GAPS = "aborts", "gaps"
+ABORTS, GAPS, FLOOR = "aborts", "gaps", "floor"
 UNSYNCED = "unsynced"
 """Marks a log whose sync failed. The page cache may hold data that it wrongly considers written."""
 INDEXES = (INDEX, TIMES, ABORTS)
 OF_A_LOG = (LOG, *INDEXES, GAPS)
 """The files that exist once per generation of a segment."""
-OF_A_SEGMENT = (PRODUCERS, CHECKPOINT, UNSYNCED)
+OF_A_SEGMENT = (PRODUCERS, CHECKPOINT, UNSYNCED, FLOOR)
 
 
 def folder_name(topic_id: bytes, index: int) -> str:

@@ -32,6 +32,7 @@ from walrusmq.segments.log.damage import (
 )
 from walrusmq.segments.log.index_files import IndexFiles
 from walrusmq.segments.log.indexes import MAX_RELATIVE_OFFSET
+from walrusmq.segments.log.offset_floors import raise_floor, read_floor
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import ABORTS, CHECKPOINT, INDEXES, LOG
 from walrusmq.segments.log.producer_files import load_producers
@@ -153,6 +154,22 @@ class LogRecovery:
         has_existed = size is None and (segment_id > 1 or not self._has_lost_power) and self._folder.had_log(segment_id)
         return judge(size, intact, synced_bytes=self._synced_bytes, has_existed=has_existed, is_followed=is_followed)
 
+    def recover(self) -> None:
+        """`scan` a partition's last log, and skip the offsets that an earlier start has found lost. Raises OSError."""
+        log, segment = self._log, self._log.segment
+        floor = 0 if segment.is_replicated else read_floor(self._files, self._folder, segment.id)
+        self.scan()
+        if floor <= log.end_offset:
+            return
+        if not self.recovery.has_lost:
+            self.recovery.verdict = Verdict.SHORT
+            self._folder.allow_gaps(segment.id)
+            logger.error(
+                "%s (%s) lost its records from offset %d on, as an earlier recovery found. It continues after a gap",
+                self._path, self._folder.topic, log.end_offset,
+            )  # fmt: skip
+        log.skip_to(min(floor, segment.first_offset + MAX_RELATIVE_OFFSET))
+
     def scan(self, limit: int | None = None, *, from_start: bool = False) -> None:
         """Find out where the log ends, deal with what is torn or damaged, and sync it.
 
@@ -184,7 +201,7 @@ class LogRecovery:
             damage = self._unusable(read, damage, end) if limit is None else []
             if damage:
                 missing = self._describe_missing(read, damage, end)
-                self._folder.allow_gaps(log.segment.id)
+                self._prepare_gap(self._synced_offset)
             if limit is None and not damage:
                 self._finish(fd, begin, size)
         finally:
@@ -371,7 +388,7 @@ class LogRecovery:
         self.recovery.verdict = verdict
         if verdict not in (Verdict.SHORT, Verdict.MISSING) or self._log.segment.is_replicated:
             return
-        self._folder.allow_gaps(self._log.segment.id)
+        self._prepare_gap(max(self._log.end_offset, self._synced_offset) + UNKNOWN_ENTRIES)
         if self._synced_offset:
             what = f"has {size} bytes, and {self._synced_bytes} were synced: at least the entries up to offset "
             what += f"{self._synced_offset - 1} are lost"
@@ -380,6 +397,12 @@ class LogRecovery:
         else:
             what = f"is gone, with all its records from offset {self._log.segment.first_offset} on"
         logger.error("%s (%s) %s. If there is a copy of the file, keep it", self._path, self._folder.topic, what)
+
+    def _prepare_gap(self, floor: int) -> None:
+        """Store what the next recovery must know about a loss. Call this before the log or its proofs change."""
+        if floor > self._log.end_offset:
+            raise_floor(self._files, self._folder, self._log.segment.id, floor)
+        self._folder.allow_gaps(self._log.segment.id)
 
     def _load_producers(self) -> None:
         if load_producers(self._files, self._log, self._sealed, self._producers, self._now_ms):

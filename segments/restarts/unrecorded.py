@@ -19,6 +19,7 @@ from walrusmq.protocol.records.legacy import CURRENT_MAGIC, MIN_BATCH_LENGTH
 from walrusmq.runtime.files import Files
 from walrusmq.segments.leader.sealing import finish, max_timestamp_offset
 from walrusmq.segments.log.handles import HandlePool, LogFile
+from walrusmq.segments.log.offset_floors import raise_floor, read_floor
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import CHECKPOINT, LOG, PartitionFolder
 from walrusmq.segments.log.producers import Producers
@@ -113,6 +114,8 @@ class FoundSegments:
         log.skip_to(min_end_offset)
         if (following := self.first_batch_after(opened.id)) is not None and following.base_offset > log.end_offset:
             self._folder.allow_gaps(opened.id + 1)
+        if following is None and (floor := read_floor(self._files, self._folder, opened.id)) > log.end_offset:
+            raise_floor(self._files, self._folder, opened.id + 1, floor)  # only the next seal records the gap
         return finish(self._files, log, None, producers.snapshot(self._now_ms))[0], log.transactions.still_open()
 
     def other_generation(self, sealed: Sequence[SealedSegment], segment: SealedSegment) -> SealedSegment:

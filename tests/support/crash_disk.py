@@ -89,6 +89,16 @@ class CrashDisk(OsFiles):
             del self._gates[call]
             gate.set()
 
+    @contextlib.contextmanager
+    def tampering(self, path: Path) -> Iterator[None]:
+        """What the block does to this file also happens on the medium, so that a power loss doesn't undo it."""
+        yield
+        del self._live[str(path)]
+        self._stable.pop(str(path), None)
+        if path.exists():
+            self._adopt(str(path))
+        self.sync_folder(str(path.parent))
+
     def power_off(self, after_calls: int = 0) -> None:
         """Cut the power now, or in the middle of a modifying call, `after_calls` such calls from now."""
         if after_calls:

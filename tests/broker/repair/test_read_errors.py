@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import threading
 from contextlib import suppress
 from pathlib import Path
 
@@ -13,7 +14,7 @@ from support.copied_topic import Nodes, copied_topic
 from support.embedded import Wire, fetch
 from support.embedded_clusters import roll
 from support.reading import found_in, only_partition
-from support.sealed_copies import content
+from support.sealed_copies import content, log_of
 from support.sick_disk import sick
 from support.waiting import PATIENCE_S, until
 
@@ -21,6 +22,7 @@ from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.segments.leader import thresholds
 from walrusmq.segments.log.expected_files import EXPECTED_FILE
+from walrusmq.segments.log.recovery import LogRecovery
 
 VALUE = b"x" * 100_000
 
@@ -168,3 +170,54 @@ async def test_a_read_error_does_not_make_a_node_forget_that_a_log_is_short(tmp_
             assert nodes[1].led.unopened
         await until(lambda: not nodes[1].led.unopened)
         assert await nodes.put(b"new") > last
+
+
+async def test_a_second_clean_stop_keeps_the_end_of_a_log_that_could_not_be_opened(tmp_path):
+    async with copied_topic(tmp_path, 1) as nodes:
+        await nodes.create(1)
+        for value in (b"a", b"b", b"c"):
+            await nodes.put(value)
+        path = nodes.log_path(1)
+        await nodes.pop(1).stop()
+        os.truncate(path, path.stat().st_size // 3)
+        with sick(nodes.disks[1], ("pread",), errno.EIO, f"-0/{path.name}"):
+            await nodes.start(1)
+            assert nodes[1].led.unopened
+            await nodes.pop(1).stop()
+        await nodes.start(1)
+        assert await nodes.put(b"new") == 3
+
+
+async def test_a_partition_that_opens_late_is_scanned_on_a_thread_and_knows_its_producers(tmp_path, monkeypatch):
+    async with copied_topic(tmp_path, 1) as nodes:
+        await nodes.create(1)
+        await nodes.put(b"a", producer=Producer(7, 0, 0))
+        await nodes.kill(1)
+        threads, scan = set(), LogRecovery.scan
+        with sick(nodes.disks[1], ("pread",), errno.EIO, "0000000001.producers"):
+            nodes.log_path(1).with_suffix(".producers").write_bytes(b"unreadable")
+            await nodes.start(1)
+            monkeypatch.setattr(LogRecovery, "scan", lambda self: threads.add(threading.get_ident()) or scan(self))
+        await until(lambda: not nodes[1].led.unopened)
+        assert threads
+        assert threading.get_ident() not in threads
+        assert await nodes.put(b"a", producer=Producer(7, 0, 0)) == 0
+        assert await nodes.put(b"b", producer=Producer(7, 0, 1)) == 1
+        assert await nodes.read() == {0: b"a", 1: b"b"}
+
+
+@pytest.mark.parametrize("victim", [1, 2])
+async def test_a_list_of_gaps_with_a_bad_sector_is_replaced(tmp_path, monkeypatch, victim):
+    async with copied_topic(tmp_path, scrub_bytes_per_second=1 << 33, log_cleaner_backoff_ms=10**7) as nodes:
+        await nodes.create(1, 2, 3, cleanup_policy="compact")
+        for value in (b"old", b"new"):
+            await nodes.put(value, key=b"a")
+        await roll(list(nodes.values()), "t", 1)
+        await nodes[1].partitions.cleaner.compact_all()
+        await until(lambda: log_of(nodes[victim]).with_suffix(".gaps").exists())
+        path = log_of(nodes[victim]).with_suffix(".gaps")
+        with path.open("rb") as gaps:  # while it is open, no other file can get its inode
+            data, sector = gaps.read(), BadSector(monkeypatch, path, 0)
+            await until(lambda: not os.fstat(gaps.fileno()).st_nlink)
+            await until(lambda: content(path) == data and len(nodes.partition().sealed[0].holders) == 3)
+            sector.is_bad = False

@@ -14,9 +14,10 @@ from walrusmq.runtime.files import OsFiles
 from walrusmq.segments.log.checkpoint import (
     MARKER_FILE,
     RecoveryPoint,
-    consume_marker,
     leave_marker,
     read_checkpoint,
+    read_marker,
+    remove_marker,
     write_checkpoint,
 )
 from walrusmq.segments.log.partition_folder import CHECKPOINT, PartitionFolder
@@ -64,6 +65,12 @@ def test_a_truncated_checkpoint_is_ignored(tmp_path: Path) -> None:
     for size in range(len(whole)):
         path.write_bytes(whole[:size])
         assert read_checkpoint(files, folder, 3, 100) is None
+
+
+def consume_marker(files, folder):
+    points = read_marker(files, folder)
+    remove_marker(files, folder)
+    return points
 
 
 @given(st.dictionaries(keys, points, max_size=5))
