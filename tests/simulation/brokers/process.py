@@ -184,8 +184,10 @@ class Process(asyncio.AbstractEventLoop):
         """Report each task whose exception was never retrieved, as asyncio does when it collects the task."""
         # `gather` retrieves the exceptions only when the last of its tasks has ended
         gathered = {child for task in self.tasks for child in getattr(task._fut_waiter, "_children", ())}
+        # a crash can come between a task's end and the callback that retrieves its exception
+        announced = {each for call in self._soon for each in call.arguments or () if isinstance(each, _Task)}
         for task in self.tasks:
-            if task.done() and task._log_traceback and task not in gathered:
+            if task.done() and task._log_traceback and task not in gathered and task not in announced:
                 self.call_exception_handler({"message": f"{task.get_name()} failed", "exception": task.exception()})
 
     async def create_connection(self, protocol_factory: Any, host: Any = None, port: Any = None, **_: Any) -> Any:
