@@ -172,6 +172,7 @@ class Node:
                 lambda: self.partitions, tickets=lambda: self.services.transaction_peers().tickets
             ),
         )
+        self.store.resources.paused_s = self.awake.paused_s
         self.store.appends.limit_memory(buffered_bytes(settings))
         self.metrics = new_metrics()
         self._parts = parts = NodeParts(

@@ -61,8 +61,8 @@ class PartitionServices:
         self.rollovers = Rollovers(
             me, image, proposer, metrics, store.appends, cluster.call, seals=lambda: self._replication_parts().seals
         )
-        earlier = EarlierBatches(image, settings, clock, cluster.request)
-        self.hand_overs = HandOvers(image, cluster.request, earlier, is_failing_over)
+        earlier = EarlierBatches(image, settings, clock, cluster.request, parts.awake)
+        self.hand_overs = HandOvers(image, cluster.request, earlier, is_failing_over, parts.awake)
         self.led = LedPartitions(me, image, settings, store, self.rollovers, slicer, self.hand_overs, self._replicate)
         self._remote_reads = RemoteReads(cluster.call, image.is_live)
         self._sealed: RepairServices | None = None

@@ -87,12 +87,13 @@ class Drain:
         self._image.subscribe(self._follow)
         tasks = [asyncio.create_task(self._drain(limit_s)), asyncio.create_task(self._wait_until_pointless())]
         try:
-            done, _ = await asyncio.wait(tasks, timeout=limit_s, return_when=asyncio.FIRST_COMPLETED)
-            if not done:
-                logger.error("drain.on.stop.ms has passed, so this node stops although %s", self._obstacle)
+            async with self._parts.awake.timeout(limit_s):
+                done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             for task in done:
                 if (error := task.exception()) is not None:
                     logger.error("the drain has failed, so this node stops without it", exc_info=error)
+        except TimeoutError:
+            logger.error("drain.on.stop.ms has passed, so this node stops although %s", self._obstacle)
         finally:
             self._image.unsubscribe(self._follow)
             for task in tasks:
@@ -104,7 +105,7 @@ class Drain:
         self._ahead = self._ahead & draining if self._node_id in draining else draining
 
     async def _wait_until_pointless(self) -> None:
-        lifecycle, clock, image = self._parts.lifecycle, self._parts.clock, self._image
+        lifecycle, clock, image = self._parts.lifecycle, self._parts.awake, self._image
         had_lease_s = clock.monotonic()
         while lifecycle.is_serving and not lifecycle.is_aside:
             if all(is_draining(image, node.id) for node in image.live_nodes):
@@ -118,7 +119,7 @@ class Drain:
             await asyncio.sleep(CHECK_EVERY_S)
 
     async def _drain(self, limit_s: float) -> None:
-        clock = self._parts.clock
+        clock = self._parts.awake
         warn_at_s, until_s = clock.monotonic(), clock.monotonic() + limit_s
         await self._mark_draining()
         await self._hand_over()
@@ -129,7 +130,7 @@ class Drain:
                 logger.warning(
                     "this node can't stop yet: %s. Start the nodes that are down, and let them catch up. It stops "
                     "anyway in %.0f s (drain.on.stop.ms), or at a second signal",
-                    obstacle, until_s - clock.monotonic(),
+                    obstacle, max(0, until_s - clock.monotonic()),
                 )  # fmt: skip
             await asyncio.sleep(CHECK_EVERY_S)
         await redirect_clients(self._partitions.led)
@@ -147,7 +148,7 @@ class Drain:
                 await asyncio.sleep(CHECK_EVERY_S)
 
     async def _hand_over(self) -> None:
-        clock, rollovers = self._parts.clock, self._partitions.rollovers
+        clock, rollovers = self._parts.awake, self._partitions.rollovers
         fewest, progress_s = float("inf"), clock.monotonic()
         while left := self._image.led_counts[self._node_id]:
             if left < fewest:

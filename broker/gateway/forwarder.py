@@ -32,7 +32,7 @@ class Forwarder:
         """``node_ports`` are this node's ordinary client ports, through which it forwards requests to itself."""
         prefers_tls = self.serves_all_listeners and node.settings.security_inter_broker_protocol == "SSL"
         self.upstreams = Upstreams(node, node_ports, encryption, prefers_tls=prefers_tls)
-        self.response_memory = ResponseMemory(limits.buffered_bytes)
+        self.response_memory = ResponseMemory(limits.buffered_bytes, node.awake)
         self.clients: dict[Connection, tuple[Links, Account]] = {}
         self._node = node
         self._limits = limits

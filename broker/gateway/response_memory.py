@@ -12,6 +12,7 @@ from collections import deque
 
 from walrusmq.broker.server.connection import Connection
 from walrusmq.broker.server.listener import SHORT_MEMORY_TIMEOUT_S
+from walrusmq.runtime.awake_clock import AwakeClock
 
 #: While links wait, this is how often we look for responses that clients have read.
 CHECK_S = 0.005
@@ -76,7 +77,8 @@ class Account:
 class ResponseMemory:
     """Shared by the clients of one listener. Requests get memory in the order in which they first needed some."""
 
-    def __init__(self, max_bytes: int) -> None:
+    def __init__(self, max_bytes: int, awake: AwakeClock) -> None:
+        self._awake = awake
         self.max_bytes = max_bytes
         self.used_bytes = 0
         """The memory that all accounts hold. A response that has been sent counts until the next `release_sent`."""
@@ -113,7 +115,7 @@ class ResponseMemory:
             return
         self.check_after(CHECK_S)
         if not is_read_enough:
-            now_s = asyncio.get_running_loop().time()
+            now_s = self._awake.monotonic()
             for account in unread:
                 if account.has_stalled(now_s):
                     account.connection.cut_off(f"max.buffered.bytes ({self.max_bytes}) is used up and it isn't reading")

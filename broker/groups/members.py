@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple
 
+from walrusmq.broker.coordination.effects import Pause
 from walrusmq.broker.metadata.config_changes import MAX_GROUP_ID_LENGTH
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import (
@@ -214,8 +215,8 @@ class PendingMembers:
 
     def __init__(self, memory: GroupsMemory) -> None:
         self._memory = memory
-        self._pending: dict[str, tuple[int, str]] = {}
-        """Each id's expiry time, and the address that it was given to."""
+        self._pending: dict[str, tuple[int, str, int]] = {}
+        """Each id's expiry time, the address that it was given to, and its session timeout."""
 
     def __len__(self) -> int:
         return len(self._pending)
@@ -223,28 +224,33 @@ class PendingMembers:
     def __contains__(self, member_id: str) -> bool:
         return member_id in self._pending
 
-    def add(self, member_id: str, deadline_ms: int, client_host: str) -> None:
+    def add(self, member_id: str, deadline_ms: int, client_host: str, timeout_ms: int = 0) -> None:
         """Hand an id out. Raises GroupMaxSizeReached if the group or the client has too many."""
         if len(self._pending) >= MAX_PENDING_MEMBERS // 2:
             # for fairness, one address may hold only as many ids as remain free
-            own = sum(host == client_host for _, host in self._pending.values())
+            own = sum(host == client_host for _, host, _ in self._pending.values())
             if own >= MAX_PENDING_MEMBERS - len(self._pending):
                 raise GroupMaxSizeReached(f"{own} members from {client_host} are about to join the group")
         self._memory.check(client_host, PENDING_BYTES + len(member_id))
         self._memory.reserve(client_host, PENDING_BYTES + len(member_id))
-        self._pending[member_id] = deadline_ms, client_host
+        self._pending[member_id] = deadline_ms, client_host, timeout_ms
 
     def remove(self, member_id: str) -> bool:
         """Remove an id whose member has joined or given up. Returns False if it isn't pending."""
         if member_id not in self._pending:
             return False
-        _, client_host = self._pending.pop(member_id)
+        _, client_host, _ = self._pending.pop(member_id)
         self._memory.give_back(client_host, PENDING_BYTES + len(member_id))
         return True
 
+    def postpone(self, pause: Pause) -> None:
+        """Extend the time to join with each id."""
+        for member_id, (deadline_ms, client_host, timeout_ms) in self._pending.items():
+            self._pending[member_id] = pause.extend(deadline_ms, timeout_ms), client_host, timeout_ms
+
     def end(self, now_ms: int) -> None:
         """Forget expired ids."""
-        for member_id in [key for key, (deadline_ms, _) in self._pending.items() if now_ms >= deadline_ms]:
+        for member_id in [key for key, (deadline_ms, _, _) in self._pending.items() if now_ms >= deadline_ms]:
             self.remove(member_id)
 
     def clear(self) -> None:
@@ -254,7 +260,7 @@ class PendingMembers:
 
     def deadlines_ms(self) -> Iterable[int]:
         """The expiry time of each id."""
-        return (deadline_ms for deadline_ms, _ in self._pending.values())
+        return (deadline_ms for deadline_ms, _, _ in self._pending.values())
 
 
 class Roster(Mapping[str, ClassicMember]):

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import SendRequest
     from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.settings import Settings
+    from walrusmq.runtime.awake_clock import AwakeClock
     from walrusmq.runtime.clock import Clock
     from walrusmq.segments.leader.partition import Partition
 
@@ -58,10 +59,13 @@ class EarlierBatches:
     It admits an unknown producer's batch only if no node reports an earlier one.
     """
 
-    def __init__(self, image: ClusterImage, settings: Settings, clock: Clock, send_request: SendRequest) -> None:
+    def __init__(
+        self, image: ClusterImage, settings: Settings, clock: Clock, send_request: SendRequest, awake: AwakeClock
+    ) -> None:
         self._image = image
         self._settings = settings
         self._clock = clock
+        self._awake = awake
         self._send_request = send_request
         self._noted: OrderedDict[Key, _Noted] = OrderedDict()
         """The lowest sequence number seen from each producer. The least recently updated entry comes first."""
@@ -88,7 +92,7 @@ class EarlierBatches:
 
     def has_none_before(self, topic_id: bytes, index: int, batch: EarlyBatch) -> bool:
         """Whether this node is sure that it has seen no earlier batch of that producer."""
-        now_s = self._clock.monotonic()
+        now_s = self._awake.monotonic()
         noted = self._noted.get((topic_id, index, batch.producer_id, batch.producer_epoch))
         if noted is not None and now_s < noted.until_s and comes_after(batch.base_sequence, noted.base_sequence):
             return False
@@ -140,10 +144,10 @@ class EarlierBatches:
     def _remember(self, key: Key, base_sequence: int) -> None:
         """Remember the batch, unless an earlier batch of the same producer is already remembered.
 
-        An entry expires no later than an idle producer's state. Otherwise a producer whose state has expired would be
-        blocked by the entry for a batch that was stored long ago.
+        Apart from pauses, an entry expires no later than an idle producer's state. Otherwise a producer whose state has
+        expired would be blocked by the entry for a batch that was stored long ago.
         """
-        now_s, noted = self._clock.monotonic(), self._noted
+        now_s, noted = self._awake.monotonic(), self._noted
         known = noted.get(key)
         if known is not None and now_s < known.until_s and comes_after(base_sequence, known.base_sequence):
             return

@@ -61,6 +61,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import SendRequest
     from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
     from walrusmq.broker.partitions.earlier_batches import EarlierBatches
+    from walrusmq.runtime.awake_clock import AwakeClock
     from walrusmq.segments.leader.partition import Partition
 
 logger = logging.getLogger("walrusmq.partitions")
@@ -194,8 +195,10 @@ class HandOvers:
         send_request: SendRequest,
         earlier: EarlierBatches,
         is_failing_over: Callable[[PartitionImage], bool],
+        awake: AwakeClock,
     ) -> None:
         self.earlier = earlier
+        self._awake = awake
         self._is_failing_over = is_failing_over
         """Tells whether a partition is about to get a new leader.
 
@@ -450,7 +453,7 @@ class HandOvers:
         self._gaps_made += 1
         if self._gaps_made > MAX_GAPS:
             self._gaps, self._gaps_made = {}, 0
-        gap = _Gap(place[1], asyncio.get_running_loop().time() + REFUSAL_MS / 1000)
+        gap = _Gap(place[1], self._awake.monotonic() + REFUSAL_MS / 1000)
         self._gaps.setdefault(lane.key, {}).setdefault(place[0], gap)
 
     def _is_behind_gap(self, lane: _Lane, batch: QueuedBatch) -> bool:
@@ -462,7 +465,7 @@ class HandOvers:
         gaps = self._gaps.get(lane.key)
         if gaps is None or (place := _place_in_sequence(batch)) is None or (gap := gaps.get(place[0])) is None:
             return False
-        if comes_after(place[1], gap.sequence) and asyncio.get_running_loop().time() < gap.until_s:
+        if comes_after(place[1], gap.sequence) and self._awake.monotonic() < gap.until_s:
             return True
         del gaps[place[0]]
         if not gaps:

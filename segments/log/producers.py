@@ -13,7 +13,7 @@ wrong transaction.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from itertools import islice
 from typing import NamedTuple
 
@@ -174,11 +174,18 @@ class Producers:
     """The producers of one partition."""
 
     __slots__ = (
-        "_admitted", "_complete_ms", "_crowded_ms", "_refusals", "_states", "_totals", "expiration_ms",
+        "_admitted", "_complete_ms", "_crowded_ms", "_paused_s", "_refusals", "_states", "_totals", "expiration_ms",
         "restored_offset",
     )  # fmt: skip
 
-    def __init__(self, expiration_ms: int = DEFAULT_EXPIRATION_MS, totals: ProducerTotals | None = None) -> None:
+    def __init__(
+        self,
+        expiration_ms: int = DEFAULT_EXPIRATION_MS,
+        totals: ProducerTotals | None = None,
+        paused_s: Callable[[], float] = lambda: 0.0,
+    ) -> None:
+        """``paused_s`` is `AwakeClock.paused_s`. A pause doesn't count towards the wait for an earlier batch."""
+        self._paused_s = paused_s
         self.expiration_ms = expiration_ms
         """How long a producer is remembered after its last batch; may be changed at any time."""
         self.restored_offset = 0
@@ -217,7 +224,9 @@ class Producers:
                     return batch
         if self._refusals:
             self._refuse_behind(producer_id, epoch, base_sequence, now_ms)
-        may_be_early = now_ms < self._complete_ms and base_sequence and (state is None or epoch >= state.epoch)
+        may_be_early = (
+            base_sequence and (state is None or epoch >= state.epoch) and self._awake_ms(now_ms) < self._complete_ms
+        )
         if may_be_early and (
             self.knows(producer_id, now_ms) or (producer_id, epoch, base_sequence) not in self._admitted
         ):
@@ -261,7 +270,11 @@ class Producers:
 
     def await_hand_over(self, now_ms: int) -> None:
         """Expect the previous leader's queued batches, which may arrive after later ones."""
-        self._complete_ms = now_ms + HAND_OVER_MS
+        self._complete_ms = self._awake_ms(now_ms) + HAND_OVER_MS
+
+    def _awake_ms(self, now_ms: int) -> int:
+        """The time without this process's pauses, for the deadlines of the handover and of refusals."""
+        return now_ms - int(self._paused_s() * 1000)
 
     def knows(self, producer_id: int, now_ms: int) -> bool:
         """Whether a producer is remembered, and hasn't expired."""
@@ -297,7 +310,11 @@ class Producers:
 
     def refused(self, now_ms: int) -> list[tuple[int, int, int]]:
         """The producer id, epoch and sequence number of the batches that are expected to be sent again."""
-        return [(key, each.epoch, each.base_sequence) for key, each in self._refusals.items() if now_ms < each.until_ms]
+        return [
+            (key, each.epoch, each.base_sequence)
+            for key, each in self._refusals.items()
+            if self._awake_ms(now_ms) < each.until_ms
+        ]
 
     def refuse(self, producer_id: int, epoch: int, base_sequence: int, error: KafkaError, now_ms: int) -> None:
         """Record a temporary refusal. Until the batch is resent, its producer's later batches get the same error.
@@ -306,13 +323,13 @@ class Producers:
         epoch, and resends records that other partitions have stored. And if the producer is unknown, it may start at
         any sequence number, so its later batches would be stored ahead of the refused batch.
         """
-        refusal = self._refusals.get(producer_id)
-        if refusal is not None and refusal.epoch == epoch and now_ms < refusal.until_ms:
+        refusal, awake_ms = self._refusals.get(producer_id), self._awake_ms(now_ms)
+        if refusal is not None and refusal.epoch == epoch and awake_ms < refusal.until_ms:
             if comes_after(base_sequence, refusal.base_sequence):
                 return
         elif len(self._refusals) >= MAX_REFUSALS:
             self._forget_refusals()
-        self._refusals[producer_id] = _Refusal(epoch, base_sequence, now_ms + REFUSAL_MS, type(error), str(error))
+        self._refusals[producer_id] = _Refusal(epoch, base_sequence, awake_ms + REFUSAL_MS, type(error), str(error))
 
     def refuse_lost(self, end_offset: int, error: KafkaError, now_ms: int) -> None:
         """Expect retries of the batches at or after this offset, which a failed sync has lost. See `refuse`."""
@@ -325,7 +342,7 @@ class Producers:
         refusal = self._refusals.get(producer_id)
         if refusal is None:
             return
-        if now_ms >= refusal.until_ms:
+        if self._awake_ms(now_ms) >= refusal.until_ms:
             del self._refusals[producer_id]
         elif refusal.epoch == epoch and comes_after(base_sequence, refusal.base_sequence):
             raise refusal.error(f"an earlier batch was refused: {refusal.text}")

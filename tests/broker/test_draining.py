@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
+from support.clocks import pausable
 from support.copied_topic import copied_topic
 from support.waiting import until
 
@@ -63,6 +66,38 @@ async def test_a_node_without_a_majority_doesnt_wait(tmp_path: Path, monkeypatch
     async with copied_topic(tmp_path, lease_ms=2000, **SETTINGS) as nodes:
         await nodes.kill(1, 2)
         await until(asyncio.create_task(nodes[3].drain()).done)
+
+
+@pytest.mark.parametrize("pause_s", [1800, 7200])
+async def test_a_pause_neither_ends_nor_shortens_the_wait(tmp_path: Path, monkeypatch, caplog, pause_s: int) -> None:
+    pause = pausable(monkeypatch)
+    monkeypatch.setattr(draining, "WARN_EVERY_S", 0)
+    async with copied_topic(tmp_path, **SETTINGS) as nodes:
+        await nodes.pop(2).stop()
+        drain = asyncio.create_task(nodes[3].drain())
+        await until(lambda: "can't stop yet" in caplog.text)
+        caplog.clear()
+        pause(pause_s)
+        await until(lambda: drain.done() or caplog.text.count("can't stop yet") >= 2)
+        assert drain.cancel(), "the cluster has no majority without this node"
+        await asyncio.wait([drain])
+        assert 3500 < int(re.findall(r"stops anyway in (\S+) s", caplog.text)[-1]) <= 3600
+
+
+async def test_a_node_keeps_handing_over_after_a_pause(tmp_path: Path, monkeypatch, caplog) -> None:
+    pause = pausable(monkeypatch)
+    monkeypatch.setattr(draining, "NO_MAJORITY_S", 3600)
+    async with copied_topic(tmp_path, **SETTINGS) as nodes:
+        await nodes.create(3)
+        with monkeypatch.context() as patch:
+            fruitless = Mock(return_value=asyncio.create_task(asyncio.sleep(0)))
+            patch.setattr(nodes[3].partitions.rollovers, "begin", fruitless)
+            drain = asyncio.create_task(nodes[3].drain())
+            await until(lambda: any("drain" in call.args for call in fruitless.call_args_list))
+            pause(2 * draining.HAND_OVER_PATIENCE_S)
+        await drain
+        assert "no other node has taken over" not in caplog.text
+        assert nodes.partition().open.leader != 3
 
 
 async def test_the_wait_ends_with_an_error_at_its_limit(tmp_path: Path, caplog) -> None:

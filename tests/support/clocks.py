@@ -2,8 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
-from typing import Any
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from walrusmq.runtime.clock import SystemClock
+
+if TYPE_CHECKING:
+    import pytest
 
 #: For an `AwakeClock` that timers read every 10 ms. A longer gap between two readings is a pause of the process.
 MAX_TIMER_GAP_S = 0.02
@@ -34,3 +41,17 @@ class StoppedClock(MovedClock):
         for _ in range(round(seconds * 8)):
             self.seconds += 1 / 8
             node.awake.monotonic()
+
+
+def pausable(monkeypatch: pytest.MonkeyPatch) -> Callable[[float], None]:
+    """Return a function that imitates a pause of so many seconds. Call this before the nodes start.
+
+    The clocks of all nodes and of the event loop jump, so a wait of the test must not span the pause.
+    """
+    pauses_s: list[float] = []
+    loop = asyncio.get_running_loop()
+    monotonic, now_ms, loop_time = SystemClock.monotonic, SystemClock.now_ms, loop.time
+    monkeypatch.setattr(SystemClock, "monotonic", staticmethod(lambda: monotonic() + sum(pauses_s)))
+    monkeypatch.setattr(SystemClock, "now_ms", lambda clock: now_ms(clock) + int(sum(pauses_s) * 1000))
+    monkeypatch.setattr(loop, "time", lambda: loop_time() + sum(pauses_s))
+    return pauses_s.append

@@ -248,7 +248,7 @@ class ClassicGroup(Generations):
 
     def _hand_out_id(self, member_id: str, joining: ClassicMember, to: object, now_ms: int) -> None:
         deadline_ms = now_ms + joining.session_timeout_ms
-        self._pending.add(member_id, deadline_ms, joining.client_host)
+        self._pending.add(member_id, deadline_ms, joining.client_host, joining.session_timeout_ms)
         self._arm(deadline_ms)
         self._answers.refuse_join(to, member_id, MemberIdRequired("join again with this member id"))
 

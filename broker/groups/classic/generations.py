@@ -81,6 +81,7 @@ class Generations:
 
     def postpone(self, pause: Pause) -> None:
         """Extend the members' sessions, and their time to take part in a rebalance."""
+        self._pending.postpone(pause)
         for member in self.members.values():
             member.deadline_ms = pause.extend(member.deadline_ms, member.session_timeout_ms)
         timeout_ms = self.members.rebalance_timeout_ms()

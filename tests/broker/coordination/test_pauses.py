@@ -5,10 +5,11 @@ import asyncio
 import pytest
 from support.clocks import StoppedClock
 from support.embedded import Wire, create_topic, running_node
-from support.group_members import make_coordinator, stable_member
+from support.group_members import JOIN_VERSION, join_request, make_coordinator, stable_member
 from support.transactional_producer import TransactionalProducer
 from support.waiting import until
 
+from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 
 NIGHT_S = 8 * 3_600
@@ -42,6 +43,19 @@ async def test_a_member_keeps_its_session_and_its_connection_through_the_nodes_s
         clock.run_for(session.timeout_ms / 1000, node)
         await ring_alarms(node.coordinator.shards)
         await until(lambda: not group.members)
+
+
+@pytest.mark.parametrize(("waits_s", "code"), [(9, ErrorCode.NONE), (10, ErrorCode.UNKNOWN_MEMBER_ID)])
+async def test_a_new_member_id_outlasts_the_nodes_sleep_and_expires_later(tmp_path, waits_s, code):
+    clock = StoppedClock()
+    async with running_node(tmp_path, clock=clock) as node, await Wire.to(node) as wire:
+        await make_coordinator(wire)
+        offer = await wire.ask(join_request("g", session_timeout_ms=10_000), JOIN_VERSION)
+        assert offer.error_code == ErrorCode.MEMBER_ID_REQUIRED
+        clock.seconds += NIGHT_S
+        clock.run_for(waits_s, node)
+        await ring_alarms(node.coordinator.shards)
+        assert (await wire.ask(join_request("g", member_id=offer.member_id), JOIN_VERSION)).error_code == code
 
 
 async def test_a_transaction_outlasts_the_nodes_sleep_and_times_out_later(tmp_path):

@@ -6,10 +6,12 @@ import asyncio
 import socket
 import tracemalloc
 from contextlib import AsyncExitStack, contextmanager
+from unittest.mock import Mock
 
 import pytest
 import pytest_asyncio
-from support.embedded import Wire, create_topic
+from support.clocks import StoppedClock
+from support.embedded import Wire, create_topic, running_node
 from support.embedded_clusters import put, three_nodes
 from support.long_leases import LONG_LEASES
 from support.systems import needs_files
@@ -134,3 +136,21 @@ async def test_clients_that_never_read_hold_up_others_only_briefly(nodes, wires,
         await until(lambda: not nodes[0].gateway.response_memory.is_short)
     monkeypatch.undo()
     assert "is used up and it isn't reading" in caplog.text
+
+
+async def test_only_time_in_which_the_node_runs_counts_as_a_clients_stall(tmp_path):
+    clock, connection = StoppedClock(), Mock(is_closing=False)
+    async with running_node(tmp_path, clock=clock, gateway_listen=0) as node:
+        memory = node.gateway.response_memory
+        unread, waiting = response_memory.Account(memory, connection), response_memory.Account(memory, Mock())
+        unread.reserve(memory.max_bytes)
+        waiting.is_collecting = True
+        waiting.reserve(1)
+        memory._check()
+        clock.seconds += 3600
+        memory._check()
+        assert not connection.cut_off.called
+        clock.run_for(response_memory.SHORT_MEMORY_TIMEOUT_S, node)
+        memory._check()
+        waiting.release()
+        assert connection.cut_off.called

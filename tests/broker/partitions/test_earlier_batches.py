@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 from unittest.mock import Mock
 
 import pytest
+from support.clocks import pausable
 from support.embedded import Wire, batch_of, create_topic, produce
 from support.embedded_clusters import roll, three_nodes
 from support.reading import only_partition
@@ -14,6 +15,7 @@ from support.waiting import until
 from walrusmq.broker.partitions import earlier_batches
 from walrusmq.consensus.transport.errors import PeerUnreachable
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.messages.internal.hand_over_batches import EarlyBatch
 from walrusmq.protocol.records.batch import Producer
 from walrusmq.segments.leader import append_queue
 from walrusmq.segments.log.open_log import OpenLog
@@ -117,6 +119,16 @@ async def test_a_batch_stays_behind_one_that_was_refused_or_may_have_been(tmp_pa
         await roll(nodes, "t", 2)
         early = await held_back(nodes[1], 1)
         assert (await send(nodes[1], 0), await early) == ((0, 0), (0, 1))
+
+
+async def test_a_node_remembers_a_refused_batch_through_a_pause(tmp_path, monkeypatch):
+    pause = pausable(monkeypatch)
+    async with led_by_one(tmp_path) as nodes:
+        nodes[2].led.moves.fenced()
+        assert (await send(nodes[2], 0))[0] == RETRY
+        pause(3600)
+        later = EarlyBatch(producer_id=7, producer_epoch=0, base_sequence=1)
+        assert not nodes[2].led.earlier.has_none_before(nodes[0].led.get("t", 0).topic_id, 0, later)
 
 
 async def test_the_next_leader_recognizes_a_retry_of_what_the_previous_one_stored(tmp_path):

@@ -9,6 +9,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from support.clocks import pausable
 from support.embedded import batch_of
 from support.segment_stores import TOPIC_ID
 from support.waiting import until
@@ -23,6 +24,7 @@ from walrusmq.protocol.messages.internal.hand_over_batches import (
     PartitionOutcomes,
 )
 from walrusmq.protocol.records.batch import Producer, decode_batches
+from walrusmq.runtime.awake_clock import MAX_STEP_S, AwakeClock
 from walrusmq.segments.leader.queued_batches import QueuedBatch
 
 STORED, NOT_LEADER, TIMED_OUT = ErrorCode.NONE, ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.REQUEST_TIMED_OUT
@@ -42,7 +44,8 @@ class Stage:
         topic = SimpleNamespace(partitions=[SimpleNamespace(open=self.segment)] * 3)
         image: Any = SimpleNamespace(topics={TOPIC_ID: topic}, applied_index=1, has_leader=lambda _: self.has_leader)
         image.feature_level = feature_level
-        self.lanes = hand_overs.HandOvers(image, self._ask, Mock(), lambda _: self.is_failing_over)
+        awake = AwakeClock(asyncio.get_running_loop().time, MAX_STEP_S)
+        self.lanes = hand_overs.HandOvers(image, self._ask, Mock(), lambda _: self.is_failing_over, awake)
 
     def _ask(self, node_id: int, request: Any, timeout_ms: float) -> asyncio.Future[Any]:
         parts = request.partitions or [request]
@@ -142,6 +145,15 @@ async def test_an_unknown_outcome_is_passed_on_and_no_later_batch_overtakes(unkn
     await stage.answer(unknown)
     await stage.answer(NOT_LEADER)
     assert (stage.codes, stage.got[2]) == ([STORED, unknown, NOT_LEADER], [])
+
+
+async def test_no_batch_overtakes_a_failed_one_after_a_pause(monkeypatch: pytest.MonkeyPatch) -> None:
+    pause, stage = pausable(monkeypatch), Stage()
+    await stage.send(0)
+    await stage.answer(TIMED_OUT)
+    pause(3600)
+    await stage.send(1)
+    assert (stage.codes, stage.got[1]) == ([TIMED_OUT, NOT_LEADER], [0])
 
 
 async def test_batches_wait_for_a_failover_but_not_for_a_leader_that_is_down() -> None:

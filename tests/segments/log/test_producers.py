@@ -202,6 +202,22 @@ def test_a_gap_during_a_hand_over_gets_a_retriable_error() -> None:
         log.append(9, epoch=1, now_ms=NOW_MS + HAND_OVER_MS)
 
 
+@pytest.mark.parametrize("is_refused", [False, True])
+def test_a_pause_does_not_count_towards_the_wait_for_an_earlier_batch(is_refused: bool) -> None:
+    paused_s = 50
+    producers = Producers(DAY_MS, paused_s=lambda: paused_s)
+    if is_refused:
+        producers.refuse(7, 0, 0, NotLeaderOrFollower("no lease"), NOW_MS)
+    else:
+        producers.await_hand_over(NOW_MS)
+    paused_s += 3600
+    until_ms = NOW_MS + 3_600_000 + (REFUSAL_MS if is_refused else HAND_OVER_MS)
+    with pytest.raises(NotLeaderOrFollower):
+        producers.check(7, 0, 1, 1, until_ms - 1)
+    assert bool(producers.refused(until_ms - 1)) == is_refused
+    assert producers.check(7, 0, 1, 1, until_ms) is None
+
+
 def test_a_refused_batch_that_is_never_retried_eventually_becomes_a_gap() -> None:
     log = Log()
     log.append(0)
