@@ -285,7 +285,7 @@ class SegmentStore:
         assert key not in self._partitions, "a partition is opened once"
         folder = self.own_folder(topic, topic_id, index)
         log = self.resources.make_log(folder, open_segment)
-        producers = Producers(self._producer_id_expiration_ms, self._producer_totals)
+        producers = Producers(self._producer_id_expiration_ms, self._producer_totals, self.resources.paused_s)
         offered = self._offers.open(key, folder, open_segment)
         is_restored = self.is_restored and offered is None
         if is_restored or open_segment.first_offset > (sealed[-1].end_offset if sealed else log_start_offset):

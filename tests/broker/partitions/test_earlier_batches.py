@@ -136,3 +136,16 @@ async def test_the_next_leader_recognizes_a_retry_of_what_the_previous_one_store
         assert await send(nodes[0], 0) == (0, 0)
         await roll(nodes, "t", 2)
         assert [await send(nodes[1], sequence) for sequence in (0, 1)] == [(0, 0), (0, 1)]
+
+
+async def test_a_new_leader_still_waits_for_earlier_batches_after_a_pause(tmp_path, monkeypatch):
+    pause = pausable(monkeypatch)
+    async with led_by_one(tmp_path) as nodes:
+        assert await send(nodes[0], 0) == (0, 0)
+        await roll(nodes, "t", 2)
+        assert await send(nodes[1], 1) == (0, 1)
+        pause(earlier_batches.HAND_OVER_MS / 1000 + 1)
+        await until(lambda: all(node.partitions.leases.is_valid for node in nodes))
+        early = asyncio.create_task(send(nodes[1], 3))
+        await until(lambda: early.done() or nodes[1].store.appends.waiting_batches)
+        assert (await send(nodes[1], 2), await early) == ((0, 2), (0, 3))
