@@ -79,9 +79,9 @@ class Readiness:
             return []
 
     def count_set_aside(self) -> int:
-        """Count the files and folders that were set aside, for ``walrusmq doctor``."""
+        """Count the files and folders that were set aside, for ``walrusmq doctor``. `outvoted` reports its own."""
         try:
-            return 0 if self._disk.is_stalled else len(self._store.names_set_aside())
+            return 0 if self._disk.is_stalled else len(self._store.names_set_aside()) - len(self.outvoted())
         except OSError:  # `warnings` reports that the folder can't be read
             return 0
 

@@ -334,7 +334,7 @@ class SealedLog:
             report = (
                 f"{self.file.path} is damaged ({found}). Consumers of {self._folder.topic}-{self._folder.index} skip "
                 f"{missing}. If a backup has this file with all {segment.size_bytes} bytes, stop the node and "
-                "put it back"
+                "put it back, unless the topic is compacted"
             )
             if damage:
                 return self._verify_without(damage, report)

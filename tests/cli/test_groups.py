@@ -70,6 +70,20 @@ def test_a_group_with_the_consumer_protocol_is_shown_with_its_members(
     assert listed["new"] == json.loads(said(capsys, "groups", "describe", "new", "--json"))["protocol"] == "consumer"
 
 
+def test_a_reset_with_only_back_skips_no_record(capsys: pytest.CaptureFixture[str]) -> None:
+    def reset(*words: str) -> dict[str, int]:
+        moves = json.loads(said(capsys, "groups", "reset", "careful", "--json", *words))["partitions"]
+        return {move["topic"]: move["after"] for move in moves}
+
+    for topic in ("lagging", "ahead", "unread"):
+        said(capsys, "produce", topic, "a", "b", "c")
+    reset("-t", "lagging", "--to", "1")
+    reset("-t", "ahead", "--to", "3")
+    assert reset("--to", "2", "--only-back") == {"lagging": 1, "ahead": 2}
+    assert reset("-t", "unread", "--to", "2", "--only-back") == {}
+    assert "lag 3" in said(capsys, "groups", "describe", "careful")
+
+
 def test_a_reset_needs_a_valid_target_and_a_group_with_offsets(capsys: pytest.CaptureFixture[str]) -> None:
     assert "isn't earliest, latest" in said(capsys, "groups", "reset", "g", "--to", "there", code=2)
     assert "has read nothing yet" in said(capsys, "groups", "reset", "nobody", "--to", "latest", code=1)

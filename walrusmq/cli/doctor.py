@@ -37,7 +37,7 @@ from walrusmq.protocol.messages.describe_cluster import (
 )
 from walrusmq.protocol.messages.describe_log_dirs import DescribeLogDirsRequest
 from walrusmq.runtime.address import address_text
-from walrusmq.runtime.disk_space import DiskSpace
+from walrusmq.runtime.disk_space import FULL_BYTES, DiskSpace
 from walrusmq.runtime.system import system
 
 if TYPE_CHECKING:
@@ -337,7 +337,7 @@ async def _check_node(admin: Admin, node: Node, ports: dict[int, list[Entrance]]
         findings.append(Finding(Verdict.BAD, f"node {node.node_id}: {problem}", "the node's log says more"))
     if examined is not None and examined.set_aside_count:
         what = f"node {node.node_id} has set aside {count(examined.set_aside_count, 'damaged or unknown file')}"
-        advice = "its log says whether records are lost. Empty its folder topics/set-aside once you have checked"
+        advice = "its log says whether records are lost. Check each file in topics/set-aside, and then delete it"
         findings.append(Finding(Verdict.WARNING, what, advice))
     advice = (
         "producers go on, and the nodes keep what isn't stored yet. Check the store, and the remote.storage settings"
@@ -428,5 +428,5 @@ def disk(node_id: int, folder: str, free_bytes: int, total_bytes: int) -> Findin
     advice = "make room: delete topics, or lower their retention.ms or retention.bytes"
     if space.is_full:
         what = f"the disk of node {node_id} is full ({free_bytes >> 20} MB free in {folder}): it takes no segments"
-        return Finding(Verdict.BAD, what, advice)
+        return Finding(Verdict.BAD, what, f"{advice}. A node needs {FULL_BYTES >> 20} MB free")
     return Finding(Verdict.WARNING, what, advice)

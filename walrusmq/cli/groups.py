@@ -155,12 +155,14 @@ def _moment(_: click.Context, __: click.Parameter, text: str) -> Moment | int:
     "--to", required=True, callback=_moment, help="earliest, latest, an offset, a timestamp, or a time such as 10m."
 )
 @click.option("--share", is_flag=True, help="If the group doesn't exist, make it a share group.")
+@click.option("--only-back", is_flag=True, help="Move no offset forward, so that the group skips no record.")
 @click.option("-n", "--dry-run", is_flag=True, help="Only show what would change.")
 @json_option
 @bootstrap_option
 async def reset(
-    name: str, topics: tuple[str, ...], to: Moment, share: bool, dry_run: bool, as_json: bool, bootstrap: str
-) -> None:
+    name: str, topics: tuple[str, ...], to: Moment, share: bool, only_back: bool, dry_run: bool, as_json: bool,
+    bootstrap: str,
+) -> None:  # fmt: skip
     """Reset a group's offsets.
 
     Stop the group's members first.
@@ -178,7 +180,9 @@ async def reset(
         if not requested:
             raise Failed(f"group {name} has read nothing yet: name a topic with --topic")
         after = await (_near(admin, requested, to) if isinstance(to, int) else _places(admin, requested, to))
-        if not dry_run:
+        if only_back:
+            after = {where: min(old, new) for where, new in after.items() if (old := before.get(where)) is not None}
+        if after and not dry_run:
             await (admin.reset_share_group if is_shared else admin.reset_group)(name, after)
     if as_json:
         moves = [{**where._asdict(), "before": before.get(where), "after": after[where]} for where in sorted(after)]
