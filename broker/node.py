@@ -168,11 +168,11 @@ class Node:
             producer_id_expiration_ms=settings.producer_id_expiration_ms,
             slicer=self.slicer,
             clients_now_ms=clients_now_ms,
+            paused_s=self.awake.paused_s,
             callbacks=PartitionServices.store_callbacks(
                 lambda: self.partitions, tickets=lambda: self.services.transaction_peers().tickets
             ),
         )
-        self.store.resources.paused_s = self.awake.paused_s
         self.store.appends.limit_memory(buffered_bytes(settings))
         self.metrics = new_metrics()
         self._parts = parts = NodeParts(

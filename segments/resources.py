@@ -92,8 +92,6 @@ class StoreResources:
 
         The test kit passes it, because tests may freeze their clients' time.
         """
-        self.paused_s: Callable[[], float] = lambda: 0.0
-        """The sum of this process's pauses. A node sets it to its `AwakeClock.paused_s`."""
         self.lease = Lease(clock.monotonic)
         """The right to append to any partition."""
         self.counters = counters

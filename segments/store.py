@@ -86,6 +86,7 @@ class SegmentStore:
     - `producer_id_expiration_ms` is how long an idle producer is remembered.
     - `slicer` limits how long queued work may hold the event loop.
     - `clients_now_ms` is described at `StoreResources.clients_now_ms`.
+    - `paused_s` returns the sum of this process's pauses, as `AwakeClock.paused_s` does.
     - `callbacks` connects the store to the rest of the node.
     """
 
@@ -100,6 +101,7 @@ class SegmentStore:
         producer_id_expiration_ms: int = DEFAULT_EXPIRATION_MS,
         slicer: TimeSlicer | None = None,
         clients_now_ms: Callable[[], int] | None = None,
+        paused_s: Callable[[], float] = lambda: 0.0,
         callbacks: NodeCallbacks = WITHOUT_NODE,
     ) -> None:
         self.folder = folder
@@ -127,6 +129,7 @@ class SegmentStore:
         self._unwritten_marks: set[str] = set()
         self._producer_id_expiration_ms = producer_id_expiration_ms
         self._producer_totals = ProducerTotals()
+        self._paused_s = paused_s
         self._offers = Offers(resources)
         self.followed = FollowerLogs(
             resources,
@@ -285,7 +288,7 @@ class SegmentStore:
         assert key not in self._partitions, "a partition is opened once"
         folder = self.own_folder(topic, topic_id, index)
         log = self.resources.make_log(folder, open_segment)
-        producers = Producers(self._producer_id_expiration_ms, self._producer_totals, self.resources.paused_s)
+        producers = Producers(self._producer_id_expiration_ms, self._producer_totals, self._paused_s)
         offered = self._offers.open(key, folder, open_segment)
         is_restored = self.is_restored and offered is None
         if is_restored or open_segment.first_offset > (sealed[-1].end_offset if sealed else log_start_offset):

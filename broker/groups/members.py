@@ -224,7 +224,7 @@ class PendingMembers:
     def __contains__(self, member_id: str) -> bool:
         return member_id in self._pending
 
-    def add(self, member_id: str, deadline_ms: int, client_host: str, timeout_ms: int = 0) -> None:
+    def add(self, member_id: str, deadline_ms: int, client_host: str, timeout_ms: int) -> None:
         """Hand an id out. Raises GroupMaxSizeReached if the group or the client has too many."""
         if len(self._pending) >= MAX_PENDING_MEMBERS // 2:
             # for fairness, one address may hold only as many ids as remain free

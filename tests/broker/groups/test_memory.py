@@ -137,7 +137,7 @@ def test_one_client_gets_half_of_the_pending_member_slots(monkeypatch: pytest.Mo
     def added(host: str) -> int:
         for number in range(100):
             try:
-                pending.add(f"{host} {number}", 1, host)
+                pending.add(f"{host} {number}", 1, host, timeout_ms=1)
             except GroupMaxSizeReached:
                 return number
         raise AssertionError("nothing is refused")
