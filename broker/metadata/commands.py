@@ -24,7 +24,7 @@ from walrusmq.protocol.schema import field, message
 from walrusmq.protocol.schema import struct as declared_struct
 
 FIRST_FEATURE_LEVEL = 1
-FEATURE_LEVEL = 5
+FEATURE_LEVEL = 6
 """The highest feature level that this version knows: which commands, in which versions, may be proposed."""
 EXPLICIT_EPOCHS_LEVEL = 2
 """From this level on, commands can name leader epochs, and `RaiseFloors` exists."""
@@ -45,6 +45,8 @@ IDLE_LEVEL = 5
 """From this level on, all nodes know that an idle controller sends fewer heartbeats."""
 REGISTRY_LEVEL = 5
 """From this level on, nodes pass requests for the schema registry on to each other."""
+AGEING_LEVEL = 6
+"""From this level on, nodes may write what 0.5.0 can't read, so a cluster can no longer go back to that release."""
 AUTO_COPIES = 0
 """As a replication factor, this means three replicas, or one on each node of a smaller cluster."""
 MAX_BATCHED = 100

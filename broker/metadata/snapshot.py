@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from walrusmq.broker.metadata.acls import Acls, SavedAcl, loaded_acls, saved_acls
 from walrusmq.broker.metadata.commands import (
+    AGEING_LEVEL,
     COPIES_LEVEL,
     EXPLICIT_EPOCHS_LEVEL,
     CommandAbort,
@@ -32,9 +33,10 @@ from walrusmq.protocol.schema import struct as declared_struct
 from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.segment import OpenSegment, SealedSegment
 
-SNAPSHOT_VERSION = 7
+SNAPSHOT_VERSION = 8
 """Version 1 added generations; 2, live nodes; 3, removed nodes; 4, deleted topics; 5, floors; 6, copies;
-7, transactions, security and the object store."""
+7, transactions, security and the object store; 8, what feature level 6 needs."""
+LEVEL_5_VERSION = 7
 LEVEL_3_VERSION = 6
 LEVEL_2_VERSION = 5
 LEVEL_1_VERSION = 4
@@ -140,7 +142,7 @@ class SavedConfigs:
     configs: list[NamedValue] = field(Array(NamedValue), "0+")
 
 
-@message(api_key=None, kind="data", versions="0-7", flexible="0+")
+@message(api_key=None, kind="data", versions="0-8", flexible="0+")
 class SavedImage:
     """A ClusterImage."""
 
@@ -242,8 +244,10 @@ def encode_image(image: ImageState) -> Steps[bytes]:
 def _version_for(image: ImageState) -> int:
     if image.feature_level < EXPLICIT_EPOCHS_LEVEL:
         return ZERO_EPOCHS_VERSION if image.has_zero_epochs else LEVEL_1_VERSION
+    if image.feature_level >= AGEING_LEVEL:
+        return SNAPSHOT_VERSION
     older = {EXPLICIT_EPOCHS_LEVEL: LEVEL_2_VERSION, COPIES_LEVEL: LEVEL_3_VERSION}
-    return older.get(image.feature_level, SNAPSHOT_VERSION)
+    return older.get(image.feature_level, LEVEL_5_VERSION)
 
 
 def decode_image(snapshot: bytes) -> Steps[DecodedImage]:
