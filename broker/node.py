@@ -595,7 +595,7 @@ class Node:
             os.path.join(self._folder.path, "metadata"),
             self.disk.files,
             apply=self.image.begin_entry,
-            take_snapshot=self.image.snapshot_in_steps,
+            take_snapshot=self.image.capture,
             restore=self.image.load_in_steps,
             config=RaftConfig(
                 node_id=self.me.node_id,

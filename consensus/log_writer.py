@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
@@ -33,6 +33,10 @@ THREADS = 3
 """One thread for each job, so that neither a snapshot nor upkeep delays proposals."""
 RETRY_DISK_S = 0.25
 """The pause before a failed write is retried."""
+SNAPSHOT_EVERY_BYTES = 512 << 10
+"""Large entries, such as batches of commands, make a snapshot due at this size. Replaying them takes about 100 ms."""
+REPLAY_COST = 4
+"""A byte of the log takes up to this many times as long to replay as a byte of a snapshot takes to load."""
 
 
 class Written(NamedTuple):
@@ -48,7 +52,7 @@ class LogWriter:
 
     Args:
         storage: The folder.
-        snapshot_every_entries: The minimum number of entries between two snapshots.
+        snapshot_every_entries: The number of small entries between two snapshots of a small state.
         wake: Called when a job has ended, or a retry is due.
     """
 
@@ -65,8 +69,9 @@ class LogWriter:
         self._purge_index = 0
         """The next write removes the log's files up to this index, which both kept snapshots cover. 0 removes none."""
         self._saving_snapshot: asyncio.Task[None] | None = None
-        self._snapshot_due_index = 0
+        self._snapshot_index = 0
         self._snapshot_due_bytes = 0
+        self._snapshot_allowed_bytes = 0
         self._upkeep: asyncio.Future[None] | None = None
         self._reserved_snapshot_bytes = -1
         """The snapshot size for which the reserve was last grown, or -1."""
@@ -150,29 +155,36 @@ class LogWriter:
     def plan_snapshot(self, last: Snapshot, written_bytes: int) -> None:
         """Schedule the snapshot after ``last``, which was taken when the log had ``written_bytes``.
 
-        The log must also grow by the size of ``last``. So the work per command stays the same as the state grows.
+        The log must first grow in proportion to ``last``. So the work per command stays the same as the state grows,
+        and a start takes at most twice as long as one that has nothing to replay.
         """
-        self._snapshot_due_index = last.last_index + self._snapshot_every_entries
-        self._snapshot_due_bytes = written_bytes + len(last.data)
+        self._snapshot_due_bytes = written_bytes + SNAPSHOT_EVERY_BYTES
+        self._snapshot_allowed_bytes = written_bytes + len(last.data) // REPLAY_COST
+        self._snapshot_index = last.last_index
 
     def is_snapshot_due(self, applied_index: int) -> bool:
         """Whether the log has grown enough since the last snapshot, and no snapshot is being saved."""
-        has_enough_bytes = self._storage.log.written_bytes >= self._snapshot_due_bytes
-        return applied_index >= self._snapshot_due_index and has_enough_bytes and self._saving_snapshot is None
+        entries, written_bytes = applied_index - self._snapshot_index, self._storage.log.written_bytes
+        is_due = entries >= self._snapshot_every_entries or written_bytes >= self._snapshot_due_bytes
+        is_allowed = entries > 0 and written_bytes >= self._snapshot_allowed_bytes
+        return is_due and is_allowed and self._saving_snapshot is None
 
-    def save_snapshot(self, snapshot: Snapshot, saved: Callable[[int], None]) -> None:
-        """Begin to save a snapshot. Once it is synced, ``saved`` gets the last index of the older kept snapshot."""
+    def save_snapshot(self, finish: Callable[[], Awaitable[Snapshot]], saved: Callable[[Snapshot, int], None]) -> None:
+        """Begin to save a snapshot. Once it is synced, ``saved`` gets it, and the last index of the older kept one."""
         assert self._saving_snapshot is None, "snapshots are saved one at a time"
-        self.plan_snapshot(snapshot, self._storage.log.written_bytes)
-        self._saving_snapshot = asyncio.get_running_loop().create_task(self._save_snapshot(snapshot, saved))
+        saving = self._save_snapshot(finish, self._storage.log.written_bytes, saved)
+        self._saving_snapshot = asyncio.get_running_loop().create_task(saving)
 
-    async def _save_snapshot(self, snapshot: Snapshot, saved: Callable[[int], None]) -> None:
+    async def _save_snapshot(
+        self, finish: Callable[[], Awaitable[Snapshot]], written_bytes: int, saved: Callable[[Snapshot, int], None]
+    ) -> None:
         """Save first and remove afterwards, so that a crash always leaves a snapshot that the log continues."""
-        snapshots = self._storage.snapshots
+        snapshots, snapshot = self._storage.snapshots, await finish()
+        self.plan_snapshot(snapshot, written_bytes)
         try:
             await self.in_thread(snapshots.save, snapshot)
             self._purge_index = await self.in_thread(snapshots.remove_old)
-            saved(self._purge_index)
+            saved(snapshot, self._purge_index)
         except OSError as error:
             logger.warning("a snapshot of the metadata at entry %d couldn't be written: %s", snapshot.last_index, error)
         finally:

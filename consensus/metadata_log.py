@@ -18,7 +18,7 @@ import contextlib
 import logging
 import random
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Generator
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -51,12 +51,12 @@ from walrusmq.consensus.raft.validation import fault_in
 from walrusmq.consensus.state_machine import Apply, StateMachine
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.files import Files
-from walrusmq.runtime.time_slicer import TimeSlicer
+from walrusmq.runtime.time_slicer import Steps, TimeSlicer
 
 logger = logging.getLogger("walrusmq.metadata")
 
 SNAPSHOT_EVERY_ENTRIES = 5_000
-"""Startup replays roughly this many entries at most (100 ms), or as many bytes as the snapshot has."""
+"""Startup replays roughly this many entries at most (100 ms), unless the snapshot is large. See `LogWriter`."""
 PROPOSAL_TIMEOUT_S = 30.0
 """How long a proposal is tracked. Its caller may give up earlier."""
 EXPIRY_EVERY_S = 0.05
@@ -79,7 +79,8 @@ class MetadataLog:
         files: The file system.
         apply: Gets the index, term and payload of each committed command. It returns the result, or raises a
             KafkaError to refuse the command. Any other error is fatal.
-        take_snapshot: Returns the applied state as bytes.
+        take_snapshot: Returns the applied state as bytes. If it works in steps, they may return further steps, during
+            which entries are applied again.
         restore: Replaces the applied state with such bytes. Each of these three calls may return a generator instead,
             to work in short steps.
         config: The node's id, the founding members and Raft's timing. The default is a single node.
@@ -88,7 +89,7 @@ class MetadataLog:
         on_change: Called with the time after each turn, when the leader, the members or the state may have changed.
         monotonic: The clock, in seconds.
         slicer: Limits how long applying entries holds the event loop.
-        snapshot_every_entries: The minimum number of entries between two snapshots.
+        snapshot_every_entries: The number of small entries between two snapshots of a small state.
         log_file_bytes: The size at which the log begins a new file.
         mark_path: The path of the `SyncMark`, which reveals a folder that has lost synced entries.
         is_copy: Whether the folder is a copy, such as a restored backup, and so is allowed to be outdated.
@@ -582,9 +583,15 @@ class MetadataLog:
         if self._machine.has_work:
             self._wake.set()
 
-    def _snapshot_taken(self, index: int, term: int, data: bytes) -> None:
-        snapshot = Snapshot(index, term, data, self.core.encoded_members_at(index))
-        self._writer.save_snapshot(snapshot, partial(self._compact, snapshot))
+    def _snapshot_taken(self, index: int, term: int, state: bytes | Steps[bytes]) -> None:
+        members = self.core.encoded_members_at(index)
+
+        async def finished() -> Snapshot:
+            return Snapshot(
+                index, term, await self._slicer.run(state) if isinstance(state, Generator) else state, members
+            )
+
+        self._writer.save_snapshot(finished, self._compact)
 
     def _compact(self, snapshot: Snapshot, older_index: int) -> None:
         """Drop old entries from memory. A cluster keeps the entries after the older snapshot, for lagging followers."""

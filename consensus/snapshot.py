@@ -39,9 +39,10 @@ HEADER_BYTES = _LAYOUT.size + _CRC.size
 
 def encode_snapshot(snapshot: Snapshot, *, is_installed: bool = False) -> bytes:
     """Encode a snapshot's file. ``is_installed`` means that it came from another node, not from this node's log."""
-    body = _BODY.pack(is_installed, len(snapshot.configuration)) + snapshot.configuration + snapshot.data
-    header = _LAYOUT.pack(MAGIC, FORMAT_VERSION, snapshot.last_index, snapshot.last_term, len(body), crc32c(body))
-    return b"".join((header, _CRC.pack(crc32c(header)), body))
+    head = _BODY.pack(is_installed, len(snapshot.configuration)) + snapshot.configuration
+    body_bytes, body_crc = len(head) + len(snapshot.data), crc32c(snapshot.data, crc32c(head))
+    header = _LAYOUT.pack(MAGIC, FORMAT_VERSION, snapshot.last_index, snapshot.last_term, body_bytes, body_crc)
+    return b"".join((header, _CRC.pack(crc32c(header)), head, snapshot.data))
 
 
 def decode_snapshot(content: bytes, path: str) -> tuple[Snapshot, bool]:
@@ -55,14 +56,14 @@ def decode_snapshot(content: bytes, path: str) -> tuple[Snapshot, bool]:
         raise MetadataDamaged(path, "it doesn't have a snapshot's header")
     if version > FORMAT_VERSION:
         raise NewerFormat(path, version, FORMAT_VERSION)
-    body = content[HEADER_BYTES:]
+    body = memoryview(content)[HEADER_BYTES:]
     if len(body) != body_bytes or crc32c(body) != body_crc:
         raise MetadataDamaged(path, "the checksum of the snapshot doesn't match")
     if version < FIRST_FORMAT_WITH_MEMBERS:
-        return Snapshot(last_index, last_term, body), False
+        return Snapshot(last_index, last_term, bytes(body)), False
     is_installed, configuration_bytes = _BODY.unpack_from(body)
     state = _BODY.size + configuration_bytes
-    return Snapshot(last_index, last_term, body[state:], body[_BODY.size : state]), is_installed
+    return Snapshot(last_index, last_term, bytes(body[state:]), bytes(body[_BODY.size : state])), is_installed
 
 
 class SnapshotStore:

@@ -73,7 +73,7 @@ class StateMachine:
             if self._slicer.clock() >= until_s:
                 return
 
-    def take_snapshot(self, done: Callable[[bytes], None]) -> None:
+    def take_snapshot(self, done: Callable[[Any], None]) -> None:
         """Call ``done`` with a snapshot after `applied_index`. Nothing else may be in progress."""
         assert self._steps is None, "no other work may be in progress"
         self._run(self._take_snapshot(), lambda data, _: done(data))

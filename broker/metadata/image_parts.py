@@ -98,6 +98,11 @@ class PartitionImage:
     _holder_sets: frozenset[tuple[int, ...]] | None = field(default=None, init=False, compare=False, repr=False)
 
     @property
+    def sealed_count(self) -> int:
+        """The number of sealed segments."""
+        return len(self.sealed)
+
+    @property
     def holder_sets(self) -> frozenset[tuple[int, ...]]:
         """The distinct sets of holders among the sealed segments that aren't in the object store."""
         if self._holder_sets is None:

@@ -1,11 +1,17 @@
 """A cluster image as bytes: format version (int16), then the fields of that version.
 
 The declared structs have the names of the image's own attributes, so that an image can be encoded without a copy.
+From version 8 on, the sealed segments of all partitions follow in compressed blocks. They are most of an old cluster's
+image, and only one block at a time needs to be in memory in its declared form.
 """
 
 from __future__ import annotations
 
+import io
 import struct
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from itertools import chain, islice
 from typing import Any, NamedTuple
 
 from walrusmq.broker.metadata.acls import Acls, SavedAcl, loaded_acls, saved_acls
@@ -42,6 +48,9 @@ LEVEL_2_VERSION = 5
 LEVEL_1_VERSION = 4
 ZERO_EPOCHS_VERSION = 3
 """The newest versions that the two releases of feature level 1 can read. See `ClusterImage.has_zero_epochs`."""
+BLOCKS_VERSION = 8
+SEGMENTS_PER_BLOCK = 250
+"""Encoding or decoding a block takes about a millisecond."""
 _PREFIX = struct.Struct(">h")
 
 
@@ -105,7 +114,8 @@ class SavedPartition:
 
     assigned: list[int] = field(Array(Int32), "0+")
     log_start_offset: int = field(Int64, "0+")
-    sealed: list[SavedSealedSegment] = field(Array(SavedSealedSegment), "0+")
+    sealed: list[SavedSealedSegment] = field(Array(SavedSealedSegment), "0-7", ignorable=True)
+    sealed_count: int = field(Int32, "8+", ignorable=True)
     open: SavedOpenSegment = field(SavedOpenSegment, "0+")
     member_incarnations: list[int] = field(Array(Int64), "0+")
     copies: int = field(Int16, "6+", default=1, ignorable=True)
@@ -143,6 +153,13 @@ class SavedConfigs:
 
 
 @message(api_key=None, kind="data", versions="0-8", flexible="0+")
+class SavedBlock:
+    """Some sealed segments, in the order of their topics and partitions."""
+
+    sealed: list[SavedSealedSegment] = field(Array(SavedSealedSegment), "0+")
+
+
+@message(api_key=None, kind="data", versions="0-8", flexible="0+")
 class SavedImage:
     """A ClusterImage."""
 
@@ -164,6 +181,8 @@ class SavedImage:
     store_owner: str = field(String, "7+", ignorable=True)
     store_folder: str = field(String, "7+", ignorable=True)
     store_floor: int = field(Int64, "7+", ignorable=True)
+    blocks: list[bytes] = field(Array(Bytes), "8+")
+    """Each is a SavedBlock, compressed with lz4."""
     metrics_configs: list[SavedConfigs] = field(Array(SavedConfigs), "7+", tag=0)
     store_turn: int = field(Int64, "7+", tag=1)
     store_writer: str = field(String, "7+", tag=2)
@@ -195,12 +214,14 @@ class DecodedImage(NamedTuple):
     interned: dict[tuple[int, ...], tuple[int, ...]]
 
 
-def encode_image(image: ImageState) -> Steps[bytes]:
-    """Write an image, in a version that every node of its feature level can read."""
+def capture_image(image: ImageState) -> Steps[Steps[bytes]]:
+    """Copy an image's lists, and return the steps that write it. Only those steps allow the image to change.
+
+    They write a version that every node of the image's feature level can read.
+    """
     topics = []
     for topic in image.topics.values():
-        topics.append(_saved_topic(topic))
-        yield
+        topics.append((yield from _saved_topic(topic)))
     group_configs = []
     for group_id, configs in image.group_configs.items():
         group_configs.append(SavedConfigs(name=group_id, configs=_saved_configs(configs)))
@@ -235,10 +256,38 @@ def encode_image(image: ImageState) -> Steps[bytes]:
         first_epoch_floor=image.first_epochs.floor,
         first_epochs=[SavedFirstEpoch(name=name, leader_epoch=at) for name, at in image.first_epochs.by_name.items()],
     )
-    version = _version_for(image)
-    parts: list[bytes] = [_PREFIX.pack(version)]
-    yield from codec(SavedImage, version).encode_in_steps(saved, parts)
-    return b"".join(parts)
+    return _encode(saved, _version_for(image))
+
+
+def _encode(saved: SavedImage, version: int) -> Steps[bytes]:
+    if version >= BLOCKS_VERSION:
+        segments = chain.from_iterable(each.sealed for topic in saved.topics for each in topic.partitions)
+        while some := list(islice(segments, SEGMENTS_PER_BLOCK)):
+            saved.blocks.append(_packed(some, version))
+            yield
+    encoded, parts = io.BytesIO(), [_PREFIX.pack(version)]
+    for _ in codec(SavedImage, version).encode_in_steps(saved, parts):
+        encoded.writelines(parts)
+        parts.clear()
+        yield
+    encoded.writelines(parts)
+    return encoded.getvalue()  # unlike a join, this copies nothing
+
+
+def _packed(segments: list[SavedSealedSegment], version: int) -> bytes:
+    import lz4.block
+
+    return bytes(lz4.block.compress(codec(SavedBlock, version).encode(SavedBlock(sealed=segments))))
+
+
+def _unpacked(blocks: list[bytes], version: int) -> Iterator[SavedSealedSegment]:
+    for block in blocks:
+        import lz4.block  # a new node has no blocks, and starts sooner without the import
+
+        try:
+            yield from codec(SavedBlock, version).decode(lz4.block.decompress(block))[0].sealed
+        except (lz4.block.LZ4BlockError, ValueError, MalformedMessage) as error:
+            raise UnreadableSnapshot(f"the snapshot of the cluster image has a malformed block: {error}") from error
 
 
 def _version_for(image: ImageState) -> int:
@@ -267,9 +316,11 @@ def decode_image(snapshot: bytes) -> Steps[DecodedImage]:
     if end != len(snapshot):
         raise UnreadableSnapshot(f"the snapshot of the cluster image has {len(snapshot) - end} bytes too many")
     interned: dict[tuple[int, ...], tuple[int, ...]] = {}
-    topics = []
+    topics, from_blocks = [], _unpacked(saved.blocks, version)
     for topic in saved.topics:
-        topics.append((yield from _topic(topic, interned)))
+        topics.append((yield from _topic(topic, from_blocks, interned)))
+    if next(from_blocks, None) is not None:
+        raise UnreadableSnapshot("the snapshot of the cluster image has more segments than its partitions count")
     group_configs = {}
     for group in saved.group_configs:
         group_configs[group.name] = _configs(group.configs)
@@ -336,9 +387,12 @@ def _node(saved: SavedNode) -> NodeImage:
     )
 
 
-def _saved_topic(topic: TopicImage) -> SavedTopic:
+def _saved_topic(topic: TopicImage) -> Steps[SavedTopic]:
     # No conversion is needed: a PartitionImage has all attributes of a SavedPartition.
-    partitions: list[Any] = topic.partitions
+    partitions: list[Any] = []
+    for partition in topic.partitions:
+        partitions.append(replace(partition, sealed=partition.sealed[:]))
+        yield
     return SavedTopic(
         id=topic.id,
         name=topic.name,
@@ -349,7 +403,32 @@ def _saved_topic(topic: TopicImage) -> SavedTopic:
     )
 
 
-def _topic(saved: SavedTopic, interned: dict[tuple[int, ...], tuple[int, ...]]) -> Steps[TopicImage]:
+def _sealed(
+    saved: Iterable[SavedSealedSegment], interned: dict[tuple[int, ...], tuple[int, ...]]
+) -> Steps[list[SealedSegment]]:
+    """Equal numbers in neighbouring segments share one object, since each would take 32 bytes."""
+    sealed: list[SealedSegment] = []
+    offset = epoch = 0
+    for each in saved:
+        first_offset = offset if each.first_offset == offset else each.first_offset
+        epoch = epoch if each.leader_epoch == epoch else each.leader_epoch
+        offset, holders = each.end_offset, tuple(each.holders)
+        sealed.append(
+            SealedSegment(
+                each.id, each.leader, epoch, first_offset, offset, each.size_bytes, each.max_timestamp,
+                each.max_timestamp_offset, interned.setdefault(holders, holders), each.generation, each.version,
+                each.abort_count, image_aborts(each.crossing_aborts) if each.crossing_aborts else (), each.stored_key,
+                each.was_replicated,
+            )
+        )  # fmt: skip
+        if not len(sealed) % SEGMENTS_PER_BLOCK:
+            yield
+    return sealed
+
+
+def _topic(
+    saved: SavedTopic, from_blocks: Iterator[SavedSealedSegment], interned: dict[tuple[int, ...], tuple[int, ...]]
+) -> Steps[TopicImage]:
     def intern(numbers: list[int]) -> tuple[int, ...]:
         requested = tuple(numbers)
         return interned.setdefault(requested, requested)
@@ -359,16 +438,9 @@ def _topic(saved: SavedTopic, interned: dict[tuple[int, ...], tuple[int, ...]]) 
     while saved.partitions:
         # Free each partition now. Freeing them all at the end would block the event loop.
         each = saved.partitions.pop()
-        sealed = [
-            SealedSegment(
-                segment.id, segment.leader, segment.leader_epoch, segment.first_offset, segment.end_offset,
-                segment.size_bytes, segment.max_timestamp, segment.max_timestamp_offset, intern(segment.holders),
-                segment.generation, segment.version, segment.abort_count,
-                image_aborts(segment.crossing_aborts) if segment.crossing_aborts else (), segment.stored_key,
-                segment.was_replicated,
-            )
-            for segment in each.sealed
-        ]  # fmt: skip
+        sealed = yield from _sealed(each.sealed or islice(from_blocks, max(each.sealed_count, 0)), interned)
+        if not each.sealed and len(sealed) != each.sealed_count:
+            raise UnreadableSnapshot(f"the snapshot of the cluster image lacks segments of the topic {saved.name}")
         last = each.open
         opened = OpenSegment(
             last.id, last.leader, last.leader_epoch, last.first_offset, intern(last.members), last.is_synced,
