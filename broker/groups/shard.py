@@ -51,6 +51,7 @@ from walrusmq.protocol.messages.group_records import (
     OffsetCommitKey,
     SilentMembersKey,
 )
+from walrusmq.protocol.messages.offset_commit import CURSOR_METADATA
 from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.protocol.records.markers import Marker
 from walrusmq.runtime.time_slicer import Steps
@@ -415,7 +416,15 @@ class GroupShard:
         for topic, partitions in list(self.offsets.of(group_id).items()):
             if topic not in in_use:
                 over = expired(partitions, empty_since_ms=empty_since_ms, retention_ms=retention_ms, now_ms=now_ms)
+                over = [index for index in over if not self._is_needed_cursor(topic, index, partitions[index])]
                 yield from [Removal(group_id, (topic, index), partitions[index]) for index in over]
+
+    def _is_needed_cursor(self, topic: str, index: int, committed: CommittedOffset) -> bool:
+        """Whether an offset is the cursor of one of our commands, which would repeat records without it."""
+        if committed.metadata != CURSOR_METADATA or self._is_stale(topic, committed):
+            return False
+        partitions = self.image.topics_by_name[topic].partitions
+        return index < len(partitions) and partitions[index].log_start_offset < committed.offset
 
     def pop_stale_offsets(self, group_id: str) -> Iterator[Removal]:
         """Drop a group's offsets for deleted topics from memory, and yield the removals that must still be written."""

@@ -60,3 +60,7 @@ class OffsetCommitResponse:
 
     throttle_time_ms: int = field(Int32, "3+", ignorable=True)
     topics: list[OffsetCommitResponseTopic] = field(Array(OffsetCommitResponseTopic), "0+")
+
+
+CURSOR_METADATA = "walrusmq:cursor"
+"""An offset that is committed with this text doesn't expire while its partition has earlier records."""

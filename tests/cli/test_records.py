@@ -20,6 +20,7 @@ from support.waiting import PROCESS_PATIENCE_S
 
 from walrusmq.blocking import Admin, Producer
 from walrusmq.cli import main
+from walrusmq.cli.consume import Partitions
 from walrusmq.cli.record_lines import formatted, json_line, shown_line
 from walrusmq.client import Admin as AsyncAdmin
 from walrusmq.client import Record
@@ -177,6 +178,27 @@ def test_last_leaves_out_the_records_that_arrive_meanwhile(
 
     monkeypatch.setattr(AsyncAdmin, "find_last", while_a_record_arrives)
     assert run("consume", "busy", "--last", "1") == b"last\n"
+
+
+@pytest.mark.parametrize("start", [("--last", "1"), ("--offset", "2")], ids=" ".join)
+def test_following_reads_all_of_a_partition_that_is_added(
+    run: Run, broker: Broker, monkeypatch: pytest.MonkeyPatch, start: tuple[str, str]
+) -> None:
+    topic = f"growing{start[0]}"
+    run("produce", topic, "0", "1", "2")
+    assign = Partitions.assign
+
+    async def then_grow(partitions: Partitions, consumer: Any) -> None:
+        await assign(partitions, consumer)
+        if len(consumer.assignment()) == 1:
+            with Admin(broker.bootstrap_servers) as admin:
+                admin.add_partitions(topic, 2)
+            for value in "abc":
+                broker.send(topic, value, partition=1)
+
+    monkeypatch.setattr(Partitions, "assign", then_grow)
+    monkeypatch.setattr("walrusmq.cli.consume.NEW_PARTITIONS_S", 0)
+    assert sorted(run("consume", topic, "--follow", "--max", "4", *start).split()) == [b"2", b"a", b"b", b"c"]
 
 
 def test_a_group_resumes_after_the_last_printed_record(run: Run) -> None:

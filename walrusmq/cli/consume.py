@@ -33,6 +33,8 @@ CHECK_INTERVAL_S = 0.5
 COMMIT_INTERVAL_S = 5.0
 STUCK_AFTER_S = 2.0
 """If a partition makes no progress for this long, check whether the nodes that hold its next record are up."""
+NEW_PARTITIONS_S = 5.0
+"""With --follow: how often to look for partitions that were added."""
 UNREACHABLE_TIMEOUT_MS = 30_000
 """Without --follow: how long the command waits for unreachable brokers."""
 MAX_OFFSET = 2**63 - 1
@@ -234,6 +236,8 @@ class Partitions:
         self._admin, self._topics, self._number, self._start = admin, topics, number, start
         self._ids: dict[str, bytes] = {}
         self._online: set[TopicPartition] = set()
+        self._original: set[TopicPartition] = set()
+        """The partitions at the command's start. Those that are added later are read from their first record."""
         self.offline: set[TopicPartition] = set()
         self._reported: set[tuple[TopicPartition, int]] = set()
         """The unreadable segments that have been reported, as pairs of partition and segment number."""
@@ -266,6 +270,16 @@ class Partitions:
         if names := ", ".join(map(str, sorted(offline - self.offline))):
             report(Failed(f"can't read {names}: the leader is down (see `walrusmq nodes`)"))
         self._online, self.offline = leaders.keys() - offline, offline
+        self._original = self._original or set(leaders)
+
+    async def assign_added(self, consumer: Consumer) -> None:
+        """Start reading the partitions that the topics have gained."""
+        from walrusmq.client import ClientError
+
+        # The consumer reports outages itself, and waits for a deleted topic to come back.
+        with contextlib.suppress(ClientError, Failed):
+            await self.refresh()
+            await self.assign(consumer)
 
     async def check_not_deleted(self) -> None:
         """Raise Failed if a topic has been deleted since `refresh`, even if it was created again."""
@@ -291,7 +305,7 @@ class Partitions:
         await consumer.assign(old | new)
         if self._start == Start():
             return
-        spans = {where: (consumer.position(where) or 0, end) for where, end in ends.items()}
+        spans = {where: (consumer.position(where) or 0, end) for where, end in ends.items() if where in self._original}
         latest = {} if last is None else await self._admin.find_last(spans, last, isolation_level=self._isolation)
         if last is not None:
             self.counted_from |= ends
@@ -435,7 +449,7 @@ class Reading:
         from walrusmq.client import ClientError
 
         loop = asyncio.get_running_loop()
-        committed_at = checked_at = loop.time()
+        committed_at = checked_at = listed_at = loop.time()
         can_check = True
         while True:
             await asyncio.sleep(CHECK_INTERVAL_S)
@@ -446,6 +460,9 @@ class Reading:
             if self._follows and not self._is_in_group and self._partitions.offline:
                 await self._partitions.refresh()
                 await self._partitions.assign(self._consumer)
+            if self._follows and not self._is_in_group and loop.time() - listed_at >= NEW_PARTITIONS_S:
+                await self._partitions.assign_added(self._consumer)
+                listed_at = loop.time()
             if can_check and loop.time() - checked_at >= STUCK_AFTER_S:
                 try:
                     await self._check_stuck()

@@ -18,6 +18,7 @@ from walrusmq.cli.record_lines import json_line
 from walrusmq.cli.record_output import Printer, usual_line
 from walrusmq.cli.topics import existing
 from walrusmq.client import TopicPartition
+from walrusmq.protocol.messages.offset_commit import CURSOR_METADATA
 
 CURSOR = "walrusmq-get"
 """The consumer group whose offsets are the cursor."""
@@ -88,6 +89,7 @@ async def get(topic: str, cursor: str, as_json: bool, bootstrap: str) -> int:
         bootstrap,
         topic,
         group_protocol="classic",
+        commit_metadata=CURSOR_METADATA,
         on_assigned=on_assigned,
         unreachable_timeout_ms=UNREACHABLE_TIMEOUT_MS,
     ) as consumer:

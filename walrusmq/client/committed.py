@@ -116,13 +116,16 @@ async def send_commit(
     request: OffsetCommitRequest,
     commits: Iterable[tuple[TopicPartition, bytes, int]],
     version: int | None,
+    metadata: str = "",
 ) -> list[int]:
     """Fill a request with (partition, topic id, offset) triples, and send it. Returns each triple's error code."""
     topics: dict[bytes | str, OffsetCommitRequestTopic] = {}
     keys = []
     for (name, number), topic_id, offset in commits:
         topic_key = topic_id if version == FIRST_VERSION_WITH_IDS else name
-        each = OffsetCommitRequestPartition(partition_index=number, committed_offset=offset, committed_metadata="")
+        each = OffsetCommitRequestPartition(
+            partition_index=number, committed_offset=offset, committed_metadata=metadata
+        )
         topics.setdefault(topic_key, OffsetCommitRequestTopic(name=name, topic_id=topic_id)).partitions.append(each)
         keys.append((topic_key, number))
     request.topics = [*topics.values()]

@@ -201,7 +201,9 @@ class Committer:
         if member.generation < 0:  # the broker would treat this as a commit from outside the group
             raise _reassigned(min(each.where for each in offsets))
         commits = {each: (each.where, ids[each], offset) for each, offset in offsets.items()}
-        codes = await send_commit(self._cluster, member.commit_request(), commits.values(), version)
+        codes = await send_commit(
+            self._cluster, member.commit_request(), commits.values(), version, member.commit_metadata
+        )
         return dict(zip(commits, codes, strict=True))
 
     async def deleted(self, ids: Mapping[Position, bytes]) -> set[Position]:

@@ -84,6 +84,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         commit_last_record: Whether `close` counts the last record that its caller received as handled. It never does
             while an exception is in progress. But if you catch a record's exception and close afterwards, that record
             is skipped.
+        commit_metadata: A text that `commit` and the automatic commits store with each offset.
         assignors: The strategies that divide the partitions among the members, in order of preference:
             ``"cooperative-sticky"``, ``"sticky"``, ``"range"`` or ``"roundrobin"``. With ``group_protocol="consumer"``,
             pass ``["uniform"]`` or ``["range"]``.
@@ -125,6 +126,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
         enable_auto_commit: bool = True,
         auto_commit_interval_ms: int = 5_000,
         commit_last_record: bool = False,
+        commit_metadata: str = "",
         assignors: Sequence[str] = DEFAULT_ASSIGNORS,
         on_assigned: Listener | None = None,
         on_revoked: Listener | None = None,
@@ -191,6 +193,7 @@ class Consumer(AsyncioOnly, Generic[K, V]):
                 instance_id=group_instance_id,
                 session_timeout_ms=session_timeout_ms,
                 rebalance_timeout_ms=rebalance_timeout_ms,
+                commit_metadata=commit_metadata,
             )
 
     async def start(self) -> None:

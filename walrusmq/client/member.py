@@ -65,10 +65,12 @@ class Membership:
         instance_id: str | None,
         session_timeout_ms: int,
         rebalance_timeout_ms: int,
+        commit_metadata: str = "",
     ) -> None:
         if not assignors or not ASSIGNORS.keys() >= set(assignors):
             raise ValueError(f"assignors must be a list of {', '.join(ASSIGNORS)}, not {assignors!r}")
         self.group = group
+        self.commit_metadata = commit_metadata
         self.topics: frozenset[str] = frozenset()
         self.instance_id = instance_id
         self.member_id = ""

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import subprocess
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import pytest
+from support.broker_process import installed_command
 from support.clocks import MovedClock
 from support.crash_disk import CrashDisk
 from support.embedded import Wire, create_topic, running_node
@@ -20,8 +22,10 @@ from support.group_members import (
     stable_member,
     subscription,
 )
+from support.producing import put
 from support.waiting import until
 
+from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.broker.node import Node
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
 
@@ -198,3 +202,25 @@ def ends(node: Node) -> int:
     """The number of records appended to ``__consumer_offsets``."""
     topic = node.image.topics_by_name["__consumer_offsets"]
     return sum(partition.log_end_offset for partition in node.led.by_id[topic.id].values())
+
+
+@pytest.mark.slow
+def test_the_cursor_of_get_lasts_as_long_as_its_entries(tmp_path: Path) -> None:
+    async def get(node: Node) -> str:
+        words = "get", "t", "--cursor", "g", "-b", node.bootstrap_servers
+        return (await asyncio.to_thread(subprocess.check_output, [*installed_command(), *words], text=True)).strip()
+
+    async def first(node: Node, wire: Wire, clock: MovedClock) -> None:
+        await put(wire, b"one", b"two", b"three")
+        assert await get(node) == "one"
+
+    async def second(node: Node, wire: Wire, clock: MovedClock) -> None:
+        clock.ms += 10 * RETENTION_MS
+        await node.coordinator.expire_offsets()
+        assert await get(node) == "two"
+        await node.proposer.propose(MoveLogStart(topic_id=node.image.topics_by_name["t"].id, log_start_offset=2))
+        clock.ms += 10 * RETENTION_MS
+        await node.coordinator.expire_offsets()
+        assert group_ids(node) == set()
+
+    run(tmp_path, first, second)
