@@ -186,7 +186,7 @@ class PartitionServices:
         image = self._parts.image
         if not image.store.owner or self._parts.settings.remote_storage_url is not None:
             return
-        if any(each.stored_key for _, _, partition in image.partitions() for each in partition.sealed):
+        if any(each.is_stored for _, _, partition in image.partitions() for each in partition.summary.tallies):
             self.lacks_store = [
                 "segments are in the object store, and this node has no remote.storage.url: set it again. To do "
                 "without the store, first set log.remote.storage.enable=false and remote.snapshot.interval.ms=0 for "

@@ -13,7 +13,7 @@ from collections.abc import Set
 from typing import Any
 
 from walrusmq.broker.cluster.leaving import counted
-from walrusmq.broker.handlers.cluster_view.copy_counts import SEGMENTS_PER_STEP, ConfigOf, Copies
+from walrusmq.broker.handlers.cluster_view.copy_counts import ConfigOf, Copies
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.members import DRAINING, is_draining, possible_copies
@@ -58,10 +58,8 @@ def count_dependent_partitions(node_id: int, staying: Set[int], image: ClusterIm
             has_moved = partition.open.leader != node_id
             # The sealed segments of a coordinator's topic move to the new leader, even with a single replica.
             is_copied = other_copies or (has_moved and topic.name in (OFFSETS_TOPIC, TRANSACTIONS_TOPIC))
-            for part in batches(partition.sealed[:] if is_copied else [], SEGMENTS_PER_STEP):
-                held = (each.holders for each in part if each.size_bytes and not each.stored_key)
-                depends = depends or any(node_id in holders and staying.isdisjoint(holders) for holders in held)
-                yield
+            held = partition.summary.holder_sets if is_copied else ()
+            depends = depends or any(node_id in holders and staying.isdisjoint(holders) for holders in held)
             count += depends
             yield
     return count

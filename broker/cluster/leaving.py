@@ -47,9 +47,9 @@ def held_by(image: ClusterImage, node_id: int) -> Steps[Held]:
     for _, _, partition in list(image.partitions()):
         led += partition.open.leader == node_id
         followed += node_id in partition.open.members[1:]
-        sizes = [segment.size_bytes for segment in partition.sealed if node_id in segment.holders]
-        sealed += len(sizes)
-        size_bytes += sum(sizes)
+        held = [each for each in partition.summary.tallies if node_id in each.holders]
+        sealed += sum(each.segments for each in held)
+        size_bytes += sum(each.size_bytes for each in held)
         yield
     return Held(led, followed, sealed, size_bytes)
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from bisect import bisect_left
+from operator import attrgetter
 
 from walrusmq.broker.handlers.cluster_view.partition_placement import Placements
 from walrusmq.broker.handlers.context import Context, NodeAddress
 from walrusmq.broker.handlers.guards.needs import DESCRIBE, TOPIC, in_handler
-from walrusmq.broker.metadata.holders import shortage
+from walrusmq.broker.metadata.holders import short_segments
 from walrusmq.broker.metadata.image import PartitionImage, TopicImage
 from walrusmq.broker.metadata.members import is_draining
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, is_internal, missing_topic
@@ -21,10 +22,11 @@ from walrusmq.protocol.messages.describe_topic_partitions import (
     DescribeTopicPartitionsResponseTopic,
     SegmentDetails,
 )
+from walrusmq.segments.segment import SealedSegment
 
 #: The limit on partitions per page, whatever a client asks for: Kafka's default of max.request.partition.size.limit.
 MAX_PAGE_PARTITIONS = 2000
-#: The limit on segments per page: a few megabytes.
+#: The limit on sealed segments per page: a few megabytes.
 MAX_PAGE_SEGMENTS = 100_000
 
 
@@ -45,13 +47,13 @@ async def describe_topic_partitions(
     if request.cursor is not None:
         names = names[bisect_left(names, request.cursor.topic_name) :]
     names, hidden = await _split_by_rights(names, bool(request.topics), context)
-    first = request.cursor.partition_index if request.cursor and names[:1] == [request.cursor.topic_name] else 0
+    start = request.cursor if request.cursor and names[:1] == [request.cursor.topic_name] else Cursor()
     limit = min(max(request.response_partition_limit, 1), MAX_PAGE_PARTITIONS)
     # Segment details name real nodes, so report the partitions' real nodes too, even through a gateway.
     only_broker = None if request.include_segments or request.include_copies else context.only_broker()
-    response = await _page(names, first, limit, only_broker, context)
+    response = await _page(names, start.partition_index, limit, only_broker, context)
     if request.include_segments:
-        await _add_segments(response, context)
+        await _add_segments(response, request, start, context)
     if request.include_copies:
         await _add_copies(response, context)
     elif request.include_segments and names == [OFFSETS_TOPIC]:
@@ -115,38 +117,63 @@ async def _page(
     return response
 
 
-async def _add_segments(response: DescribeTopicPartitionsResponse, context: Context) -> None:
-    """List each partition's segments. Once the limit is reached, the remaining partitions get none."""
-    left = MAX_PAGE_SEGMENTS
-    async for topic in context.slicer.each(response.topics):
+async def _add_segments(
+    response: DescribeTopicPartitionsResponse, request: DescribeTopicPartitionsRequest, start: Cursor, context: Context
+) -> None:
+    """List each partition's segments. If they reach the limit, cut the page short, and point its cursor at the rest."""
+    may_split = request.sealed_segment_limit > 0
+    room = limit = min(request.sealed_segment_limit, MAX_PAGE_SEGMENTS) if may_split else MAX_PAGE_SEGMENTS
+    async for topic_place, topic in context.slicer.each(enumerate(response.topics)):
         known = context.node.image.topics.get(topic.topic_id)
-        async for described in context.slicer.each(topic.partitions if known is not None else []):
+        async for place, described in context.slicer.each(enumerate(topic.partitions if known is not None else [])):
             assert known is not None, "only existing topics have partitions"
-            partition = known.partitions[described.partition_index]
-            left -= len(partition.sealed) + 1
-            if left < 0:
+            partition, here = known.partitions[described.partition_index], (known.name, described.partition_index)
+            first_id = start.segment_id if here == (start.topic_name, start.partition_index) else 0
+            first = bisect_left(partition.sealed, first_id, key=attrgetter("id"))
+            count = len(partition.sealed) - first if request.sealed_segment_limit else 0
+            if count > room and room < limit:
+                _end_page(response, topic_place, place, Cursor(topic_name=here[0], partition_index=here[1]))
                 return
-            sealed, last = list(partition.sealed), partition.open  # the segments may change during an await
+            if count > room and may_split:
+                rest = Cursor(topic_name=here[0], partition_index=here[1], segment_id=partition.sealed[first + room].id)
+                _end_page(response, topic_place, place + 1, rest)
+                described.segments = await _sealed_details(partition.sealed[first : first + room], context)
+                return
+            room, last = max(0, room - count), partition.open  # the segments may change during an await
+            if request.include_gaps:
+                gaps, described.has_gap_lists = partition.summary.gaps, True
+                described.gap_firsts, described.gap_ends = [first for first, _ in gaps], [end for _, end in gaps]
             described.segments = [
-                SegmentDetails(
-                    segment_id=segment.id,
-                    leader_id=segment.leader,
-                    first_offset=segment.first_offset,
-                    end_offset=segment.end_offset,
-                    size_bytes=segment.size_bytes,
-                    members=list(segment.holders),
-                    is_stored=bool(segment.stored_key),
-                )
-                async for segment in context.slicer.each(sealed)
-            ]
-            described.segments.append(
+                *await _sealed_details(partition.sealed[first : first + count], context),
                 SegmentDetails(
                     segment_id=last.id,
                     leader_id=last.leader,
                     first_offset=last.first_offset,
                     members=list(last.members),
-                )
-            )
+                ),
+            ]
+
+
+def _end_page(response: DescribeTopicPartitionsResponse, topic_place: int, place: int, rest: Cursor) -> None:
+    """Drop everything from that partition of that topic on."""
+    del response.topics[topic_place].partitions[place:]
+    del response.topics[topic_place + bool(place) :]
+    response.next_cursor = rest
+
+
+async def _sealed_details(sealed: list[SealedSegment], context: Context) -> list[SegmentDetails]:
+    return [
+        SegmentDetails(
+            segment_id=segment.id,
+            leader_id=segment.leader,
+            first_offset=segment.first_offset,
+            end_offset=segment.end_offset,
+            size_bytes=segment.size_bytes,
+            members=list(segment.holders),
+            is_stored=bool(segment.stored_key),
+        )
+        async for segment in context.slicer.each(sealed)
+    ]
 
 
 async def _add_copies(response: DescribeTopicPartitionsResponse, context: Context) -> None:
@@ -157,8 +184,7 @@ async def _add_copies(response: DescribeTopicPartitionsResponse, context: Contex
             assert known is not None, "only existing topics have partitions"
             partition = known.partitions[described.partition_index]
             described.copies = partition.copies
-            async for segment in context.slicer.each(list(partition.sealed)):
-                described.segments_lacking_copies += shortage(image, partition, segment) is not None
+            described.segments_lacking_copies = short_segments(image, partition)
 
 
 async def _hide_draining(response: DescribeTopicPartitionsResponse, context: Context) -> None:

@@ -38,6 +38,13 @@ def shortage(image: ClusterImage, partition: PartitionImage, segment: SealedSegm
     return Shortage.COPIES if live < possible_copies(image, partition.copies) else None
 
 
+def short_segments(image: ClusterImage, partition: PartitionImage) -> int:
+    """How many of the partition's sealed segments have a `shortage`."""
+    wanted = max(1, possible_copies(image, partition.copies))
+    unstored = (each for each in partition.summary.tallies if each.size_bytes and not each.is_stored)
+    return sum(each.segments for each in unstored if sum(map(image.is_live, each.holders)) < wanted)
+
+
 def in_sync_nodes(image: ClusterImage, partition: PartitionImage) -> list[int]:
     """Kafka's ISR: the open segment's live members, except for members that still lack sealed segments.
 
@@ -45,7 +52,7 @@ def in_sync_nodes(image: ClusterImage, partition: PartitionImage) -> list[int]:
     of the least replicated segment.
     """
     members = image.current_members(partition)
-    held = [[each for each in holders if image.is_live(each)] for holders in partition.holder_sets]
+    held = [[each for each in holders if image.is_live(each)] for holders in partition.summary.holder_sets]
     short = [holders for holders in held if len(holders) < len(members)]
     if not short:
         return members

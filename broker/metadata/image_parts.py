@@ -12,6 +12,7 @@ from itertools import chain
 from operator import attrgetter
 from typing import NamedTuple
 
+from walrusmq.broker.metadata.chain_summary import ChainSummary, summarize
 from walrusmq.broker.metadata.commands import (
     DERIVED_EPOCH,
     CompactSegment,
@@ -95,7 +96,7 @@ class PartitionImage:
 
     Those members may have lost records. So a longer replica of that segment may contain acknowledged records.
     """
-    _holder_sets: frozenset[tuple[int, ...]] | None = field(default=None, init=False, compare=False, repr=False)
+    _summary: ChainSummary | None = field(default=None, init=False, compare=False, repr=False)
 
     @property
     def sealed_count(self) -> int:
@@ -103,13 +104,11 @@ class PartitionImage:
         return len(self.sealed)
 
     @property
-    def holder_sets(self) -> frozenset[tuple[int, ...]]:
-        """The distinct sets of holders among the sealed segments that aren't in the object store."""
-        if self._holder_sets is None:
-            self._holder_sets = frozenset(
-                each.holders for each in self.sealed if each.size_bytes and not each.stored_key
-            )
-        return self._holder_sets
+    def summary(self) -> ChainSummary:
+        """Totals of the sealed segments. They are kept until `segments_changed` is called."""
+        if self._summary is None:
+            self._summary = summarize(self.sealed, self.open.first_offset)
+        return self._summary
 
     @property
     def is_reassigning(self) -> bool:
@@ -134,7 +133,7 @@ class PartitionImage:
 
     def segments_changed(self) -> None:
         """Call after each change of the segments. It may have finished a reassignment."""
-        self._holder_sets = None
+        self._summary = None
         if not self.is_reassigning:
             self.former_assigned = ()
 
@@ -174,7 +173,7 @@ class PartitionImage:
         stays = command.next_leader == old.leader and command.next_assigned is None
         if command.end_offset > old.first_offset or stays:
             self.sealed.append(sealed)
-        self.open, self._holder_sets = opened, None
+        self.open, self._summary = opened, None
         if self.former_assigned:
             self.segments_changed()
         elif command.next_assigned:
@@ -207,7 +206,7 @@ class PartitionImage:
 
     def compact(self, place: int, command: CompactSegment) -> SealedSegment | None:
         """Apply the command's validated metadata. Returns None if nothing is left of the segment."""
-        self._holder_sets = None
+        self._summary = None
         if not command.size_bytes:
             pass_on_aborts(self.sealed, place, self.sealed.pop(place), is_lost=False)
             return None

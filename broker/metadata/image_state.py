@@ -134,7 +134,11 @@ class ImageState:
     def partitions_on(self, node_id: int) -> Iterator[tuple[TopicImage, int, PartitionImage]]:
         """The partitions that are assigned to the node, or have a segment on it."""
         for topic, index, partition in self.partitions():
-            holders = (partition.assigned, partition.open.members, *(segment.holders for segment in partition.sealed))
+            holders = (
+                partition.assigned,
+                partition.open.members,
+                *(each.holders for each in partition.summary.tallies),
+            )
             if any(node_id in nodes for nodes in holders):
                 yield topic, index, partition
 

@@ -61,7 +61,8 @@ def lacking_on(node_id: int, image: ClusterImage, config_of: ConfigOf) -> Steps[
             is_wanted, owed = answers.get(key) or answers.setdefault(key, (_is_wanted(node_id, image, partition), {}))
             if not opened.has_leader or (is_wanted and opened.is_under_replicated and node_id not in opened.in_sync):
                 lacking.open_segments += 1
-            for part in batches(partition.sealed[:], SEGMENTS_PER_STEP):
+            lacks_some = any(node_id not in holders for holders in partition.summary.holder_sets)
+            for part in batches(partition.sealed[:] if lacks_some else [], SEGMENTS_PER_STEP):
                 for segment in [each for each in part if each.size_bytes and node_id not in each.holders]:
                     if segment.stored_key:
                         continue

@@ -200,11 +200,11 @@ class ScrapeTotals:
         segments, entries, size_bytes = ({"open": 0, "sealed": 0} for _ in range(3))
         for chain in (chain for topic in list(image.topics.values()) for chain in topic.partitions):
             segments["open"] += me in chain.open.members
-            for details in chain.sealed:
-                if me in details.holders:
-                    segments["sealed"] += 1
-                    entries["sealed"] += details.end_offset - details.first_offset
-                    size_bytes["sealed"] += details.size_bytes
+            for each in chain.summary.tallies:
+                if me in each.holders:
+                    segments["sealed"] += each.segments
+                    entries["sealed"] += each.entries
+                    size_bytes["sealed"] += each.size_bytes
             yield
         for _, follower in self._node.store.followed:
             entries["open"] += follower.log.end_offset - follower.log.segment.first_offset

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from copy import copy
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -146,14 +146,11 @@ class ClusterActivity:
                 of_topic[index] = OpenEnd._make(end)
                 changed.setdefault(topic_id, []).append(index)
 
-    def groups(self) -> Iterator[GroupActivity]:
-        """All groups of the cluster."""
-        seen: set[str] = set()
-        for reported in self.nodes.values():
-            for group in reported.groups:
-                if group.group_id not in seen:  # two nodes may report a group while it moves
-                    seen.add(group.group_id)
-                    yield group
+    def groups(self) -> list[GroupActivity]:
+        """The reported groups: first those with members, then those that committed last. So limits drop the dead."""
+        # Two nodes may report a group while it moves.
+        found = {group.group_id: group for reported in self.nodes.values() for group in reported.groups}
+        return sorted(found.values(), key=lambda group: (not group.members, -group.committed_ms))
 
     async def record_times(self, records: Iterable[RecordPlace]) -> dict[RecordPlace, int]:
         """When records were written, in ms since 1970, according to the nodes that hold them.

@@ -60,6 +60,7 @@ class KafkaMetrics:
                 self._add(kafka_names.BROKER_INFO, f'address="{escaped(str(Address(*address)))}",id="{node.id}"', 1)
         await slicer.run(self._add_all())
         self._left_out["groups"] = sum(reported.groups_left_out for reported in self._activity.nodes.values())
+        self._left_out["running_groups"] = sum(each.running_groups_left_out for each in self._activity.nodes.values())
         for kind, count in self._left_out.items():
             self._add(kafka_names.LEFT_OUT, f'kind="{kind}"', count)
         return "".join(
@@ -74,7 +75,7 @@ class KafkaMetrics:
                 yield from self._add_topic(topic)
                 yield from self._add_segments(topic)
             yield
-        for group in list(self._activity.groups()):
+        for group in self._activity.groups():
             if self._sees(group=group.group_id):
                 yield from self._add_group(group)
             yield
@@ -136,20 +137,19 @@ class KafkaMetrics:
         live = {node.id for node in self._image.live_nodes}
         config, at_min, under_min = self._config_of(topic), 0, 0
 
-        def add(state: str, entries: int, size_bytes: int) -> None:
+        def add(state: str, segments: int, entries: int, size_bytes: int) -> None:
             sums = held[state]
-            sums[0] += 1
+            sums[0] += segments
             sums[1] += entries
             sums[2] += size_bytes
 
         for index, partition in enumerate(topic.partitions):
-            for details in partition.sealed:
-                is_readable = not details.size_bytes or details.stored_key or not live.isdisjoint(details.holders)
-                state = "sealed" if is_readable else "unavailable"
-                add(state, details.end_offset - details.first_offset, details.size_bytes)
+            for each in partition.summary.tallies:
+                is_readable = not each.size_bytes or each.is_stored or not live.isdisjoint(each.holders)
+                add("sealed" if is_readable else "unavailable", each.segments, each.entries, each.size_bytes)
             end, copies = self._activity.end_of(topic, index), self._copies.of_open(partition, config)
             state = "open" if copies.has_leader else "unavailable"
-            add(state, end.high_watermark - partition.open.first_offset, end.size_bytes)
+            add(state, 1, end.high_watermark - partition.open.first_offset, end.size_bytes)
             at_min += len(copies.in_sync) == copies.min_insync
             under_min += copies.is_under_min_insync
             yield

@@ -22,7 +22,7 @@ CAUGHT_UP_S = 15
 It is lower than `BEHIND_S`, so that a group whose lag hovers around that limit doesn't fill the log.
 """
 MAX_BEHIND = 100
-"""The limit on lagging group and topic pairs that are tracked for the log."""
+"""The limit on lagging group and topic pairs that are tracked for the log. Groups without members get half of it."""
 MAX_TIMED_PARTITIONS = 32
 """Each timestamp costs a read. So only this many partitions of a group's topic are read: those with the most lag."""
 MAX_TIMED_RECORDS = 10_000
@@ -96,7 +96,8 @@ class LagWatch:
 
     def _log_change(self, lag: Lag) -> None:
         key = lag.group, lag.topic
-        if key not in self._behind and lag.seconds >= BEHIND_S and len(self._behind) < MAX_BEHIND:
+        has_room = len(self._behind) < (MAX_BEHIND if lag.members else MAX_BEHIND // 2)
+        if key not in self._behind and lag.seconds >= BEHIND_S and has_room:
             self._behind.add(key)
             logger.warning("group %s", str(lag), extra=lag._asdict())
         elif key in self._behind and lag.seconds < CAUGHT_UP_S:

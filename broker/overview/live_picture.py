@@ -190,7 +190,7 @@ class LivePicture:
         change["chains"], segment_map = {}, self._segment_map()
         async for topic_id, index in self._slicer.each((key, each) for key in touched for each in touched[key]):
             if (topic := self._topic_shown(topic_id)) is not None:
-                chain = await self._slicer.run(segment_map.chain(topic, index))
+                chain = segment_map.chain(topic, index)
                 change["chains"].setdefault(topic.name, {})[index] = chain
         change["ends"] = {
             topic.name: [

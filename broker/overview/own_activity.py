@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from heapq import nlargest
+from heapq import heappush, heappushpop, nlargest
 from itertools import islice
 from typing import TYPE_CHECKING, cast
 
@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from walrusmq.runtime.time_slicer import Steps
 
 MAX_GROUPS = 1_000
-"""The limit on groups in one response."""
+"""The limit on groups in one response. Those that have been idle the longest are left out."""
 MAX_GROUP_OFFSETS = 50_000
 """The limit on committed offsets and members in one response."""
 MAX_IN_FLIGHT = 5_000
@@ -194,20 +194,26 @@ class OwnActivity:
         coordinator = self._coordinator()
         if coordinator is None or coordinator.is_loading:
             return
-        groups, room = list(coordinator.groups()), MAX_GROUP_OFFSETS
-        async for group in self._slicer.each(groups):
+        groups, room = coordinator.groups(), MAX_GROUP_OFFSETS
+        liveliest, running = await self._slicer.run(_liveliest(groups, coordinator))
+        async for group, committed_ms in self._slicer.each(liveliest):
             try:
                 activity = _group_activity(group, coordinator)
             except KafkaError:
                 continue  # another node now coordinates it, and reports it
+            activity.committed_ms = committed_ms
             if group.group_type == "share":
                 activity.shares = await self._slicer.run(self._share_offsets(cast("ShareGroup", group)))
-            room -= len(activity.members) + sum(len(each.indexes) for each in activity.committed)
-            room -= sum(len(each.indexes) for each in activity.shares)
-            if len(described.groups) == MAX_GROUPS or room < 0:
-                described.groups_left_out = len(groups) - len(described.groups)
-                return
-            described.groups.append(activity)
+            size = len(activity.members) + sum(len(each.indexes) for each in activity.committed)
+            size += sum(len(each.indexes) for each in activity.shares)
+            if size <= room:
+                room -= size
+                described.groups.append(activity)
+            else:
+                described.groups_left_out += 1
+                described.running_groups_left_out += bool(activity.members)
+        described.groups_left_out += len(groups) - len(liveliest)
+        described.running_groups_left_out += max(0, running - MAX_GROUPS)
 
     def _share_offsets(self, group: ShareGroup) -> Steps[list[ShareOffsets]]:
         """Report a share group's start offsets, and how many later records are done.
@@ -239,6 +245,25 @@ def _add_partitions(columns: LedPartitions, partitions: Topic) -> None:
         columns.segment_ids.append(partition.log.segment.id)
         columns.high_watermarks.append(partition.high_watermark)
         columns.open_bytes.append(partition.log.position)
+
+
+def _liveliest(groups: list[Group], coordinator: GroupCoordinator) -> Steps[tuple[list[tuple[Group, int]], int]]:
+    """Choose `MAX_GROUPS`: first those with members, then those that committed last. Each comes with that time.
+
+    Also returns how many of all the groups have members.
+    """
+    chosen: list[tuple[bool, int, int]] = []
+    running = 0
+    for place, group in enumerate(groups):
+        shard = coordinator.shards.find(group.group_id)
+        committed_ms = 0
+        for partitions in [] if shard is None else list(shard.offsets.of(group.group_id).values()):
+            committed_ms = max(committed_ms, max((each.commit_ms for each in partitions.values()), default=0))
+            yield
+        running += group.has_members
+        (heappush if len(chosen) < MAX_GROUPS else heappushpop)(chosen, (group.has_members, committed_ms, -place))
+        yield
+    return [(groups[-place], committed_ms) for _, committed_ms, place in sorted(chosen, reverse=True)], running
 
 
 def _group_activity(group: Group, coordinator: GroupCoordinator) -> GroupActivity:

@@ -42,7 +42,7 @@ class SegmentMap:
         """A topic with its chains, as JSON. ``full`` has the entries and bytes at which a segment is sealed."""
         config, chains = self._config_of(topic), []
         for index in range(min(len(topic.partitions), MAX_PARTITIONS_OF_TOPIC)):
-            chains.append(compact_json((yield from self.chain(topic, index))))
+            chains.append(compact_json(self.chain(topic, index)))
             yield
         facts = {
             "internal": is_internal(topic.name),
@@ -51,7 +51,7 @@ class SegmentMap:
         }
         return f'{compact_json(facts)[:-1]},"chains":[{",".join(chains)}]}}'
 
-    def chain(self, topic: TopicImage, index: int) -> Steps[Json]:
+    def chain(self, topic: TopicImage, index: int) -> Json:
         """The segments of a partition, oldest first.
 
         - ``sealed`` has a row for each recent sealed segment: its id, the node whose colour it is drawn in, its first
@@ -65,11 +65,12 @@ class SegmentMap:
         """
         partition, end = topic.partitions[index], self._activity.end_of(topic, index)
         opened, copies = partition.open, self._copies.of_open(partition, self._config_of(topic))
+        shown = partition.sealed[-MAX_SEALED_SHOWN:]
         chain = {
             "start": partition.log_start_offset,
             "sealed": [
                 [each.id, _chief_holder(each), each.first_offset, each.end_offset, each.size_bytes, holders_of(each)]
-                for each in partition.sealed[-MAX_SEALED_SHOWN:]
+                for each in shown
             ],
             "open": [opened.id, opened.leader, opened.first_offset, end.high_watermark, end.size_bytes, opened.members],
             "copies": possible_copies(self._image, partition.copies),
@@ -79,8 +80,12 @@ class SegmentMap:
             "hidden": self._activity.hidden(topic, index),
         }
         older: Sums = {}
-        yield from sum_by_holders(partition.sealed[:-MAX_SEALED_SHOWN], older)
-        return chain | {"older": [[holders, *sums] for holders, sums in older.items()]}
+        sum_by_holders(partition, older)
+        for each in shown:
+            if each.size_bytes:
+                older[holders_of(each)][0] -= 1
+                older[holders_of(each)][1] -= each.size_bytes
+        return chain | {"older": [[holders, *sums] for holders, sums in older.items() if sums[0]]}
 
 
 def _chief_holder(segment: SealedSegment) -> int:

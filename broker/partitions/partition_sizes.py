@@ -21,12 +21,13 @@ class Held(NamedTuple):
 def held_of(topic: TopicImage, index: int, store: SegmentStore) -> Held | None:
     """Measure this node's copies of a partition's segments. Returns None if the node has no copy."""
     partition = topic.partitions[index]
-    here = [segment for segment in partition.sealed if store.holds(segment)]
+    here = [each for each in partition.summary.tallies if store.node_id is None or store.node_id in each.holders]
     if not here and store.node_id not in partition.open.members:
         return None
     start = partition.log_start_offset
-    entries = sum(segment.end_offset - max(segment.first_offset, start) for segment in here)
-    size_bytes = sum(segment.size_bytes for segment in here)
+    entries, size_bytes = sum(each.entries for each in here), sum(each.size_bytes for each in here)
+    if here and store.holds(first := partition.sealed[0]):
+        entries -= max(0, start - first.first_offset)
     opened = store.get(topic.id, index) or store.followed.get((topic.id, index))
     if opened is not None and opened.log.segment.id == partition.open.id:  # otherwise it has no open log yet
         log = opened.log

@@ -136,6 +136,14 @@ groups:
           summary: "{{ $labels.consumergroup }} is {{ humanizeDuration $value }} behind in {{ $labels.topic }}."
           description: "Check that its consumers are running (`walrusmq groups describe {{ $labels.consumergroup }}`). If they are, add more."
 
+      - alert: WalrusGroupsWithoutMetrics
+        expr: walrus_metrics_left_out{kind="running_groups"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} groups with members have no metrics, so the alerts for lag can't fire for them."
+          description: "A node reports at most 1,000 groups with 50,000 offsets. Add a node, or use fewer groups."
+
       # Most clients' transactions time out after a minute, so this takes a longer timeout, or markers that can't be written.
       - alert: WalrusTransactionHoldsReadersBack
         expr: walrus_transaction_open_seconds > 120

@@ -56,6 +56,20 @@ tests:
               summary: "search is 10m 0s behind in orders."
               description: "Check that its consumers are running (`walrusmq groups describe search`). If they are, add more."
 
+  # Abandoned groups may be left out of the metrics. Running ones may not.
+  - interval: 30s
+    input_series:
+      - {series: 'walrus_metrics_left_out{kind="groups"}', values: "500x40"}
+      - {series: 'walrus_metrics_left_out{kind="running_groups"}', values: "0x20 3x20"}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 9m
+        exp_samples: []
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 18m
+        exp_samples:
+          - {labels: '{alertname="WalrusGroupsWithoutMetrics"}', value: 1}
+
   # Each node counts the whole cluster, and there is one alert for all of them.
   - interval: 30s
     input_series:

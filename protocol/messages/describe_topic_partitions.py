@@ -23,6 +23,8 @@ class Cursor:
 
     topic_name: str = field(String, "0+")
     partition_index: int = field(Int32, "0+")
+    segment_id: int = field(Int32, "0+", tag=FIRST_OWN_TAG)
+    """If it isn't 0, the page continues that partition's segments, from this one on."""
 
 
 @message(api_key=75, kind="request", versions="0", flexible="0+")
@@ -35,6 +37,12 @@ class DescribeTopicPartitionsRequest:
     include_segments: bool = field(Bool, "0+", tag=FIRST_OWN_TAG)
     include_copies: bool = field(Bool, "0+", tag=FIRST_OWN_TAG + 1)
     """Sent by clients that know that a segment can have several copies."""
+    sealed_segment_limit: int = field(Int32, "0+", tag=FIRST_OWN_TAG + 2, default=-1)
+    """A page ends after this many sealed segments, even within a partition. With 0, only open segments are listed.
+
+    Clients of 0.5.0 and earlier don't send it, and get each partition whole.
+    """
+    include_gaps: bool = field(Bool, "0+", tag=FIRST_OWN_TAG + 3)
 
 
 @struct
@@ -69,6 +77,11 @@ class DescribeTopicPartitionsResponsePartition:
     """The requested number of replicas. 0 means three, or fewer in a smaller cluster."""
     segments_lacking_copies: int = field(Int32, "0+", tag=FIRST_OWN_TAG + 2)
     """The number of sealed segments that have too few replicas on live nodes."""
+    gap_firsts: list[int] = field(Array(Int64), "0+", tag=FIRST_OWN_TAG + 3)
+    gap_ends: list[int] = field(Array(Int64), "0+", tag=FIRST_OWN_TAG + 4)
+    """The ranges of offsets before the open segment that lie in no segment."""
+    has_gap_lists: bool = field(Bool, "0+", tag=FIRST_OWN_TAG + 5)
+    """Tells a partition without gaps from a node that doesn't know `include_gaps`."""
 
 
 @struct

@@ -13,9 +13,9 @@ import click
 from walrusmq.cli.commands import Failed, count, show_result
 from walrusmq.cli.explanations import refusal
 from walrusmq.cli.nodes import UP, walrusmq_nodes
-from walrusmq.cli.replicas import pages
 from walrusmq.cli.rollover import refused_rollovers
 from walrusmq.client.errors import the_one
+from walrusmq.client.topic_pages import pages
 from walrusmq.protocol.messages.describe_topic_partitions import (
     DescribeTopicPartitionsRequest,
     TopicRequest,
@@ -91,7 +91,7 @@ async def _wait_for_offsets(node_id: int, admin: Admin) -> None:
     while True:
         topics = [TopicRequest(name=name) for name in COORDINATORS_TOPICS]
         request = DescribeTopicPartitionsRequest(topics=topics, include_segments=True, include_copies=True)
-        partitions = [each async for topic in pages(request, admin) for each in topic.partitions]
+        partitions = [each async for topic in pages(request, admin.ask) for each in topic.partitions]
         held = [
             (each.leader_id, segment.members) for each in partitions for segment in each.segments if segment.size_bytes
         ]
@@ -136,9 +136,10 @@ async def _led_by(node_id: int, admin: Admin) -> set[Partition]:
 
     The request asks for segments, because only then does a gateway reveal the real leaders.
     """
+    request = DescribeTopicPartitionsRequest(topics=[], include_segments=True, sealed_segment_limit=0)
     return {
         (topic.name or "", each.partition_index)
-        async for topic in pages(DescribeTopicPartitionsRequest(topics=[], include_segments=True), admin)
+        async for topic in pages(request, admin.ask)
         for each in topic.partitions
         if each.leader_id == node_id
     }

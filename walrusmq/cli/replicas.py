@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Literal
 
@@ -12,10 +12,6 @@ from walrusmq.cli.commands import count
 
 if TYPE_CHECKING:
     from walrusmq.client.admin import Admin, TopicDescription
-    from walrusmq.protocol.messages.describe_topic_partitions import (
-        DescribeTopicPartitionsRequest,
-        DescribeTopicPartitionsResponseTopic,
-    )
 
 AUTO: Final = "auto"
 MAX_REPLICAS = 32767
@@ -76,12 +72,13 @@ async def find_copies(admin: Admin, topics: Sequence[TopicDescription]) -> dict[
     WalrusMQ's own fields.
     """
     from walrusmq.client.errors import ConnectError
+    from walrusmq.client.topic_pages import pages
     from walrusmq.protocol.messages.describe_topic_partitions import DescribeTopicPartitionsRequest, TopicRequest
 
     found = {topic.name: Copies(min((len(each.replicas) for each in topic.partitions), default=0)) for topic in topics}
     request = DescribeTopicPartitionsRequest(topics=[TopicRequest(name=name) for name in found], include_copies=True)
     try:
-        async for topic in pages(request, admin):
+        async for topic in pages(request, admin.ask):
             for each in topic.partitions if topic.name in found else ():
                 if each.copies < 0:
                     return found
@@ -106,16 +103,3 @@ def what_happens_next(changed: Mapping[str, Copies]) -> str:
         "The nodes now add or remove copies in the background, and clients can go on. To watch: "
         f"`walrusmq topics describe {name}`, or `walrusmq nodes` for all topics."
     )
-
-
-async def pages(
-    request: DescribeTopicPartitionsRequest, admin: Admin
-) -> AsyncIterator[DescribeTopicPartitionsResponseTopic]:
-    """Yield the topics of a paginated response. A topic that is split between pages is yielded several times."""
-    while True:
-        response = await admin.ask(request)
-        for topic in response.topics:
-            yield topic
-        if response.next_cursor is None:
-            return
-        request.cursor = response.next_cursor

@@ -52,13 +52,13 @@ async def rollover(topic: str, partition: int | None, to: int | None, as_json: b
 
     async with Admin(bootstrap, request_timeout_ms=TIMEOUT_MS + 10_000) as admin:
         await walrusmq_nodes(admin)
-        present = [each.partition_index for each in await partitions_of(topic, admin)]
+        present = [each.partition_index for each in await partitions_of(topic, admin, sealed_segment_limit=0)]
         requested = present if partition is None else [partition]
         problems = [
             f"{topic}/{each.partition_index}: {refusal(each.error_code, 'refused', each.error_message)}"
             async for each in refused_rollovers(admin, topic, requested, to)
         ]
-        after = await partitions_of(topic, admin)
+        after = await partitions_of(topic, admin, sealed_segment_limit=0)
     for each in after:
         if each.partition_index in requested:
             last = each.segments[-1]

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import sys
+from contextlib import aclosing
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -11,12 +13,12 @@ import click
 from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.commands import Failed, command, count
 from walrusmq.cli.nodes import walrusmq_nodes
-from walrusmq.client.errors import check, the_one
+from walrusmq.client.errors import check
+from walrusmq.client.topic_pages import SEALED_PER_PAGE, pages
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.describe_topic_partitions import (
     Cursor,
     DescribeTopicPartitionsRequest,
-    DescribeTopicPartitionsResponse,
     DescribeTopicPartitionsResponsePartition,
     TopicRequest,
 )
@@ -25,6 +27,7 @@ if TYPE_CHECKING:
     from walrusmq.client.admin import Admin
 
 VERSION = 0
+MAX_INDEX = 2**31 - 1
 
 
 @command("state")
@@ -43,34 +46,41 @@ async def state(topic: str, partition: int, all_partitions: bool, bootstrap: str
 
     async with Admin(bootstrap) as admin:
         live = {node_id for node_id, node in (await walrusmq_nodes(admin)).items() if node.state != "dead"}
-        states = {each.partition_index: _state(each, live) for each in await partitions_of(topic, admin)}
+        only = None if all_partitions else partition
+        states = {each.partition_index: _state(each, live) for each in await partitions_of(topic, admin, only)}
+        if not all_partitions and partition not in states:
+            present = len(await partitions_of(topic, admin, sealed_segment_limit=0))
+            raise Failed(f"topic {topic} has {count(present, 'partition')}, numbered from 0")
     indent = 2 if sys.stdout.isatty() else None
-    if all_partitions:
-        click.echo(json.dumps(states, indent=indent))
-    elif partition in states:
-        click.echo(json.dumps(states[partition], indent=indent))
-    else:
-        raise Failed(f"topic {topic} has {count(len(states), 'partition')}, numbered from 0")
+    click.echo(json.dumps(states if all_partitions else states[partition], indent=indent))
 
 
-async def partitions_of(topic: str, admin: Admin) -> list[DescribeTopicPartitionsResponsePartition]:
-    """All partitions of a topic with their segments, page by page. Raises Failed or a ClientError."""
+async def partitions_of(
+    topic: str, admin: Admin, only: int | None = None, sealed_segment_limit: int = SEALED_PER_PAGE
+) -> list[DescribeTopicPartitionsResponsePartition]:
+    """All partitions of a topic, or ``only`` one, with their segments. Raises Failed or a ClientError.
+
+    With a ``sealed_segment_limit`` of 0, only each partition's last segment is sure to be listed.
+    """
     request = DescribeTopicPartitionsRequest(
-        topics=[TopicRequest(name=topic)], include_segments=True, include_copies=True
-    )
+        topics=[TopicRequest(name=topic)], include_segments=True, include_copies=True,
+        sealed_segment_limit=sealed_segment_limit,
+    )  # fmt: skip
+    if only is not None:
+        request.cursor = Cursor(topic_name=topic, partition_index=min(max(only, 0), MAX_INDEX))
+        request.response_partition_limit = 1
     found: list[DescribeTopicPartitionsResponsePartition] = []
-    while True:
-        response: DescribeTopicPartitionsResponse = await admin.ask(request, version=VERSION)
-        described = the_one(response.topics, f"topic {topic}")
-        if described.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
-            raise Failed(f"there is no topic {topic}")
-        check(described.error_code, f"topic {topic}")
-        if not all(each.segments for each in described.partitions):
-            raise Failed("the broker doesn't report segments: upgrade it")
-        found += described.partitions
-        if response.next_cursor is None:
-            return found
-        request.cursor = Cursor(topic_name=topic, partition_index=response.next_cursor.partition_index)
+    async with aclosing(pages(request, partial(admin.ask, version=VERSION))) as answers:
+        async for described in answers:
+            if described.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                raise Failed(f"there is no topic {topic}")
+            check(described.error_code, f"topic {topic}")
+            if not all(each.segments for each in described.partitions):
+                raise Failed("the broker doesn't report segments: upgrade it")
+            found += described.partitions
+            if found and only is not None:
+                break
+    return found
 
 
 def _state(partition: DescribeTopicPartitionsResponsePartition, live: set[int]) -> dict[str, Any]:

@@ -29,10 +29,11 @@ from walrusmq.client.descriptions import (
     described_topic,
 )
 from walrusmq.client.errors import AsyncioOnly, BrokerError, check, counted, the_one
+from walrusmq.client.gaps import Gaps
 from walrusmq.client.isolation import IsolationLevel, isolation_of
 from walrusmq.client.login import TokenProvider
 from walrusmq.client.metadata import TopicPartition, can_name_a_topic
-from walrusmq.client.offsets import Moment, find_offsets, find_segments, timestamp_of
+from walrusmq.client.offsets import Moment, find_gaps, find_offsets, find_segments, timestamp_of
 from walrusmq.client.offsets import Segment as Segment
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
@@ -316,6 +317,11 @@ class Admin(AsyncioOnly):
         if not (segments := await find_segments(self._cluster, topic)):
             await self.describe_topics(topic)  # raises if the topic doesn't exist
         return segments
+
+    @bounded
+    async def _find_gaps(self, topics: Iterable[str]) -> dict[TopicPartition, Gaps]:
+        """For our own commands and the test kit: the offsets of each partition that lie in no segment."""
+        return await find_gaps(self._cluster, topics)
 
     @bounded
     async def list_groups(self) -> dict[str, str]:

@@ -9,14 +9,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
-from functools import partial
 
 from walrusmq.client.cluster import Cluster
 from walrusmq.client.errors import BrokerError, ClientError, check, the_one
 from walrusmq.client.fetch_session import LAST_VERSION_WITH_NAMES
-from walrusmq.client.gaps import Gaps, count_between, find_gaps, joined, start_of_last
+from walrusmq.client.gaps import Gaps, count_between, joined, start_of_last
 from walrusmq.client.metadata import NO_TOPIC_ID, TopicPartition
-from walrusmq.client.offsets import find_segments
+from walrusmq.client.offsets import find_gaps
 from walrusmq.client.positions import Position
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
@@ -75,7 +74,7 @@ async def find_last(cluster: Cluster, spans: Spans, count: int, isolation: int) 
 
 
 async def _gaps(cluster: Cluster, spans: Spans) -> dict[TopicPartition, Gaps]:
-    gaps = await find_gaps(partial(find_segments, cluster), (where.topic for where in spans))
+    gaps = await find_gaps(cluster, (where.topic for where in spans))
     return {where: gaps.get(where, ()) for where in spans}
 
 

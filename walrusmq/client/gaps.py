@@ -1,22 +1,12 @@
 """Arithmetic on offsets that leaves out *gaps*, the ranges of offsets that hold no records.
 
-A restore from a backup skips a huge range of offsets, which must not count as lag. WalrusMQ describes a partition's
-segments to clients, and the gaps are the ranges between those segments.
+A restore from a backup skips a huge range of offsets, which must not count as lag. The gaps are the ranges
+between a partition's segments, and WalrusMQ tells them to clients that ask.
 """
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import TYPE_CHECKING
-
-from walrusmq.client.errors import BrokerError
-from walrusmq.client.metadata import TopicPartition
-
-if TYPE_CHECKING:
-    from walrusmq.client.offsets import Segment
-
-    DescribeSegments = Callable[[str], Awaitable[list[Segment]]]
+from collections.abc import Iterable, Sequence
 
 Gaps = Sequence[tuple[int, int]]
 """The first offset and the end of each range that lies in no segment of a partition, in order."""
@@ -30,28 +20,6 @@ def gaps_around(sealed: Iterable[tuple[int, int]], open_first_offset: int) -> Ga
             gaps.append((reached, first))
         reached = end
     return gaps
-
-
-async def find_gaps(describe: DescribeSegments, topics: Iterable[str]) -> dict[TopicPartition, Gaps]:
-    """The gaps of each partition. Empty with other brokers, which don't describe segments."""
-    names, gaps = list(set(topics)), {}
-    for topic, segments in zip(
-        names, await asyncio.gather(*(_segments(describe, name) for name in names)), strict=True
-    ):
-        sealed: list[tuple[int, int]] = []
-        for each in segments:
-            if each.end_offset is None:  # a partition's last segment
-                gaps[TopicPartition(topic, each.partition)], sealed = gaps_around(sealed, each.first_offset), []
-            else:
-                sealed.append((each.first_offset, each.end_offset))
-    return gaps
-
-
-async def _segments(describe: DescribeSegments, topic: str) -> list[Segment]:
-    try:
-        return await describe(topic)
-    except BrokerError:  # the topic has just been deleted, or another kind of broker refuses the question
-        return []
 
 
 def joined(*lists: Gaps) -> Gaps:

@@ -5,16 +5,19 @@ from __future__ import annotations
 import asyncio
 import datetime
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from walrusmq.client.backoff import RequestBackoff
 from walrusmq.client.cluster import Cluster
 from walrusmq.client.errors import BrokerError, ClientError, ConnectError, check
+from walrusmq.client.gaps import Gaps, gaps_around
 from walrusmq.client.metadata import TopicPartition
+from walrusmq.client.topic_pages import pages
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.describe_topic_partitions import (
     DescribeTopicPartitionsRequest,
+    DescribeTopicPartitionsResponsePartition,
     SegmentDetails,
     TopicRequest,
 )
@@ -164,30 +167,53 @@ async def _ask_leader(
 
 async def find_segments(cluster: Cluster, topic: str) -> list[Segment]:
     """The segments of a topic. Empty with other brokers. Raises ClientError."""
-    backoff = RequestBackoff(cluster.request_timeout_s)
-    while True:
-        try:
-            return await _ask_for_segments(cluster, topic)
-        except ConnectError as error:
-            if error.reason == ConnectError.VERSION:
-                return []
-            await backoff.wait(f"describing topic {topic}", error)
-
-
-async def _ask_for_segments(cluster: Cluster, topic: str) -> list[Segment]:
-    segments: list[Segment] = []
     request = DescribeTopicPartitionsRequest(
         topics=[TopicRequest(name=topic)], include_segments=True, include_copies=True
     )
+    return [
+        _segment(part.partition_index, each) for part in await _describe(cluster, request) for each in part.segments
+    ]
+
+
+async def find_gaps(cluster: Cluster, topics: Iterable[str]) -> dict[TopicPartition, Gaps]:
+    """The gaps of each partition. Empty with other brokers, which don't describe segments."""
+
+    async def of_topic(topic: str) -> dict[TopicPartition, Gaps]:
+        request = DescribeTopicPartitionsRequest(
+            topics=[TopicRequest(name=topic)], include_segments=True, sealed_segment_limit=0, include_gaps=True
+        )
+        try:
+            described = await _describe(cluster, request)
+        except BrokerError:  # the topic has just been deleted, or another kind of broker refuses the question
+            return {}
+        return {TopicPartition(topic, part.partition_index): _gaps(part) for part in described if part.segments}
+
+    return {where: gaps for found in await asyncio.gather(*map(of_topic, set(topics))) for where, gaps in found.items()}
+
+
+def _gaps(partition: DescribeTopicPartitionsResponsePartition) -> Gaps:
+    """Nodes of 0.5.0 and earlier list all segments instead of the gaps."""
+    *sealed, last = partition.segments
+    if partition.has_gap_lists:
+        return list(zip(partition.gap_firsts, partition.gap_ends, strict=False))
+    return gaps_around(((each.first_offset, each.end_offset) for each in sealed), last.first_offset)
+
+
+async def _describe(
+    cluster: Cluster, request: DescribeTopicPartitionsRequest
+) -> list[DescribeTopicPartitionsResponsePartition]:
+    backoff, what = RequestBackoff(cluster.request_timeout_s), f"topic {request.topics[0].name}"
     while True:
-        response = await cluster.ask(request)
-        for found in response.topics:
-            check(found.error_code, f"topic {topic}")
-            for part in found.partitions:
-                segments += [_segment(part.partition_index, each) for each in part.segments]
-        request.cursor = response.next_cursor
-        if request.cursor is None:
-            return segments
+        try:
+            topics = [each async for each in pages(request, cluster.ask)]
+        except ConnectError as error:
+            if error.reason == ConnectError.VERSION:
+                return []
+            await backoff.wait(f"describing {what}", error)
+        else:
+            for topic in topics:
+                check(topic.error_code, what)
+            return [partition for topic in topics for partition in topic.partitions]
 
 
 def _segment(partition: int, found: SegmentDetails) -> Segment:

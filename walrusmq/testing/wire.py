@@ -7,7 +7,6 @@ from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 from walrusmq.client import Admin, ConnectError, Consumer
-from walrusmq.client.gaps import find_gaps
 from walrusmq.client.isolation import IsolationLevel
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
@@ -87,7 +86,7 @@ class OverTheWire(Contents):
                 starts, ends, gaps = await asyncio.gather(
                     admin.find_offsets(topic, "earliest"),
                     admin.find_offsets(topic, "latest"),
-                    find_gaps(admin.describe_segments, [topic]),
+                    admin._find_gaps([topic]),
                 )
                 spans |= {where: Span(start, ends[where], gaps.get(where, ())) for where, start in starts.items()}
             return spans

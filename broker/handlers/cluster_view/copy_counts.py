@@ -66,7 +66,7 @@ class Copies:
         key = (
             partition.open.members, partition.open.is_synced, partition.member_incarnations, partition.copies,
             config.min_insync_replicas, config.allows_unclean_election,
-            partition.holder_sets if partition.open.is_replicated else None,
+            partition.summary.holder_sets if partition.open.is_replicated else None,
         )  # fmt: skip
         known = self._known.get(key)
         if known is None:
@@ -100,16 +100,13 @@ def holders_of(segment: SealedSegment) -> tuple[int, ...]:
     return (*segment.holders, STORE) if segment.stored_key else segment.holders
 
 
-def sum_by_holders(sealed: list[SealedSegment], sums: Sums) -> Steps[None]:
-    """Add the non-empty segments to ``sums``. The list is copied, since it may change between steps."""
-    for part in batches(sealed[:], SEGMENTS_PER_STEP):
-        for segment in part:
-            if segment.size_bytes:
-                holders = holders_of(segment)
-                alike = sums.get(holders) or sums.setdefault(holders, [0, 0])
-                alike[0] += 1
-                alike[1] += segment.size_bytes
-        yield
+def sum_by_holders(partition: PartitionImage, sums: Sums) -> None:
+    """Add the non-empty sealed segments to ``sums``."""
+    for each in partition.summary.tallies:
+        if each.size_bytes:
+            alike = sums.setdefault((*each.holders, STORE) if each.is_stored else each.holders, [0, 0])
+            alike[0] += each.segments
+            alike[1] += each.size_bytes
 
 
 @dataclass(slots=True)
@@ -150,7 +147,7 @@ class CopyCounts:
 
 
 def count_copies(image: ClusterImage, config_of: ConfigOf) -> Steps[CopyCounts]:
-    """Count the missing copies in one pass over all partitions and segments."""
+    """Count the missing copies in one pass over all partitions."""
     counts, copies = CopyCounts(), Copies(image)
     placed: Counter[tuple[int, ...]] = Counter()
     # Some segments may still be in an earlier folder of the object store, and have to be copied from there.
@@ -163,11 +160,8 @@ def count_copies(image: ClusterImage, config_of: ConfigOf) -> Steps[CopyCounts]:
             if opened.is_under_replicated or not opened.has_leader:
                 _count_open(counts, topic, opened)
             placed[partition.open.members] += 1
-            sums = by_copies.setdefault(partition.copies, {})
-            if partition.sealed:
-                yield from sum_by_holders(partition.sealed, sums)
-            else:
-                yield
+            sum_by_holders(partition, by_copies.setdefault(partition.copies, {}))
+            yield
         if 1 in by_copies:
             counts.single_copy_topics[topic.name] = None
         for wanted, sums in by_copies.items():

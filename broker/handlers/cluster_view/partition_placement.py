@@ -39,7 +39,7 @@ class Placements:
 
     def of(self, partition: PartitionImage) -> Placement:
         """A partition's placement. If its leader is down or fenced, it has an error and no leader."""
-        holders = partition.holder_sets if partition.open.is_replicated else None
+        holders = partition.summary.holder_sets if partition.open.is_replicated else None
         key = (partition.assigned, partition.open.members, partition.member_incarnations, partition.copies, holders)
         placement = self._by_nodes.get(key)
         if placement is None:

@@ -131,6 +131,14 @@ groups:
     annotations:
       summary: '{{ $labels.consumergroup }} is {{ humanizeDuration $value }} behind in {{ $labels.topic }}.'
       description: Check that its consumers are running (`walrusmq groups describe {{ $labels.consumergroup }}`). If they are, add more.
+  - alert: WalrusGroupsWithoutMetrics
+    expr: walrus_metrics_left_out{job=~"walrusmq(-cluster)?", kind="running_groups"} > 0
+    for: 5m
+    labels:
+      severity: warning
+    annotations:
+      summary: '{{ $value }} groups with members have no metrics, so the alerts for lag can''t fire for them.'
+      description: A node reports at most 1,000 groups with 50,000 offsets. Add a node, or use fewer groups.
   - alert: WalrusTransactionHoldsReadersBack
     expr: walrus_transaction_open_seconds{job=~"walrusmq(-cluster)?"} > 120
     labels:

@@ -77,6 +77,8 @@ class GroupActivity:
     committed: list[GroupOffsets] = field(Array(GroupOffsets), "0+")
     group_type: str = field(String, "0+", tag=0, default="classic")
     shares: list[ShareOffsets] = field(Array(ShareOffsets), "0+", tag=1)
+    committed_ms: int = field(Int64, "0+", tag=20)
+    """When it last committed an offset, or 0."""
 
 
 @struct
@@ -163,3 +165,5 @@ class DescribeActivityResponse:
     sick_nodes: list[SickNode] = field(Array(SickNode), "0+", tag=7)
     """Set only by the controller. A node with a failing disk isn't live, so the overview doesn't ask it directly."""
     unstored_age_ms: int = field(Int64, "0+", tag=9, default=-1)
+    running_groups_left_out: int = field(Int32, "0+", tag=20)
+    """How many of `groups_left_out` have members."""

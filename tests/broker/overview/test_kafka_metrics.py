@@ -5,19 +5,21 @@ from __future__ import annotations
 import asyncio
 import shutil
 import subprocess
+import time
 from pathlib import Path
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
+from support.clocks import MovedClock
 from support.embedded import Wire, create_topic, running_node
 from support.embedded_clusters import leading, put, roll, three_nodes
 from support.live_events import get
 from support.long_leases import LONG_LEASES
 from support.waiting import until
 
-from walrusmq import Admin, Producer
+from walrusmq import Admin, Consumer, Producer
 from walrusmq.broker.node import Node
-from walrusmq.broker.overview import own_activity
+from walrusmq.broker.overview import lag, own_activity
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.metrics.kafka_names import KAFKA_CATALOGUE
 
@@ -143,6 +145,28 @@ async def test_groups_beyond_the_limit_are_counted_as_left_out(tmp_path: Path, m
         _, samples = await scrape(node)
         assert sum(name == "kafka_consumergroup_members" for name, *_ in samples) == 2
         assert samples["walrus_metrics_left_out", "groups"] == 3
+
+
+async def test_a_limit_leaves_out_the_groups_that_have_been_idle_the_longest(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(own_activity, "MAX_GROUPS", 3)
+    monkeypatch.setattr(lag, "MAX_TIMED_RECORDS", 2)
+    start, clock = {TopicPartition("orders", 0): 0}, MovedClock(int(time.time() * 1000))
+    async with running_node(tmp_path, clock=clock) as node, Admin(node.bootstrap_servers) as admin:
+        await admin.create_topic("orders")
+        await put([node], "orders", b"x")
+        for name in ("running", *(f"job-{number}" for number in range(20))):
+            await admin.reset_group(name, start)
+            clock.ms += 1000
+        async with Consumer(node.bootstrap_servers, "orders", group="running"):
+            await until(lambda: node.coordinator.group("running").has_members)
+            _, samples = await scrape(node)
+            listed = [labels[0] for name, *labels in samples if name == "kafka_consumergroup_members"]
+            assert listed == ["running", "job-19", "job-18"]
+            assert [labels[0] for name, *labels in samples if name == "walrus_consumergroup_lag_seconds"] == listed[:2]
+            assert samples["walrus_metrics_left_out", "groups"] == 18
+            assert samples["walrus_metrics_left_out", "running_groups"] == 0
+            monkeypatch.setattr(own_activity, "MAX_GROUP_OFFSETS", 1)
+            assert (await scrape(node))[1]["walrus_metrics_left_out", "running_groups"] == 1
 
 
 async def test_a_node_reports_all_of_its_own_metrics(tmp_path: Path) -> None:

@@ -20,6 +20,7 @@ from simulation.brokers.plan import COMPACTED
 from simulation.brokers.records import Promised, Records, Sent, Where
 from simulation.violations import Violation
 
+from walrusmq.broker.metadata.chain_summary import summarize
 from walrusmq.broker.metadata.commands import RegisterNode
 from walrusmq.broker.metadata.image import ClusterImage, ImageReplaced, PartitionImage, TopicImage
 from walrusmq.protocol.errors import KafkaError
@@ -398,6 +399,8 @@ class Checks:
             registered.node_id = command.node_id
             self._unregistered.discard(registered.number)
         for topic, place, partition in self.image.partitions():
+            if partition.summary != summarize(partition.sealed, partition.open.first_offset):
+                self.fail("a chain's summary is current", f"{topic.name}/{place} after {command}")
             sealed, opened = self._chains.get((topic.name, place), ({}, partition.open))
             for segment in partition.sealed:
                 if (before := sealed.get(segment.id)) is not segment and before != segment:

@@ -23,7 +23,6 @@ from walrusmq.cli.transfer.progress import CopyProgress
 from walrusmq.cli.transfer.sides import Side, SideFailed
 from walrusmq.client.encoding import FIELDS, NO_HEADERS, RECORD_OVERHEAD_BYTES, Unsent, encode_batch, pack_headers
 from walrusmq.client.errors import BrokerError, ClientError
-from walrusmq.client.gaps import find_gaps
 from walrusmq.client.isolation import READ_COMMITTED, READ_UNCOMMITTED
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.offsets import EARLIEST, LATEST
@@ -333,7 +332,7 @@ class PartitionCopy:
 
         ``index`` is the next record's position in the current mark's plan, or None if that is unknown.
         """
-        gaps = (await self._target.call(find_gaps(self._target.describe_segments, [self.where.topic]))).get(self.where)
+        gaps = (await self._target.call(self._target._find_gaps([self.where.topic]))).get(self.where)
         gap_start = next((first for first, after in gaps or () if first < offset <= after), None)
         if gap_start is None or gap_start - self._mark.target_offset > self._mark.room:
             raise Failed(f"{self.where} on the target has had records that this copy didn't write: {START_AGAIN}")

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 from support.made_up_images import SEGMENT_BYTES, image_with
 
-from walrusmq.broker.handlers.cluster_view.copy_counts import SEGMENTS_PER_STEP, count_copies
+from walrusmq.broker.handlers.cluster_view.copy_counts import count_copies
 from walrusmq.runtime.time_slicer import run_to_end
 from walrusmq.segments.log_config import LogConfig
 
@@ -46,10 +46,11 @@ def test_the_topics_settings_count():
 
 
 def test_sealed_segments_are_counted_by_their_live_holders():
-    many = 2 * SEGMENTS_PER_STEP + 1
+    many = 1001
     image = image_with(sealed=[(1, 2, 3), (1,), (5,), (4,), *[(1, 2, 4)] * many], nodes=5, dead=[4, 5])
     sealed = image.topics_by_name["t"].partitions[0].sealed
     sealed[2] = replace(sealed[2], size_bytes=0)
+    image.topics_by_name["t"].partitions[0].segments_changed()
     counts = counted(image)
     assert (counts.unreadable_segments, counts.awaited_nodes) == (1, {4})
     assert (counts.under_replicated_segments, counts.repair_bytes) == (1 + many, (2 + many) * SEGMENT_BYTES)
