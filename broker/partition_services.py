@@ -72,7 +72,7 @@ class PartitionServices:
         self.retention = Retention(clock, proposer, self.led, self.rollovers, metrics, slicer)
         self._monitor = Monitor(settings, clock, image, proposer, self.led, self.rollovers, self.retention)
         self._rebalancing = Rebalancing(settings, image, proposer, self.requested_rollovers, slicer)
-        self.cleaner = Cleaner(settings, clock, image, lambda: self.sealed.changes, store, self.led, metrics)
+        self.cleaner = Cleaner(parts, lambda: self.sealed.changes, store, self.led)
         self._scrubber = Scrubber(parts, store, lambda: self.sealed.transfers)
         self._replication: ReplicationServices | None = None
         self._read_errors: ReadErrors | None = None

@@ -30,7 +30,7 @@ from walrusmq.segments.log.checkpoint import MARKER_FILE, Points, RecoveryPoint,
 from walrusmq.segments.log.journal_files import JOURNAL_FILES
 from walrusmq.segments.log.offset_floors import keep_end_of_short_log
 from walrusmq.segments.log.open_log import OpenLog
-from walrusmq.segments.log.partition_folder import CLEANED_FILE, LOG, PartitionFolder, folder_name, parse_folder_name
+from walrusmq.segments.log.partition_folder import LOG, PartitionFolder, folder_name, parse_folder_name
 from walrusmq.segments.log.producer_snapshots import decode_snapshot
 from walrusmq.segments.log.producers import DEFAULT_EXPIRATION_MS, Producers, ProducerTotals, Snapshot
 from walrusmq.segments.log.recovery import LogRecovery, Recovery
@@ -195,7 +195,6 @@ class SegmentStore:
         self.is_restored = True
         self._clean_points.clear()
         self._expected.forget()
-        self._forget_compactions()
 
     @property
     def has_folders(self) -> bool:
@@ -580,17 +579,6 @@ class SegmentStore:
 
     def _make_held_log(self, held: LocalSegment) -> SealedLog:
         return self.resources.make_sealed_log(self._folder(held), held.segment)
-
-    def _forget_compactions(self) -> None:
-        """Make compaction start over in every log. Raises OSError.
-
-        A copied folder may record a compaction without having its result.
-        """
-        for name in filter(parse_folder_name, self._found):
-            folder = f"{self._topics_folder}/{name}"
-            if self.files.exists(f"{folder}/{CLEANED_FILE}"):
-                self.files.unlink(f"{folder}/{CLEANED_FILE}")
-                self.files.sync_folder(folder)
 
     def _set_aside(self, name: str) -> None:
         self.resources.commit.journal.sync_folder(f"{self._topics_folder}/{name}")

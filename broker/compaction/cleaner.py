@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, TypeVar
 
 from walrusmq.protocol.errors import KafkaError
@@ -13,13 +13,11 @@ from walrusmq.runtime.background import import_in_thread
 from walrusmq.runtime.tasks import Tasks
 
 if TYPE_CHECKING:
-    from walrusmq.broker.compaction.compaction_rounds import CompactionRounds
-    from walrusmq.broker.metadata.image import ClusterImage
+    from walrusmq.broker.compaction.compaction_rounds import CompactionRounds, DueRound
+    from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.partitions.led_partitions import LedPartitions
     from walrusmq.broker.repair.holder_changes import HolderChanges
-    from walrusmq.broker.settings import Settings
-    from walrusmq.metrics import Metrics
-    from walrusmq.runtime.clock import Clock
+    from walrusmq.runtime.time_slicer import Steps
     from walrusmq.segments.leader.partition import Partition
     from walrusmq.segments.log_config import Compaction
     from walrusmq.segments.store import SegmentStore
@@ -38,22 +36,14 @@ class Cleaner:
     """Checks for partitions to compact every ``log.cleaner.backoff.ms``."""
 
     def __init__(
-        self,
-        settings: Settings,
-        clock: Clock,
-        image: ClusterImage,
-        changes: Callable[[], HolderChanges],
-        store: SegmentStore,
-        led: LedPartitions,
-        metrics: Metrics,
+        self, parts: NodeParts, changes: Callable[[], HolderChanges], store: SegmentStore, led: LedPartitions
     ) -> None:
-        self._settings = settings
-        self._clock = clock
-        self._image = image
+        self._parts = parts
+        self._clock = parts.clock
+        self._image = parts.image
         self._changes = changes
         self._store = store
         self._led = led
-        self._metrics = metrics
         self._tasks = Tasks(logger)
         self._is_at_work = asyncio.Lock()
         self._rounds: CompactionRounds | None = None
@@ -77,38 +67,47 @@ class Cleaner:
         Raises the error if a partition can't be compacted.
         """
         async with self._is_at_work:
-            for partition, rules in self._compacted():
-                due = await self._loaded_rounds().due(partition, rules._replace(min_dirty_ratio=-1.0))
+            for partition, rules in await self._compacted():
+                due = await self._due(partition, rules._replace(min_dirty_ratio=-1.0))
                 if due is not None:
                     await self._loaded_rounds().run(due)
 
     def _backoff_s(self) -> float:
-        return max(self._settings.log_cleaner_backoff_ms / 1000, SHORTEST_BACKOFF_S)
+        return max(self._parts.settings.log_cleaner_backoff_ms / 1000, SHORTEST_BACKOFF_S)
 
     async def _compact_due(self) -> None:
         async with self._is_at_work:
             self._failed_until_s = {each: until_s for each, until_s in self._failed_until_s.items() if not each.is_gone}
             self._waiting = {each for each in self._waiting if not each.is_gone}
-            if requested := list(self._compacted()):
+            if requested := await self._compacted():
                 await self._compact(requested)
 
-    def _compacted(self) -> Iterator[tuple[Partition, Compaction]]:
-        """The partitions of compacted topics, except those that failed recently."""
+    async def _compacted(self) -> list[tuple[Partition, Compaction]]:
+        """The partitions of compacted topics that have sealed segments, except those that failed recently."""
         now_s = self._clock.monotonic()
-        for partition in self._led:
-            rules = partition.config.compaction
-            if rules is None or now_s < self._failed_until_s.get(partition, 0.0):
-                continue
-            if self._is_whole(partition):
-                yield partition, rules
-
-    def _is_whole(self, partition: Partition) -> bool:
-        """Whether this node has all sealed segments of the partition. If not, `Reconciler` will copy them here."""
-        elsewhere = [each for each in partition.chain.sealed if each.size_bytes and not self._store.holds(each)]
-        unreadable = [
-            each for each in elsewhere if not (each.stored_key or any(map(self._image.is_live, each.holders)))
+        return [
+            (partition, rules)
+            async for partition in self._parts.slicer.each(self._led)
+            if (rules := partition.config.compaction) is not None
+            and partition.chain.sealed
+            and now_s >= self._failed_until_s.get(partition, 0.0)
         ]
-        down = {node for segment in unreadable for node in segment.holders}
+
+    async def _due(self, partition: Partition, rules: Compaction) -> DueRound | None:
+        rounds = self._loaded_rounds()
+        if rounds.is_idle(partition) or not await self._parts.slicer.run(self._is_whole(partition)):
+            return None
+        return await rounds.due(partition, rules)
+
+    def _is_whole(self, partition: Partition) -> Steps[bool]:
+        """Whether this node has all sealed segments of the partition. If not, `Reconciler` will copy them here."""
+        is_whole, down = True, set[int]()
+        for segment in list(partition.chain.sealed):
+            if segment.size_bytes and not self._store.holds(segment):
+                is_whole = False
+                if not (segment.stored_key or any(map(self._image.is_live, segment.holders))):
+                    down.update(segment.holders)
+            yield
         if not down:
             self._waiting.discard(partition)
         elif partition not in self._waiting:
@@ -118,20 +117,18 @@ class Cleaner:
                 partition,
                 ", ".join(map(str, sorted(down))),
             )
-        return not elsewhere
+        return is_whole
 
     async def _compact(self, requested: list[tuple[Partition, Compaction]]) -> None:
         if self._rounds is None:
-            if not any(partition.chain.sealed for partition, _ in requested):
-                return  # only sealed segments are compacted, so the code for it isn't needed yet
             await import_in_thread("walrusmq.broker.compaction.compaction_rounds")
             await import_in_thread("walrusmq.broker.repair.assembly")  # `_changes` needs it
         rounds = self._loaded_rounds()
         rounds.forget_closed()
         due = [
             each
-            for partition, rules in requested
-            if (each := await self._tried(partition, rounds.due(partition, rules))) is not None
+            async for partition, rules in self._parts.slicer.each(requested)
+            if (each := await self._tried(partition, self._due(partition, rules))) is not None
         ]
         for each in sorted(due, key=lambda each: each.plan.dirty_ratio, reverse=True):
             await self._tried(each.partition, rounds.run(each))
@@ -140,7 +137,7 @@ class Cleaner:
         if self._rounds is None:
             from walrusmq.broker.compaction.compaction_rounds import CompactionRounds
 
-            self._rounds = CompactionRounds(self._clock, self._image, self._changes(), self._store, self._metrics)
+            self._rounds = CompactionRounds(self._parts, self._changes(), self._store)
         return self._rounds
 
     async def _tried(self, partition: Partition, work: Awaitable[T]) -> T | None:
@@ -149,7 +146,7 @@ class Cleaner:
             return await work
         except Exception as error:
             if not partition.is_gone:
-                self._metrics.compaction_failures += 1
+                self._parts.metrics.compaction_failures += 1
                 self._failed_until_s[partition] = self._clock.monotonic() + RETRY_AFTER_FAILURE_S
                 logger.error(
                     "%s can't be compacted, retrying in %d s: %s",

@@ -7,35 +7,31 @@ old one only when the metadata log records it, so a round can be interrupted at 
 from __future__ import annotations
 
 import logging
+from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from operator import attrgetter
 from typing import NamedTuple, TypeVar
 
-from walrusmq.broker.metadata.commands import Confirmation
+from walrusmq.broker.metadata.commands import AGEING_LEVEL, Confirmation, MarkCleaned
 from walrusmq.broker.metadata.holders import wanted_holders
-from walrusmq.broker.metadata.image import ClusterImage, StaleCompaction, StaleMove
+from walrusmq.broker.metadata.image import StaleCompaction, StaleMove
+from walrusmq.broker.metadata.image_parts import Cleaned
 from walrusmq.broker.metadata.members import min_insync
+from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.repair.holder_changes import Answers, HolderChanges, refusals
 from walrusmq.broker.repair.mending import salvage_copy
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
-from walrusmq.metrics import Metrics
 from walrusmq.protocol.errors import CorruptMessage, NotEnoughReplicas, UnknownTopicId
 from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.background import Background, Pace
-from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.files import Files
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_reads import crossing_aborts
-from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
+from walrusmq.segments.log.partition_folder import PartitionFolder
 from walrusmq.segments.log_config import FOREVER, Compaction
-from walrusmq.segments.sealed.compacted_files import (
-    CompactedFiles,
-    first_timestamp,
-    read_cleaned_offset,
-    write_cleaned_offset,
-)
+from walrusmq.segments.sealed.compacted_files import CompactedFiles, first_timestamp
 from walrusmq.segments.sealed.compaction import (
     DEFAULT_MAX_KEYS,
     CleaningPlan,
@@ -51,6 +47,8 @@ logger = logging.getLogger("walrusmq.cleaner")
 
 T = TypeVar("T")
 
+_end_of = attrgetter("end_offset")
+
 
 class DueRound(NamedTuple):
     """A partition that is to be compacted, and how."""
@@ -58,7 +56,7 @@ class DueRound(NamedTuple):
     partition: Partition
     rules: Compaction
     plan: CleaningPlan
-    cleaned_offset: int
+    cleaned: Cleaned
 
 
 class _SegmentsGone(Exception):
@@ -86,18 +84,17 @@ class _WhileLed(Pace):
 class CompactionRounds:
     """Runs rounds for `Cleaner`. Each call may raise KafkaError, OSError, DamagedLog, or WorkStopped after `stop`."""
 
-    def __init__(
-        self, clock: Clock, image: ClusterImage, changes: HolderChanges, store: SegmentStore, metrics: Metrics
-    ) -> None:
-        self._clock = clock
-        self._image = image
+    def __init__(self, parts: NodeParts, changes: HolderChanges, store: SegmentStore) -> None:
+        self._parts = parts
+        self._clock = parts.clock
+        self._image = parts.image
         self._changes = changes
         self._store = store
-        self._metrics = metrics
+        self._metrics = parts.metrics
         self._background = Background("walrus-cleaner")
         self._pace = Pace()
-        self._cleaned_offsets: dict[Partition, tuple[int, int]] = {}
-        """By partition: the offset up to which it is compacted, and the leader epoch of that compaction."""
+        self._unrecorded: dict[Partition, tuple[Cleaned, int]] = {}
+        """The progress that the metadata lacks, and the leader epoch for which it holds."""
         self._lost: dict[Partition, set[SealedSegment]] = {}
         """The segments whose only log is gone. They stay in the metadata, and rounds skip them as consumers do."""
 
@@ -108,15 +105,27 @@ class CompactionRounds:
 
     def forget_closed(self) -> None:
         """Forget the partitions that are gone."""
-        self._cleaned_offsets = {each: offset for each, offset in self._cleaned_offsets.items() if not each.is_gone}
+        self._unrecorded = {each: known for each, known in self._unrecorded.items() if not each.is_gone}
         self._lost = {each: segments for each, segments in self._lost.items() if not each.is_gone}
 
     def _readable(self, partition: Partition) -> list[SealedSegment]:
-        lost = self._lost.get(partition, ())
-        return [segment for segment in partition.chain.sealed if segment not in lost]
+        lost, sealed = self._lost.get(partition), partition.chain.sealed
+        return [segment for segment in sealed if segment not in lost] if lost else list(sealed)
 
     def _is_whole(self, partition: Partition) -> bool:
         return len(self._readable(partition)) == len(partition.chain.sealed)
+
+    def _cleaned(self, partition: Partition) -> Cleaned:
+        recorded = self._image.partition(partition.topic_id, partition.index).cleaned
+        known, epoch = self._unrecorded.get(partition, (recorded, None))
+        return known if epoch == partition.leader_epoch and known.erased_index == recorded.erased_index else recorded
+
+    def is_idle(self, partition: Partition) -> bool:
+        """Whether the partition certainly needs no round. This doesn't look at its older segments."""
+        if partition.is_gone or not partition.chain.sealed or partition.topic_id not in self._image.topics:
+            return True
+        cleaned = self._cleaned(partition)
+        return partition.chain.sealed[-1].end_offset <= cleaned.offset and self._clock.now_ms() < cleaned.expiry_ms
 
     async def due(self, partition: Partition, rules: Compaction) -> DueRound | None:
         """The round that is due for a partition, if any."""
@@ -126,67 +135,57 @@ class CompactionRounds:
             return None
 
     async def _due(self, partition: Partition, rules: Compaction) -> DueRound | None:
-        if not partition.chain.sealed or partition.is_gone or len(self._image.live_nodes) < self._needed(partition):
+        if self.is_idle(partition) or len(self._image.live_nodes) < self._needed(partition):
             return None
-        folder, now_ms = partition.log.folder, self._clock.now_ms()
-        cleaned_offset, epoch = self._cleaned_offsets.get(partition, (0, None))
-        if epoch != partition.leader_epoch:
-            epoch = partition.leader_epoch
-            cleaned_offset = await self._background.run(partial(read_cleaned_offset, self._store.files, folder, epoch))
-            self._cleaned_offsets[partition] = cleaned_offset, epoch
+        folder, now_ms, cleaned = partition.log.folder, self._clock.now_ms(), self._cleaned(partition)
         stable_offset = partition.last_stable_offset
         # The object store lacks the open segment, so a restore aborts the transactions that reach into it. Their
         # records must therefore not replace older values yet, even if they are committed.
         if partition.config.is_stored:
             crossing = self._image.partition(partition.topic_id, partition.index).open.transactions
             stable_offset = min([stable_offset, *(each.first_offset for each in crossing)])
-        sealed = [segment for segment in self._readable(partition) if segment.end_offset <= stable_offset]
-        by_id = {segment.id: segment for segment in sealed}
+        sealed = self._readable(partition)
+        del sealed[bisect_right(sealed, stable_offset, key=_end_of) :]
+        clean = bisect_right(sealed, cleaned.offset, key=_end_of)
+        dirty = sealed[clean:]
         if rules.min_lag_ms:
-            work = partial(_dated, self._store.files, folder, sealed, cleaned_offset)
-            sealed = await self._read(partition, sealed, work)
-        plan = plan_cleaning(sealed, cleaned_offset, now_ms, rules.min_lag_ms)
-        plan = plan._replace(dirty=[by_id[each.id] for each in plan.dirty])  # `_read` compares them with the metadata
-        if not plan.dirty:
-            return None
-        if plan.dirty_ratio <= rules.min_dirty_ratio:
-            if rules.max_lag_ms == FOREVER:
-                return None
+            sealed[clean:] = await self._read(partition, dirty, partial(_dated, self._store.files, folder, dirty))
+        plan = await self._parts.slicer.run(plan_cleaning(sealed, cleaned.offset, now_ms, rules.min_lag_ms))
+        plan = plan._replace(dirty=dirty[: len(plan.dirty)])  # `_read` compares them with the metadata
+        is_due = now_ms >= cleaned.expiry_ms or (plan.dirty and plan.dirty_ratio > rules.min_dirty_ratio)
+        if not is_due and plan.dirty and rules.max_lag_ms != FOREVER:
             oldest = partial(first_timestamp, self._store.files, folder, plan.dirty[0])
             # without a timestamp, it may be overdue
-            if await self._read(partition, plan.dirty[:1], oldest) > now_ms - rules.max_lag_ms:
-                return None
-        return DueRound(partition, rules, plan, cleaned_offset)
+            is_due = await self._read(partition, plan.dirty[:1], oldest) <= now_ms - rules.max_lag_ms
+        return DueRound(partition, rules, plan, cleaned) if is_due else None
 
     async def run(self, due: DueRound) -> None:
         """Compact a partition as far as its keys fit in memory."""
-        partition = due.partition
+        partition, dirty = due.partition, due.plan.dirty
         if partition.is_gone:
             return
-        before, epoch = list(partition.chain.sealed), partition.leader_epoch
-        began_s = self._clock.monotonic()
+        began_s, epoch, sealed = self._clock.monotonic(), partition.leader_epoch, partition.chain.sealed
         newest = NewestOffsets(DEFAULT_MAX_KEYS)
         files = self._files_of(partition, due.rules)
+        old_bytes = new_bytes = 0
         try:
-            await self._restore_gaps(partition, [each for each in before if each.id <= due.plan.dirty[-1].id])
-            await self._read(
-                partition, due.plan.dirty, partial(files.collect_keys, due.plan.dirty, due.cleaned_offset, newest)
-            )
+            end_offset = dirty[-1].end_offset if dirty else due.cleaned.offset
+            await self._restore_gaps(partition, sealed[: bisect_right(sealed, end_offset, key=_end_of)])
+            await self._read(partition, dirty, partial(files.collect_keys, dirty, due.cleaned.offset, newest))
             segments = self._readable(partition)
             for segment in segments:
-                if segment.first_offset < newest.end_offset:
-                    # keep the last segment, or readers would find nothing before an empty open segment
-                    await self._compact(partition, files, segment, newest, may_leave=segment is not segments[-1])
+                if segment.first_offset >= newest.end_offset:
+                    break
+                if self._is_outdated(due):
+                    raise _SegmentsGone
+                old_bytes += segment.size_bytes
+                # keep the last segment, or readers would find nothing before an empty open segment
+                may_leave = segment is not segments[-1]
+                new_bytes += await self._compact(partition, files, segment, newest, may_leave=may_leave)
+            cleaned_offset = max(newest.end_offset, due.cleaned.offset)
+            await self._mark(partition, due.cleaned._replace(offset=cleaned_offset, expiry_ms=files.expiry_ms), epoch)
         except _SegmentsGone:
             return
-        cleaned_offset = max(newest.end_offset, due.cleaned_offset)
-        self._cleaned_offsets[partition] = cleaned_offset, epoch
-        if self._is_whole(partition):  # if a skipped log is put back, this round's keys must still be applied to it
-            await self._background.run(
-                partial(write_cleaned_offset, self._store.files, partition.log.folder, cleaned_offset, epoch)
-            )
-        old_bytes = _bytes_before(before, cleaned_offset)
-        new_bytes = _bytes_before(partition.chain.sealed, cleaned_offset)
         self._metrics.compactions += 1
         self._metrics.compaction_bytes += max(0, old_bytes - new_bytes)
         if newest.unread:
@@ -204,6 +203,27 @@ class CompactionRounds:
             old_bytes,
             new_bytes,
         )
+
+    def _is_outdated(self, due: DueRound) -> bool:
+        """Whether a repair may have brought old values back. The round must then remove no more tombstones."""
+        partition = due.partition
+        if partition.is_gone or partition.topic_id not in self._image.topics:
+            return True
+        return self._cleaned(partition).erased_index != due.cleaned.erased_index
+
+    async def _mark(self, partition: Partition, cleaned: Cleaned, epoch: int) -> None:
+        """Record how far a round has come. Raises _SegmentsGone, KafkaError."""
+        self._unrecorded[partition] = cleaned, epoch
+        # If a skipped log is put back, this round's keys must still be applied to it.
+        if self._image.feature_level < AGEING_LEVEL or not self._is_whole(partition):
+            return
+        try:
+            await self._parts.proposer.propose(
+                MarkCleaned(topic_id=partition.topic_id, partition=partition.index, **cleaned._asdict())
+            )
+        except (StaleCompaction, UnknownTopicId) as error:
+            raise _SegmentsGone from error
+        del self._unrecorded[partition]
 
     def _files_of(self, partition: Partition, rules: Compaction) -> CompactedFiles:
         partition.load()
@@ -228,7 +248,9 @@ class CompactionRounds:
 
         Without its list, a log's wrong offset would look valid, and the new generation would spread it to all replicas.
         """
-        for segment in filter(attrgetter("generation"), segments):
+        async for segment in self._parts.slicer.each(segments):
+            if not segment.generation:
+                continue
             current = find_sealed(self._image, SegmentName(partition.topic_id, partition.index, segment.id))
             if partition.is_gone or current is None or current.segment.generation != segment.generation:
                 raise _SegmentsGone
@@ -245,8 +267,8 @@ class CompactionRounds:
         newest: NewestOffsets,
         *,
         may_leave: bool,
-    ) -> None:
-        """Compact one segment. Raises _SegmentsGone."""
+    ) -> int:
+        """Compact one segment, and return its new size. Raises _SegmentsGone."""
         await self._restore_gaps(partition, [segment])  # again, because a round can take minutes
         name = SegmentName(partition.topic_id, partition.index, segment.id)
         current = find_sealed(self._image, name)
@@ -259,7 +281,7 @@ class CompactionRounds:
             new = await self._read(partition, [current.segment], work)
             if new is None:
                 self._changes.transfers.abandon(name, generation)
-                return
+                return segment.size_bytes
             try:
                 await self._record(partition, current, new, confirmed)
             except (StaleCompaction, StaleMove, UnknownTopicId):
@@ -269,6 +291,7 @@ class CompactionRounds:
             raise _SegmentsGone from error
         finally:
             self._changes.transfers.kept_generations(name)
+        return new.size_bytes
 
     async def _record(self, partition: Partition, current: LocalSegment, new: SealedSegment, answers: Answers) -> None:
         """Have the other replicas copy a new generation, and then record it in the metadata log. Raises KafkaError."""
@@ -290,7 +313,7 @@ class CompactionRounds:
             # Raise the segment's version, so that all nodes discard their copies of the new generation.
             await changes.record(current, current.segment.holders)
             raise NotEnoughReplicas(f"too few nodes have copied the compacted segment {new.id}: {refusals(answers)}")
-        await changes.record(current, holders, answers, new)
+        await changes.record(current, holders, answers, new, is_compaction=True)
 
     def _needed(self, partition: Partition) -> int:
         """How many nodes must have a new generation before it counts."""
@@ -332,20 +355,11 @@ class CompactionRounds:
         return False
 
 
-def _dated(
-    files: Files, folder: PartitionFolder, sealed: Sequence[SealedSegment], cleaned_offset: int
-) -> list[SealedSegment]:
-    """Return the segments, using the file's modification time for each uncompacted one that has no timestamps.
-
-    Raises OSError.
-    """
+def _dated(files: Files, folder: PartitionFolder, sealed: Sequence[SealedSegment]) -> list[SealedSegment]:
+    """Return the segments, using the file's modification time for each that has no timestamps. Raises OSError."""
     return [
-        replace(segment, max_timestamp=files.modified_ms(folder.file(segment.id, LOG, segment.generation)))
-        if segment.max_timestamp < 0 < segment.size_bytes and segment.end_offset > cleaned_offset
+        replace(segment, max_timestamp=files.modified_ms(folder.log_of(segment)))
+        if segment.max_timestamp < 0 < segment.size_bytes
         else segment
         for segment in sealed
     ]
-
-
-def _bytes_before(sealed: Sequence[SealedSegment], offset: int) -> int:
-    return sum(segment.size_bytes for segment in sealed if segment.first_offset < offset)

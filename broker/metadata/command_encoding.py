@@ -21,6 +21,7 @@ from walrusmq.broker.metadata.commands import (
     CreateTopic,
     DeleteTopic,
     EndSession,
+    MarkCleaned,
     MarkLeaving,
     MoveLogStart,
     MoveSegment,
@@ -78,7 +79,7 @@ COMMAND_TYPES = (
     CommandType(12, EndSession, (1,)),
     CommandType(13, MoveSegment, (1,)),
     CommandType(14, RaiseFloors, (2, 5)),
-    CommandType(15, SetHolders, (3, 4)),
+    CommandType(15, SetHolders, (3, 4, 6)),
     CommandType(16, AssignPartition, (3,)),
     CommandType(17, MarkLeaving, (3,)),
     CommandType(18, CommandBatch, (3,)),
@@ -90,6 +91,7 @@ COMMAND_TYPES = (
     CommandType(30, ClaimStore, (4,)),
     CommandType(31, BeginTurn, (5,)),
     CommandType(32, MissFolder, (5,)),
+    CommandType(36, MarkCleaned, (6,)),
 )
 """A command's number is never reused."""
 

@@ -363,7 +363,7 @@ class RaiseFloors:
     """True if only one node was restored. A restore of the whole cluster needs a new object store folder."""
 
 
-@message(api_key=None, kind="data", versions="0-1", flexible="0+")
+@message(api_key=None, kind="data", versions="0-2", flexible="0+")
 class SetHolders:
     """These nodes hold a sealed segment, whose log has this generation and this metadata.
 
@@ -386,6 +386,24 @@ class SetHolders:
     crossing_aborts: list[CommandAbort] = field(Array(CommandAbort), "1+")
     stored_key: str | None = field(String, "1+", nullable="1+", default=None)
     """The key of the segment's verified object, or "" for none. Null keeps the key, unless the generation changes."""
+    is_compaction: bool = field(Bool, "2+", ignorable=True)
+    """Whether compaction wrote the new generation. Any other may bring old values back: see `MarkCleaned`."""
+
+
+@message(api_key=None, kind="data", versions="0", flexible="0+")
+class MarkCleaned:
+    """A partition is compacted up to this offset, so that any leader can continue from there.
+
+    The mark is erased when a repair or a restore replaces one of the partition's logs. The command is refused if that
+    has happened since the round began.
+    """
+
+    topic_id: bytes = field(Uuid, "0+")
+    partition: int = field(Int32, "0+")
+    offset: int = field(Int64, "0+")
+    expiry_ms: int = field(Int64, "0+")
+    erased_index: int = field(Int64, "0+")
+    """See `Cleaned` for these three."""
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
@@ -460,4 +478,5 @@ Command = (
     | ClaimStore
     | BeginTurn
     | MissFolder
+    | MarkCleaned
 )

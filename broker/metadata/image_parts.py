@@ -23,6 +23,7 @@ from walrusmq.broker.metadata.commands import (
 )
 from walrusmq.broker.metadata.transaction_facts import image_aborts, image_transactions, pass_on_aborts
 from walrusmq.protocol.primitives import ZERO_UUID
+from walrusmq.segments.log_config import FOREVER
 from walrusmq.segments.segment import OpenSegment, SealedSegment
 
 EPOCH_RAISING_REASONS = frozenset({RolloverReason.RECOVERY, RolloverReason.LEADER_LOST})
@@ -71,6 +72,20 @@ class HoldersChanged(NamedTuple):
     new: SealedSegment | None
 
 
+class Cleaned(NamedTuple):
+    """How far a partition is compacted."""
+
+    offset: int = 0
+    """No record before this offset has an older record with its key."""
+    expiry_ms: int = FOREVER
+    """When the next tombstone before that offset may be removed."""
+    erased_index: int = 0
+    """The index in the metadata log at which compaction last had to start over."""
+
+
+NOT_CLEANED = Cleaned()
+
+
 @dataclass(slots=True)
 class PartitionImage:
     """A partition's chain of segments, oldest first; the last one is open.
@@ -96,6 +111,7 @@ class PartitionImage:
 
     Those members may have lost records. So a longer replica of that segment may contain acknowledged records.
     """
+    cleaned: Cleaned = NOT_CLEANED
     _summary: ChainSummary | None = field(default=None, init=False, compare=False, repr=False)
 
     @property

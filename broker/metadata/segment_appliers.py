@@ -18,16 +18,18 @@ from walrusmq.broker.metadata.command_checks import (
     node_set,
 )
 from walrusmq.broker.metadata.commands import (
+    AGEING_LEVEL,
     COPIES_LEVEL,
     DERIVED_EPOCH,
     CompactSegment,
+    MarkCleaned,
     MoveLogStart,
     MoveSegment,
     RolloverReason,
     RolloverSegment,
     SetHolders,
 )
-from walrusmq.broker.metadata.image_parts import HoldersChanged, PartitionImage, RolledOver, with_log_of
+from walrusmq.broker.metadata.image_parts import Cleaned, HoldersChanged, PartitionImage, RolledOver, with_log_of
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.refusals import (
     StaleCompaction,
@@ -144,7 +146,23 @@ def _compact_segment(image: ImageState, index: int, command: CompactSegment) -> 
     if image.feature_level >= COPIES_LEVEL:  # no other holder has confirmed the new log
         writer = command.written_by if command.written_by >= 0 else partition.open.leader
         compacted = replace(compacted, holders=image.intern([writer]))
+    _erase_cleaned(image, index, partition)
     return _changed_segment(image, partition, place, compacted)
+
+
+def _erase_cleaned(image: ImageState, index: int, partition: PartitionImage) -> None:
+    """Have compaction start over, because a log may have older values again. They would outlive their tombstones."""
+    if image.feature_level >= AGEING_LEVEL:
+        partition.cleaned = Cleaned(erased_index=index)
+
+
+def _mark_cleaned(image: ImageState, index: int, command: MarkCleaned) -> None:
+    partition = image.partition(command.topic_id, command.partition)
+    if command.erased_index != partition.cleaned.erased_index or command.offset < partition.cleaned.offset:
+        raise StaleCompaction("a log was replaced during the round, or a later round has ended")
+    if command.offset > partition.open.first_offset:
+        raise InvalidRequest(f"offset {command.offset} isn't sealed yet")
+    partition.cleaned = Cleaned(command.offset, command.expiry_ms, command.erased_index)
 
 
 def _changed_segment(image: ImageState, partition: PartitionImage, place: int, segment: SealedSegment) -> SealedSegment:
@@ -179,6 +197,8 @@ def _set_holders(image: ImageState, index: int, command: SetHolders) -> HoldersC
     new = replace(old, holders=holders, stored_key=stored_key)
     if not is_same_log:
         new = with_log_of(new, command)
+        if not command.is_compaction:
+            _erase_cleaned(image, index, partition)
     return HoldersChanged(old, _changed_segment(image, partition, place, new))
 
 
@@ -215,4 +235,5 @@ SEGMENT_APPLIERS: dict[type, Callable[[ImageState, int, Any], Any]] = {
     CompactSegment: _compact_segment,
     MoveSegment: _move_segment,
     SetHolders: _set_holders,
+    MarkCleaned: _mark_cleaned,
 }

@@ -25,7 +25,7 @@ from walrusmq.broker.metadata.commands import (
     NamedValue,
 )
 from walrusmq.broker.metadata.first_epochs import FirstEpochs
-from walrusmq.broker.metadata.image_parts import NO_LOSSES, NodeImage, PartitionImage, TopicImage
+from walrusmq.broker.metadata.image_parts import NO_LOSSES, NOT_CLEANED, Cleaned, NodeImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.quotas import Quotas, SavedQuotas, loaded_quotas, saved_quotas
 from walrusmq.broker.metadata.store_claim import StoreClaim, StoreLineage
@@ -109,6 +109,15 @@ class SavedOpenSegment:
 
 
 @declared_struct
+class SavedCleaned:
+    """A Cleaned."""
+
+    offset: int = field(Int64, "0+")
+    expiry_ms: int = field(Int64, "0+", default=NOT_CLEANED.expiry_ms)
+    erased_index: int = field(Int64, "0+")
+
+
+@declared_struct
 class SavedPartition:
     """A PartitionImage."""
 
@@ -122,6 +131,7 @@ class SavedPartition:
     former_assigned: list[int] = field(Array(Int32), "6+", ignorable=True)
     former_copies: int = field(Int16, "6+", default=1, ignorable=True)
     unwitnessed_id: int = field(Int32, "6+", tag=0, ignorable=True)
+    cleaned: SavedCleaned = field(SavedCleaned, "8+", ignorable=True)
 
 
 @declared_struct
@@ -452,6 +462,8 @@ def _topic(
         )
         partition.former_assigned, partition.former_copies = intern(each.former_assigned), each.former_copies
         partition.unwitnessed_id = each.unwitnessed_id
+        if each.cleaned.offset or each.cleaned.erased_index:
+            partition.cleaned = Cleaned(each.cleaned.offset, each.cleaned.expiry_ms, each.cleaned.erased_index)
         partitions.append(partition)
         yield
     return TopicImage(saved.id, saved.name, _configs(saved.configs), partitions, saved.epoch_floor, saved.offset_floor)

@@ -106,7 +106,7 @@ class HolderChanges:
 
     async def record(
         self, current: LocalSegment, holders: Iterable[int], answers: Mapping[int, Confirmation | KafkaError] = {},
-        new: SealedSegment | None = None, *, stored_key: str | None = None,
+        new: SealedSegment | None = None, *, stored_key: str | None = None, is_compaction: bool = False,
     ) -> None:  # fmt: skip
         """Record the segment's holders. With no holders, the segment is removed, unless it is in the object store.
 
@@ -133,6 +133,7 @@ class HolderChanges:
             max_timestamp_offset=segment.max_timestamp_offset,
             abort_count=segment.abort_count,
             crossing_aborts=command_aborts(segment.crossing_aborts),
+            is_compaction=is_compaction,
         )
         await self._proposer.propose_batched(command)
 

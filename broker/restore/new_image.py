@@ -8,6 +8,7 @@ from dataclasses import replace
 from walrusmq.broker.metadata.commands import ALL_NODES
 from walrusmq.broker.metadata.floors import floors_beyond
 from walrusmq.broker.metadata.image import ClusterImage, NodeImage, PartitionImage
+from walrusmq.broker.metadata.image_parts import NOT_CLEANED
 from walrusmq.broker.metadata.store_claim import StoreClaim, StoreLineage
 from walrusmq.broker.metadata.topics import INTERNAL_TOPICS, OFFSETS_TOPIC
 from walrusmq.broker.metadata.transaction_facts import pass_on_aborts
@@ -83,6 +84,7 @@ def give_to(image: ClusterImage, node_id: int, now_ms: int, origins: Sequence[Or
             old = partition.open
             partition.open = OpenSegment(old.id, node_id, epoch, old.first_offset, alone, False, old.transactions)
             partition.assigned, partition.former_assigned, partition.member_incarnations = alone, (), (incarnation,)
+            partition.cleaned = NOT_CLEANED  # the objects may be from before the last round
             partition.sealed = [
                 replace(each, leader=node_id, holders=(), stored_key=_key_at(other_url, each.stored_key))
                 for each in partition.sealed

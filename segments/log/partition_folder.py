@@ -20,8 +20,6 @@ logger = logging.getLogger("walrusmq.segments")
 
 TOPIC_ID_BYTES = 16
 TOPIC_NAME_FILE = "topic"
-CLEANED_FILE = "cleaned"
-"""Records how far the segments have been compacted. Without it, they all count as new."""
 LOG, INDEX, TIMES, PRODUCERS, CHECKPOINT = "log", "index", "times", "producers", "checkpoint"
 ABORTS, GAPS, FLOOR = "aborts", "gaps", "floor"
 UNSYNCED = "unsynced"

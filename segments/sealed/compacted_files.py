@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import errno
 from collections import deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from contextlib import closing
 from dataclasses import replace
 from functools import partial
 from itertools import chain, pairwise
-from struct import Struct
 
 from walrusmq.protocol.records.header import BatchHeader, pack_place, parse_header
 from walrusmq.protocol.records.markers import NO_NUMBER, Marker, encode_marker
@@ -26,34 +26,15 @@ from walrusmq.segments.log.damage import SECTOR_BYTES, scan_intact
 from walrusmq.segments.log.gaps import Gaps, encode_gaps, load_gaps
 from walrusmq.segments.log.index_files import IndexFiles
 from walrusmq.segments.log.indexes import SegmentIndexes
-from walrusmq.segments.log.partition_folder import ABORTS, CLEANED_FILE, GAPS, LOG, PartitionFolder
+from walrusmq.segments.log.partition_folder import ABORTS, GAPS, LOG, PartitionFolder
 from walrusmq.segments.log.scanner import LogPlace, read_batch, scan_log
-from walrusmq.segments.log.small_files import read_derived, unwrap, wrap
 from walrusmq.segments.log.transactions import NO_ABORTS, UNKNOWN_EPOCH, AbortFinder, Aborts, marker_at
+from walrusmq.segments.log_config import FOREVER
 from walrusmq.segments.sealed.compaction import CompactionRules, Kept, NewestOffsets, Outcomes, compacted
 from walrusmq.segments.segment import NO_TIMESTAMP, Abort, SealedSegment
 
 WRITE_BYTES = 1 << 20
 """How much compacted data is buffered before it is written."""
-
-_KIND = b"WQcc"
-_VERSION = 2
-_CLEANED = Struct("<qi")  # offset, leader epoch
-
-
-def read_cleaned_offset(files: Files, folder: PartitionFolder, leader_epoch: int) -> int:
-    """The offset up to which the log was compacted in this epoch, or else 0. Raises OSError.
-
-    An offset from an earlier epoch is ignored, because another leader or a restore may have replaced the logs.
-    """
-    payload = unwrap(_KIND, _VERSION, read_derived(files, f"{folder.path}/{CLEANED_FILE}"))
-    offset, epoch = (0, leader_epoch) if payload is None else _CLEANED.unpack(payload)
-    return int(offset) if epoch == leader_epoch else 0
-
-
-def write_cleaned_offset(files: Files, folder: PartitionFolder, offset: int, leader_epoch: int) -> None:
-    """Record the offset up to which the log is compacted. Raises OSError."""
-    write_whole(files, f"{folder.path}/{CLEANED_FILE}", wrap(_KIND, _VERSION, _CLEANED.pack(offset, leader_epoch)))
 
 
 def salvage(
@@ -157,6 +138,8 @@ class CompactedFiles:
         self._folder = folder
         self._rules = rules
         self._pace = pace
+        self.expiry_ms = FOREVER
+        """When the first of the tombstones that `compact` has kept may be removed."""
 
     def collect_keys(self, segments: Sequence[SealedSegment], from_offset: int, newest: NewestOffsets) -> None:
         """Collect keys starting at an offset, until the key map is full."""
@@ -170,7 +153,7 @@ class CompactedFiles:
                     return
                 keys = batch_keys(data, self._rules.max_unpacked_bytes, self._pace.step)
                 newest.add_keys(header, () if self._outcomes.is_aborted(header) else keys)
-        newest.settle()
+        newest.settle(segments[-1].end_offset if segments else from_offset)
 
     def compact(
         self, segment: SealedSegment, newest: NewestOffsets, generation: int, *, may_leave: bool
@@ -181,29 +164,47 @@ class CompactedFiles:
         each segment in turn, starting with the partition's oldest.
         """
         writer = _Writer(self._files, self._folder, segment, generation, self._enter(segment))
-        unchanged_bytes = 0
-        is_over = True
+        read_bytes = unchanged_bytes = 0
+        is_over, is_writing = True, False
+
+        def batches() -> Iterator[bytes]:
+            nonlocal read_bytes
+            for _, data in self._batches(segment):
+                read_bytes += len(data)
+                yield data
+
         try:
-            batches = (data for _, data in self._batches(segment))
             for kept in compacted(
-                batches, newest, self._rules, segment.end_offset - 1, self._pace.step, self._outcomes
+                batches(), newest, self._rules, segment.end_offset - 1, self._pace.step, self._outcomes
             ):
-                header = kept.header
-                if kept.is_as_it_was:
-                    unchanged_bytes += len(kept.data)
+                header, self.expiry_ms = kept.header, min(self.expiry_ms, kept.expiry_ms)
                 if header.record_count or header.is_control or self._rules.is_producers_end(header):
                     is_over = False
+                if kept.is_as_it_was and unchanged_bytes + len(kept.data) == read_bytes:
+                    unchanged_bytes = read_bytes  # most segments don't change, so nothing is written until one does
+                    continue
+                if not is_writing:
+                    is_writing = True
+                    self._copy_start(segment, unchanged_bytes, writer)
                 writer.add(kept)
             if is_over and may_leave:
                 writer.discard()
                 return replace(segment, generation=generation, size_bytes=0)
             if unchanged_bytes == segment.size_bytes:
-                writer.discard()
                 return None
+            if not is_writing:
+                self._copy_start(segment, unchanged_bytes, writer)
             return writer.finish()
         except BaseException:
             writer.discard()
             raise
+
+    def _copy_start(self, segment: SealedSegment, size_bytes: int, writer: _Writer) -> None:
+        with closing(self._batches(segment)) as batches:
+            while size_bytes:
+                header, data = next(batches)
+                writer.add(Kept(data, header, is_as_it_was=True))
+                size_bytes -= len(data)
 
     def _enter(self, segment: SealedSegment) -> Aborts:
         """Prepare for a segment's batches. Returns the aborts whose markers are in it."""
@@ -227,7 +228,7 @@ class CompactedFiles:
     def _place(self, segment: SealedSegment) -> LogPlace:
         return LogPlace.of_sealed(segment, load_gaps(self._files, self._folder.log_of(segment), segment))
 
-    def _batches(self, segment: SealedSegment) -> Iterator[tuple[BatchHeader, bytes]]:
+    def _batches(self, segment: SealedSegment) -> Generator[tuple[BatchHeader, bytes]]:
         if not segment.size_bytes:
             return
         fd = self._files.open(self._folder.file(segment.id, LOG, segment.generation))
@@ -263,8 +264,7 @@ class _Writer:
         self._waiting: list[bytes | memoryview] = []
         self._waiting_bytes = 0
         self._position = 0
-        self._fd = files.open(folder.file(segment.id, LOG, generation), create=True)
-        files.ftruncate(self._fd, 0)
+        self._fd = -1
 
     def add(self, kept: Kept) -> None:
         header = kept.header
@@ -318,6 +318,9 @@ class _Writer:
         self._folder.remove_log(self._segment.id, self._generation)
 
     def _write(self) -> None:
+        if self._fd < 0:
+            self._fd = self._files.open(self._folder.file(self._segment.id, LOG, self._generation), create=True)
+            self._files.ftruncate(self._fd, 0)
         write_exactly(self._files, self._fd, b"".join(self._waiting), self._position)
         self._position += self._waiting_bytes
         self._waiting.clear()

@@ -32,6 +32,8 @@ from walrusmq.protocol.records.header import (
 )
 from walrusmq.protocol.records.record_bytes import Pause, no_pause, pack, rebased, unpack, walk
 from walrusmq.protocol.records.varints import wrapped
+from walrusmq.runtime.time_slicer import Steps
+from walrusmq.segments.log_config import FOREVER
 from walrusmq.segments.segment import NO_TIMESTAMP, Abort, SealedSegment
 
 HASH_BYTES = 16
@@ -49,11 +51,14 @@ class CleaningPlan(NamedTuple):
     """The size of the `dirty` segments, as a fraction of all bytes that the round would process."""
 
 
-def plan_cleaning(sealed: Sequence[SealedSegment], cleaned_offset: int, now_ms: int, min_lag_ms: int) -> CleaningPlan:
+def plan_cleaning(
+    sealed: Sequence[SealedSegment], cleaned_offset: int, now_ms: int, min_lag_ms: int
+) -> Steps[CleaningPlan]:
     """Choose the segments to compact. It stops at the first segment with a record younger than `min_lag_ms`."""
     clean_bytes = dirty_bytes = 0
     dirty: list[SealedSegment] = []
     for segment in sealed:
+        yield
         if segment.end_offset <= cleaned_offset:
             clean_bytes += segment.size_bytes
             continue
@@ -112,8 +117,11 @@ class NewestOffsets:
             return {header.base_offset.to_bytes(HASH_BYTES + 1): header.last_offset}
         return found
 
-    def settle(self) -> None:
-        """Finish the first pass."""
+    def settle(self, end_offset: int = 0) -> None:
+        """Finish the first pass. `end_offset` is where the stretch ends, if that may be after its last batch."""
+        if not self.end_offset:
+            self.start_offset = end_offset
+        self.end_offset = max(self.end_offset, end_offset)
         self._offsets = array("q", sorted(self._by_key.values()))
 
     def knows_all_of(self, header: BatchHeader) -> bool:
@@ -200,6 +208,8 @@ class Kept(NamedTuple):
     data: bytes | memoryview
     header: BatchHeader
     is_as_it_was: bool
+    expiry_ms: int = FOREVER
+    """When the batch's tombstones may be removed."""
 
 
 def compacted(
@@ -262,16 +272,18 @@ def _kept(data: bytes | memoryview, newest: NewestOffsets, rules: CompactionRule
     if not count:
         return None
     begins_to_wait = horizon is None and has_tombstones
+    expiry_ms = horizon if horizon is not None and has_tombstones and rules.may_expire else FOREVER
     if count == header.record_count and not begins_to_wait:
-        return Kept(data, header, True)
+        return Kept(data, header, True, expiry_ms)
     after = header._replace(
         record_count=count,
         attributes=header.attributes & (TRANSACTIONAL | CONTROL | LOG_APPEND_TIME | DELETE_HORIZON),
         max_timestamp=header.max_timestamp if header.has_log_append_time else latest,
     )
     if begins_to_wait:
-        return _with_horizon(after, bytes(kept), Codec(header.codec), rules, pause)
-    return _packed(after, kept, Codec(header.codec))
+        waiting = _with_horizon(after, bytes(kept), Codec(header.codec), rules, pause)
+        return waiting._replace(expiry_ms=waiting.header.base_timestamp)
+    return _packed(after, kept, Codec(header.codec))._replace(expiry_ms=expiry_ms)
 
 
 def _kept_marker(data: bytes | memoryview, rules: CompactionRules) -> Kept | None:

@@ -15,10 +15,11 @@ from typing import Any
 import pytest
 from support.chains import sealed_of
 from support.clocks import MovedClock
+from support.counted_work import CountedFiles, counted
 from support.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.image_check import check_image
 from support.reading import only_partition, read_compacted
-from support.sealed_copies import copy_if_there, flip, log_of
+from support.sealed_copies import flip, log_of
 from support.waiting import until
 
 from walrusmq.broker.compaction import compaction_rounds
@@ -180,26 +181,60 @@ async def test_an_emptied_segment_is_removed_from_the_chain(tmp_path: Path) -> N
 
 
 async def test_a_deleted_key_stays_deleted_in_a_backup_taken_during_a_compaction(tmp_path: Path) -> None:
-    """The backup has the segments from before the round, and the round's note that they are compacted."""
-    live, backup = tmp_path / "live", tmp_path / "backup"
+    """The backup has the segments from before the round, and the metadata that says that they are compacted."""
+    data, backup = tmp_path / "data", tmp_path / "backup"
 
-    async with a_node(live) as (node, wire):
-        await create_topic(wire, "t", retention_ms="-1", delete_retention_ms="0")
-        await put(wire, ("deleted", "old"), ("deleted", None))
-        await seal(node)
-        shutil.copytree(live, backup, copy_function=copy_if_there)
+    async with a_node(data) as (node, wire):
+        await create_topic(wire, "t", retention_ms="-1", delete_retention_ms="1000")
+        for value in ("old", None):
+            await put(wire, ("deleted", value), (str(value), "x"))
+            await seal(node)
+        first = log_of(node)
+        shutil.copy(first, backup)
         await set_policy(node, "t", "compact")
         await compacted(node)
-        (note,) = live.rglob("cleaned")
-        shutil.copy(note, backup / note.relative_to(live))
-    async with a_node(backup) as (node, wire):
-        await set_policy(node, "t", "compact")
-        for _ in range(3):
-            rounds = node.metrics.compactions
-            await put(wire, ("other", "x"))
-            await seal(node)
-            await compacted(node, rounds + 1)
-        assert (0, "deleted", "old") not in await contents(wire)
+        newer = log_of(node)
+    newer.unlink()
+    shutil.copy(backup, first)
+    async with a_node(data, clock=MovedClock(RECORDS_MS + 1000)) as (node, wire):
+        await compacted(node)
+        assert await contents(wire) == [(1, "old", "x"), (3, "None", "x")]
+
+
+@pytest.mark.parametrize("retention_ms", [0, 1000])
+async def test_a_tombstone_goes_on_time_in_a_quiet_topic_even_after_a_restart(tmp_path, retention_ms):
+    clock = MovedClock(RECORDS_MS)
+    async with a_node(tmp_path, clock=clock, log_cleaner_backoff_ms=600_000) as (node, wire):
+        await create_topic(wire, "t", cleanup_policy="compact", delete_retention_ms=str(retention_ms))
+        await put(wire, ("a", "1"), ("b", "1"), ("a", None))
+        await seal(node)
+        await node.partitions.cleaner.compact_all()
+    async with a_node(tmp_path, clock=clock, log_cleaner_backoff_ms=600_000) as (node, wire):
+        clock.ms += retention_ms - 1
+        await node.partitions.cleaner.compact_all()
+        assert (node.metrics.compactions, await contents(wire)) == (0, [(1, "b", "1"), (2, "a", None)])
+        clock.ms += 1
+        for _ in range(2):
+            await node.partitions.cleaner.compact_all()
+        assert (node.metrics.compactions, await contents(wire)) == (1, [(1, "b", "1")])
+
+
+async def test_unchanged_segments_are_not_written_and_an_idle_check_does_not_look_at_them(tmp_path):
+    files, calls = CountedFiles(), []
+    async with a_node(tmp_path, files=files, log_cleaner_backoff_ms=600_000, monitor_check_ms=600_000) as (node, wire):
+        await create_topic(wire, "t", cleanup_policy="compact,delete")
+        for count in (1, 30):
+            for number in range(count):
+                await put(wire, (f"{count}-{number}", "x"))
+                await seal(node)
+            with counted(files) as work:
+                await node.partitions.cleaner.compact_all()
+            assert work.disk["pwrite"] < 5, "only the metadata log is written"
+            with counted(files) as work:
+                await node.partitions.cleaner.compact_all()
+            calls.append(work.calls)
+        assert node.metrics.compactions == 2
+        assert calls[1] <= calls[0]
 
 
 async def test_a_tombstone_is_removed_exactly_after_delete_retention(tmp_path: Path) -> None:

@@ -36,7 +36,6 @@ from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import InvalidRequest, KafkaStorageError, NotEnoughReplicas, ReplicaNotAvailable
 from walrusmq.protocol.records.batch import Record, decode_batches, encode_batch
 from walrusmq.segments.log.partition_folder import GAPS
-from walrusmq.segments.sealed.compacted_files import read_cleaned_offset, write_cleaned_offset
 
 BY_HAND = {**SETTINGS, **PATIENT, "log_cleaner_backoff_ms": 600_000}
 UNSCRUBBED = {**BY_HAND, "scrub_bytes_per_second": 0}
@@ -260,16 +259,18 @@ async def test_a_backup_whose_files_were_compacted_after_its_metadata_was_copied
         assert await consume(leading(nodes, "t"), 3) == KEPT
 
 
-async def test_a_leader_trusts_only_the_cleaned_offset_of_its_own_epoch(tmp_path):
-    async with three_nodes(tmp_path, **BY_HAND) as nodes:
-        two = nodes[1]
+@pytest.mark.parametrize(("level", "rounds"), [(5, 1), (6, 0)])
+async def test_a_new_leader_continues_where_the_last_has_stopped(tmp_path, level, rounds):
+    async with three_nodes(tmp_path, feature_level_max=level, **BY_HAND) as nodes:
+        one, two, _ = nodes
         await write(nodes)
-        topic = two.image.topics_by_name["t"]
-        folder, epoch = two.store.folder_of("t", topic.id, 0), topic.partitions[0].open.leader_epoch
-        write_cleaned_offset(two.store.files, folder, 5, epoch)
-        assert read_cleaned_offset(two.store.files, folder, epoch) == 5
+        for _ in range(2):
+            await one.partitions.cleaner.compact_all()
+        assert one.metrics.compactions == 1
         await roll(nodes, "t", 2)
+        await until(lambda: two.led.get("t", 0) is not None and holders(two) == [{1, 2, 3}] * 2)
         await two.partitions.cleaner.compact_all()
+        assert two.metrics.compactions == rounds
         assert await consume(two, 3) == KEPT
 
 

@@ -13,6 +13,7 @@ from walrusmq.protocol.records.compression import MAX_UNPACKED_BYTES, Codec
 from walrusmq.protocol.records.header import TRANSACTIONAL, parse_header, set_log_append_time
 from walrusmq.protocol.records.markers import Marker, encode_marker
 from walrusmq.protocol.records.record_bytes import batch_keys, pack
+from walrusmq.runtime.time_slicer import run_to_end
 from walrusmq.segments.sealed.compaction import (
     HASH_BYTES,
     CompactionRules,
@@ -196,9 +197,13 @@ def test_keys_that_are_long_enough_to_be_hashed_replace_each_other_too(size: int
 def test_a_round_takes_the_segments_between_the_cleaned_offset_and_the_first_young_record() -> None:
     times = [0, 0, 0, NOW_MS - 50, NOW_MS - 49, 0]
     chain = [SealedSegment(at + 1, 1, 0, 10 * at, 10 * at + 10, 5, time, 0, (1,)) for at, time in enumerate(times)]
-    assert plan_cleaning(chain, 20, NOW_MS, 50) == (chain[2:4], 0.5)
-    assert plan_cleaning(chain, 30, 0, 0) == (chain[3:], 0.5), "without a lag, records from the future count too"
-    assert plan_cleaning(chain, 60, NOW_MS, 0) == plan_cleaning([], 0, NOW_MS, 0) == ([], 0.0)
+
+    def planned(*arguments):
+        return run_to_end(plan_cleaning(*arguments))
+
+    assert planned(chain, 20, NOW_MS, 50) == (chain[2:4], 0.5)
+    assert planned(chain, 30, 0, 0) == (chain[3:], 0.5), "without a lag, records from the future count too"
+    assert planned(chain, 60, NOW_MS, 0) == planned([], 0, NOW_MS, 0) == ([], 0.0)
 
 
 def in_transaction(offset: int, key: bytes) -> bytes:
