@@ -23,8 +23,8 @@ LOGS = sorted((Path(__file__).parents[2] / "data/metadata_logs").glob("*.jsonl")
 
 
 def as_recorded(fields: list[tuple[str, Any]]) -> dict[str, Any]:
-    """The recordings call a sealed segment's holders its members."""
-    return {"members" if name == "holders" else name: value for name, value in fields}
+    """The recordings call a sealed segment's holders its members. They have no caches."""
+    return {"members" if name == "holders" else name: value for name, value in fields if not name.startswith("_")}
 
 
 def facts_of(image: ClusterImage) -> dict[str, Any]:
