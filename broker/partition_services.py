@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.cluster.cluster import Cluster
 from walrusmq.broker.compaction.cleaner import Cleaner
 from walrusmq.broker.data_folder import DataFolder
+from walrusmq.broker.metadata.placement import is_compacted
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
 from walrusmq.broker.partitions.found_segments import StartupRepair
 from walrusmq.broker.partitions.hand_overs import HandOvers
@@ -42,8 +43,10 @@ if TYPE_CHECKING:
     from walrusmq.broker.replication.assembly import ReplicationServices
     from walrusmq.segments.leader.partition import Partition
     from walrusmq.segments.leader.queued_batches import TicketSource
+    from walrusmq.segments.log.partition_folder import PartitionFolder
     from walrusmq.segments.resources import RemoteReader
     from walrusmq.segments.restarts.folder_use import Restored
+    from walrusmq.segments.segment import SealedSegment
 
 logger = logging.getLogger("walrusmq.node")
 
@@ -76,7 +79,7 @@ class PartitionServices:
         self._scrubber = Scrubber(parts, store, lambda: self.sealed.transfers)
         self._replication: ReplicationServices | None = None
         self._read_errors: ReadErrors | None = None
-        self._follows_image = False
+        self._follows_image = self._may_repair = False
         self.lacks_store: list[str] = []
         """A warning for operators, if segments are in an object store that this node isn't configured for."""
         cluster.register_handlers(self._peer_handlers)
@@ -94,7 +97,7 @@ class PartitionServices:
             tickets=tickets,
             ask_about_earlier=lambda partition, batch, retry: services().led.earlier.ask_nodes(partition, batch, retry),
             remote_reader=lambda: services()._remote_reads,
-            mender=lambda: None if (repair := services().loaded_sealed) is None else repair.mender,
+            mender=lambda folder, segment, why: services()._report_damage(folder, segment, why),
             follower=FollowerCallbacks(
                 report_loss=lambda: services()._cluster.report_loss(),
                 on_failed_sync=lambda: replication().report_failed_sync(),
@@ -173,14 +176,30 @@ class PartitionServices:
             await self._replication.stop()
 
     def start_background_work(self, opened: AsyncExitStack) -> None:
-        """Start the periodic checks. Repair starts as soon as there is another node or an object store."""
+        """Start the periodic checks. Repair starts as soon as there is another node, an object store or damage."""
         self._parts.image.subscribe(self._start_sealed)
         opened.push_async_callback(self._stop_sealed)
+        self._may_repair = True
         self._start_sealed()
+        if len(self._parts.image.nodes) == 1 and self._has_salvaged():  # a backup's file may have been put back
+            self.sealed.start()
         self._check_store_setting()
         for work in (self._monitor, self._rebalancing, self.cleaner, self._scrubber):
             work.start()
             opened.push_async_callback(work.stop)
+
+    def _has_salvaged(self) -> bool:
+        """Whether a segment has a later generation that compaction doesn't explain."""
+        topics = [each for each in self._parts.image.topics.values() if not is_compacted(each, self._parts.settings)]
+        segments = (each for topic in topics for partition in topic.partitions for each in partition.sealed)
+        return any(each.generation and each.size_bytes for each in segments)
+
+    def _report_damage(self, folder: PartitionFolder, segment: SealedSegment, why: str) -> bool:
+        """See `StoreResources.report_damage`. While the node starts, readers wait, and then report it again."""
+        if not self._may_repair:
+            return True
+        self.sealed.start()
+        return self.sealed.inventory.report_damage(folder, segment, why)
 
     def _check_store_setting(self) -> None:
         image = self._parts.image
@@ -229,6 +248,7 @@ class PartitionServices:
             self.sealed.start()
 
     async def _stop_sealed(self) -> None:
+        self._may_repair = False
         self._parts.image.unsubscribe(self._start_sealed)
         if self._sealed is not None:
             await self._sealed.stop()

@@ -82,7 +82,7 @@ class StoreResources:
         counters: StoreCounters,
         slow_writes: SlowWriting,
         remote_reader: Callable[[], RemoteReader] | None,
-        mender: Callable[[], ReportDamage | None],
+        mender: ReportDamage | None,
         clients_now_ms: Callable[[], int] | None,
     ) -> None:
         self.files = files
@@ -102,6 +102,8 @@ class StoreResources:
         self.searches = Background("walrus-searches")
         self.verifier = ReadVerifier(files, self.searches)
         self.removals = Removals(self.background)
+        self.salvaged_logs: set[str] = set()
+        """The paths of damaged logs whose salvage is being recorded. They are set aside then, and not removed."""
         self.index_cache = IndexCache()
         self.slow_writes = slow_writes
         self._remote_reader = remote_reader
@@ -141,12 +143,7 @@ class StoreResources:
 
     def report_damage(self, folder: PartitionFolder, segment: SealedSegment, why: str) -> bool:
         """Report a missing or damaged sealed log. Returns True if it will be repaired, so that readers should wait."""
-        if (mender := self._mender()) is not None:
-            return mender(folder, segment, why)
-        if len(segment.holders) > 1:
-            return True
-        self.counters.damaged_copies += 1
-        return False
+        return self._mender is not None and self._mender(folder, segment, why)
 
     async def stop(self) -> None:
         """Stop the threads once their work is done, and close all files. Call this after `commit.stop`."""

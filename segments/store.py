@@ -42,7 +42,7 @@ from walrusmq.segments.restarts.clean_stop import CleanStop
 from walrusmq.segments.restarts.folder_use import RUN_FILES, TOPICS_FOLDER, may_have_lost_power
 from walrusmq.segments.restarts.unrecorded import FoundSegments
 from walrusmq.segments.sealed.local_segments import BatchRange, LocalSegment, LocalSegments
-from walrusmq.segments.segment import OpenSegment, PartitionKey, SealedSegment, is_taken_over, place_of
+from walrusmq.segments.segment import OpenSegment, PartitionKey, SealedSegment, is_taken_over
 from walrusmq.segments.stamps import STAMP_FILES, mark_as_copy
 
 logger = logging.getLogger("walrusmq.segments")
@@ -59,8 +59,8 @@ class NodeCallbacks(NamedTuple):
     ask_about_earlier: AskAboutEarlier | None = None
     remote_reader: Callable[[], RemoteReader] | None = None
     """Returns the reader for sealed segments of which this node has no copy."""
-    mender: Callable[[], ReportDamage | None] = lambda: None
-    """Returns the callback that requests the repair of a damaged log, or None before the repair service starts."""
+    mender: ReportDamage | None = None
+    """Requests the repair of a damaged sealed log."""
     follower: FollowerCallbacks = FollowerCallbacks()
 
 
@@ -502,13 +502,6 @@ class SegmentStore:
         """Search a sealed segment by timestamp, on behalf of the partition's leader. Raises as `search_sealed`."""
         return await self.held.first_since(held.key, partial(self._make_held_log, held), timestamp, start_offset)
 
-    def salvage(self, held: LocalSegment, position: int) -> None:
-        """Remove the damaged batches from a log that has no other copy, so that consumers skip them. Raises OSError."""
-        partition = self.get(held.topic_id, held.index)
-        place = None if partition is None else place_of(partition.chain.sealed, held.segment.id)
-        if partition is not None and place is not None and position < partition.chain.log(place).size_bytes:
-            partition.chain.log(place).repair()
-
     async def written_ms(self, held: LocalSegment) -> int:
         """When a sealed segment's file was written. Raises OSError."""
         path = self._folder(held).file(held.segment.id, LOG, held.segment.generation)
@@ -653,7 +646,10 @@ class SegmentStore:
     def _finish_recovery(
         self, log: OpenLog, recovery: Recovery, sealed: Sequence[SealedSegment], config: LogConfig
     ) -> None:
-        log.folder.remove_leftovers(sealed, log.segment.id, self.holds_alone)
+        def is_settled(segment: SealedSegment) -> bool:  # beside a salvaged log, there may be one from a backup
+            return self.holds_alone(segment) and (config.compaction is not None or not segment.generation)
+
+        log.folder.remove_leftovers(sealed, log.segment.id, is_settled)
         may_have_lost = log.position > 0 and config.effective_durability is not Durability.BATCH
         recovery.needs_rollover = may_have_lost or recovery.damaged_bytes > 0 or recovery.has_lost
         if recovery.scanned_bytes or recovery.rebuilt:

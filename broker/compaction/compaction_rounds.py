@@ -21,9 +21,8 @@ from walrusmq.broker.metadata.image_parts import Cleaned
 from walrusmq.broker.metadata.members import min_insync
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.repair.holder_changes import Answers, HolderChanges, refusals
-from walrusmq.broker.repair.mending import salvage_copy
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
-from walrusmq.protocol.errors import CorruptMessage, NotEnoughReplicas, UnknownTopicId
+from walrusmq.protocol.errors import NotEnoughReplicas, UnknownTopicId
 from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.background import Background, Pace
 from walrusmq.runtime.files import Files
@@ -331,8 +330,6 @@ class CompactionRounds:
                 current = find_sealed(self._image, SegmentName(partition.topic_id, partition.index, segment.id))
                 if current is None or current.segment != segment or await self._changes.transfers.is_mended(current):
                     raise _SegmentsGone from error
-                if isinstance(error, DamagedLog) and await self._salvage(current):
-                    raise _SegmentsGone from error
                 if await self._is_lost(partition, segment):
                     logger.error("%s is compacted without segment %d, whose only log is gone", partition, segment.id)
                     self._lost.setdefault(partition, set()).add(segment)
@@ -342,17 +339,6 @@ class CompactionRounds:
     async def _is_lost(self, partition: Partition, segment: SealedSegment) -> bool:
         size_of = partial(self._store.files.size_of, partition.log.folder.log_of(segment))
         return bool(segment.size_bytes) and self._store.holds_alone(segment) and not await self._background.run(size_of)
-
-    async def _salvage(self, held: LocalSegment) -> bool:
-        """On a single node, replace a damaged log with its intact batches, so that compaction can continue."""
-        transfers = self._changes.transfers
-        try:
-            if not transfers.is_serving and self._store.holds_alone(held.segment):
-                await transfers.verified(held)
-        except CorruptMessage:
-            self._store.counters.damaged_copies += 1
-            return await salvage_copy(self._changes, self._image, self._store.files, held)
-        return False
 
 
 def _dated(files: Files, folder: PartitionFolder, sealed: Sequence[SealedSegment]) -> list[SealedSegment]:

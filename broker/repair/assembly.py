@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import CallPeer, PeerHandler
     from walrusmq.broker.metadata.image import TopicImage
     from walrusmq.broker.node_parts import NodeParts
-    from walrusmq.segments.log.sealed_log import ReportDamage
     from walrusmq.segments.log_config import LogConfig
     from walrusmq.segments.store import SegmentStore
 
@@ -42,8 +41,6 @@ class RepairServices:
         self.reconciler = Reconciler(parts, self.changes, log_config)
         self.inventory = Inventory(parts, store, self.changes, copy_reads, log_config)
         self.is_running = self._was_started = False
-        self.mender: ReportDamage | None = None
-        """Requests the repair of a damaged log from other copies. None until `start`."""
 
     def peer_handlers(self) -> dict[type, PeerHandler]:
         """The handlers, by request type."""
@@ -54,7 +51,6 @@ class RepairServices:
         if self._was_started:
             return
         self._was_started = self.is_running = self.transfers.is_serving = True
-        self.mender = self.inventory.report_damage
         self._image.subscribe(self._follow)
         self.check_all()
 

@@ -59,12 +59,14 @@ URGENT, USUAL = 0, 1
 class _Findings:
     """The state of a segment whose files don't match the metadata yet."""
 
-    __slots__ = ("backoff", "damage", "may_be_unknown", "timer", "unneeded_since_s")
+    __slots__ = ("backoff", "damage", "may_be_put_back", "may_be_unknown", "timer", "unneeded_since_s")
 
     def __init__(self) -> None:
         self.unneeded_since_s: dict[int, float | None] = {}
         """For each generation that may have a log here: since when it has been unneeded, or None while it is needed."""
         self.damage: dict[int, str] = {}
+        self.may_be_put_back = False
+        """Whether an older generation may be a backup's file, which the operator has put back after a salvage."""
         self.may_be_unknown = False
         """Whether the metadata may lack this segment only because it was restored from an older backup.
 
@@ -149,7 +151,7 @@ class Inventory:
     def report_damage(self, folder: PartitionFolder, segment: SealedSegment, why: str) -> bool:
         """See `StoreResources.report_damage`."""
         name = SegmentName(folder.topic_id, folder.index, segment.id)
-        if self._image.feature_level < COPIES_LEVEL or self._mending.is_lost(name, segment):
+        if self._image.feature_level < COPIES_LEVEL or self._mending.is_given_up(name, segment):
             return False
         findings = self._findings.setdefault(name, _Findings())
         if segment.generation not in findings.damage:
@@ -222,6 +224,7 @@ class Inventory:
                 if sizes or size != segment.size_bytes:
                     self._mismatched.add(name := SegmentName(topic_id, index, segment.id))
                     self._add(name, sizes, URGENT)
+                    self._findings[name].may_be_put_back |= is_first and self._log_config(topic).compaction is None
         # Only a partition with one copy can have segments that restored metadata doesn't know. In a replicated
         # partition, the other replicas have kept the metadata current. So there, a segment that the metadata lacks was
         # removed by compaction.
@@ -312,8 +315,14 @@ class Inventory:
         if size < segment.size_bytes and self._image.feature_level < COPIES_LEVEL:
             findings.unneeded_since_s.clear()
             return False
-        if size < segment.size_bytes and not findings.damage and not self._mending.is_lost(name, segment):
+        if size < segment.size_bytes and not findings.damage and not self._mending.is_given_up(name, segment):
             self._record_damage(folder, segment, findings, f"only {size} of its {segment.size_bytes} bytes are there")
+        older = [each for each, other in others.items() if each < segment.generation and other > segment.size_bytes]
+        if older and findings.may_be_put_back and self._store.holds_alone(segment) and size >= segment.size_bytes:
+            await self._mending.take_back(held, min(older))
+            findings.may_be_put_back = False
+            self._add(name, others)
+            return False
         if size < segment.size_bytes or findings.damage:
             spare = min((generation for generation, other in others.items() if other), default=None)
             await self._mending.mend(held, has_bytes=size > 0, spare_generation=spare)

@@ -3,13 +3,15 @@
 A *holder* is a node that the metadata lists as having a copy. If another holder has the segment, this node removes
 itself from that list, and `Reconciler` then arranges for a new copy. If this node is the last holder, it asks all
 live nodes and the object store for the missing batches. If that fails too, it *salvages* the segment: the intact
-batches become a new log, and the others are lost.
+batches become a new generation of its log, and the others are lost. A single node takes the same steps.
 """
 
 from __future__ import annotations
 
+import errno
 import logging
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -18,14 +20,14 @@ from walrusmq.broker.metadata.holders import live_holders
 from walrusmq.broker.repair.copy_reads import CopyReads, LogName
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.consensus.transport.errors import TransportError
-from walrusmq.protocol.errors import CorruptMessage, ReplicaNotAvailable
+from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
 from walrusmq.segments.log.partition_folder import LOG
+from walrusmq.segments.log.scanner import LogPlace
+from walrusmq.segments.sealed.copied_files import first_offsets_in, is_intact
 
 if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.repair.holder_changes import HolderChanges
-    from walrusmq.runtime.files import Files
     from walrusmq.segments.sealed.local_segments import LocalSegment
     from walrusmq.segments.segment import SealedSegment
     from walrusmq.segments.store import SegmentStore
@@ -49,8 +51,11 @@ class Mending:
         self._changes = changes
         self._transfers = changes.transfers
         self._copy_reads = copy_reads
-        self._lost: dict[SegmentName, SealedSegment] = {}
-        """The segments that have no copy left. They stay in the metadata, because an operator may restore the file."""
+        self._given_up: dict[SegmentName, SealedSegment] = {}
+        """The segments whose missing batches no node has, and that aren't salvaged: the file is gone, or the disk full.
+
+        They stay in the metadata, because an operator may restore the file.
+        """
         self._not_adopted: set[LogName] = set()
         self._minute = self._lines = 0
 
@@ -63,9 +68,9 @@ class Mending:
             more = "; more such lines are left out for a minute" if self._lines == MAX_LINES_PER_MINUTE else ""
             logger.log(level, f"{text}%s", *values, more)
 
-    def is_lost(self, name: SegmentName, segment: SealedSegment) -> bool:
-        """Whether consumers must skip the segment."""
-        return self._lost.get(name) == segment
+    def is_given_up(self, name: SegmentName, segment: SealedSegment) -> bool:
+        """Whether readers must skip the segment's damaged and missing batches, instead of waiting for them."""
+        return self._given_up.get(name) == segment
 
     async def is_held_elsewhere(self, current: LocalSegment) -> bool:
         """Whether another live holder has a file of the full size. Raises KafkaError if that is uncertain."""
@@ -94,7 +99,7 @@ class Mending:
         if held.segment.stored_key and not has_bytes:
             await self._changes.record(held, others)
         elif not others:
-            await self._mend_last(held, spare_generation)
+            await self._mend_last(held, has_bytes, spare_generation)
         elif not (has_bytes or spare_generation is not None) or await self.is_held_elsewhere(held):
             await self._changes.record(held, others)
         elif all(map(self._image.is_live, others)):  # no copy is whole, so one node must gather what is left
@@ -115,16 +120,34 @@ class Mending:
             return
         await self._changes.record(current, [*current.segment.holders, *confirmed], confirmed)
 
-    async def _mend_last(self, held: LocalSegment, spare_generation: int | None) -> None:
+    async def take_back(self, held: LocalSegment, generation: int) -> None:
+        """Undo a salvage with the older log that is here again, if that is intact. Raises KafkaError, OSError."""
+        name, folder = name_of(held), self._transfers.folder_of(held)
+        path, files = folder.file(name.segment_id, LOG, generation), self._store.files
+        size = await self._transfers.run(name, partial(files.size_of, path)) or 0
+        place = LogPlace.of_sealed(replace(held.segment, size_bytes=size), None)
+        is_complete = await self._transfers.run(name, partial(first_offsets_in, files, path)) == [place.first_offset]
+        if is_complete and await self._transfers.run(name, partial(is_intact, files, path, place)):
+            await self._salvage(held, generation)
+        else:
+            await self._transfers.run(name, partial(folder.set_aside_damaged, name.segment_id, generation))
+
+    async def _mend_last(self, held: LocalSegment, has_bytes: bool, spare_generation: int | None) -> None:
         name, me, segment = name_of(held), self._parts.me.node_id, held.segment
-        is_leaving = self._image.nodes[me].is_leaving
-        if self.is_lost(name, segment) and not is_leaving:
+        is_leaving, has_log = self._image.nodes[me].is_leaving, has_bytes or spare_generation is not None
+        if self.is_given_up(name, segment) and not (has_log or is_leaving):
             return
         try:  # a node that was a holder, or a follower, may still have the missing batches
             await self._transfers.complete(held, [node.id for node in self._image.live_nodes if node.id != me])
         except CorruptMessage:
-            if await salvage_copy(self._changes, self._image, self._store.files, held, spare_generation):
-                return
+            try:
+                found = segment.generation if spare_generation is None else spare_generation
+                if has_log and await self._salvage(held, found):
+                    return
+            except OSError as error:
+                if error.errno != errno.EIO:
+                    self._given_up[name] = segment
+                raise
         else:
             await self._changes.record(held, [me])  # the new version makes readers open the file again
             return
@@ -132,48 +155,52 @@ class Mending:
         path = self._transfers.folder_of(held).log_of(segment)
         if is_leaving:
             await self._changes.record(held, [])
-            self._lost.pop(name, None)
+            self._given_up.pop(name, None)
             logger.error("%s for good: %s is missing, no live node has a copy, and this node is leaving", what, path)
         else:
-            self._lost[name] = segment
+            self._given_up[name] = segment
             advice = "Consumers skip them. If there is a copy of the file, put it back and start again"
             self.log(logging.ERROR, "%s: %s is missing, and no live node has a copy. %s", what, path, advice)
 
+    async def _salvage(self, held: LocalSegment, found: int) -> bool:
+        """Record the intact batches of generation ``found`` as a new generation. False if there are none."""
+        from walrusmq.segments.sealed.compacted_files import describe_loss, salvage
 
-async def salvage_copy(
-    changes: HolderChanges, image: ClusterImage, files: Files, held: LocalSegment, spare_generation: int | None = None
-) -> bool:
-    """Record the intact batches as a new generation, which other nodes can copy. False if there are none."""
-    from walrusmq.segments.sealed.compacted_files import salvage
-
-    transfers = changes.transfers
-    name, folder = name_of(held), transfers.folder_of(held)
-    path = folder.log_of(held.segment)
-    size = await transfers.run(name, partial(files.size_of, path))
-    found = held.segment.generation if spare_generation is None else spare_generation
-    if not size and spare_generation is None:
-        return False
-    confirmed = changes.own_confirmation()
-    held, generation = await changes.begin_generation(held)
-    work = partial(salvage, files, folder, held.segment, found, generation)
-    try:
-        new, unreadable_bytes = await transfers.run(name, work)
-    except OSError:
-        # Free the generation number, which no other node has seen. Otherwise the next attempt would need a metadata
-        # command to get a new number, and that command would trigger yet another attempt, without any pause.
-        transfers.abandon(name, generation)
-        raise
-    if not new.size_bytes:
-        if find_sealed(image, name) == held:
-            await transfers.run(name, partial(folder.set_aside_damaged, name.segment_id, found))
-        return False
-    await changes.record(held, confirmed, confirmed, new)
-    if unreadable_bytes:
-        with suppress(FileNotFoundError):  # without a `file.delete.delay.ms`, the old generation may be gone already
-            await transfers.run(name, partial(folder.set_aside_damaged, name.segment_id, found))
-    logger.error(
-        "%s (%s) is damaged, and no live node has a better copy: %d bytes are left of %d, and consumers skip the "
-        "rest of offsets %d to %d",
-        path, held.topic, new.size_bytes, held.segment.size_bytes, new.first_offset, new.end_offset - 1,
-    )  # fmt: skip
-    return True
+        changes, transfers, files = self._changes, self._transfers, self._store.files
+        name, folder, confirmed = name_of(held), transfers.folder_of(held), changes.own_confirmation()
+        held, generation = await changes.begin_generation(held)
+        old, set_aside = held.segment, partial(folder.set_aside_damaged, name.segment_id, found)
+        try:
+            new, unreadable_bytes = await transfers.run(name, partial(salvage, files, folder, old, found, generation))
+            missing = await transfers.run(name, partial(describe_loss, files, folder, old, found))
+        except OSError:
+            # Free the generation number, which no other node has seen. Otherwise the next attempt would need a metadata
+            # command to get a new number, and that command would trigger yet another attempt, without any pause.
+            transfers.abandon(name, generation)
+            raise
+        if not new.size_bytes:
+            if find_sealed(self._image, name) == held:
+                await transfers.run(name, set_aside)
+            return False
+        path, salvaged_logs = folder.file(old.id, LOG, found), self._store.resources.salvaged_logs
+        salvaged_logs.add(path)
+        try:
+            await changes.record(held, confirmed, confirmed, new)
+        except KafkaError:  # the disk may have no room for the command
+            self._given_up[name] = old
+            raise
+        finally:
+            salvaged_logs.discard(path)
+        self._given_up.pop(name, None)
+        if not unreadable_bytes and new.size_bytes >= old.size_bytes:
+            logger.warning("%s (%s) is intact, and consumers get its records again", path, held.topic)
+            return True
+        if unreadable_bytes:
+            with suppress(FileNotFoundError):  # retention may have removed it
+                await transfers.run(name, set_aside)
+        logger.error(
+            "%s is damaged, and no live node has a better copy. Consumers of %s-%d skip %s. If a backup has this file "
+            "with all %d bytes, stop the node and put it back, unless the topic is compacted or replicated",
+            path, held.topic, held.index, missing, old.size_bytes,
+        )  # fmt: skip
+        return True

@@ -87,11 +87,10 @@ class Scrubber:
             begin = copy.position
             damage = await transfers.run(name, copy.check)
             self._parts.metrics.scrubbed_bytes += copy.position - begin
-            if damage is not None and find_sealed(image, name) == held:
-                if transfers.is_serving:
-                    self._store.resources.report_damage(folder, held.segment, damage)
-                elif not copy.is_unreadable:  # a read error may be temporary, and `ReadErrors` logs it
-                    self._store.salvage(held, copy.position)
+            # A read error may be temporary, so a single node doesn't give its only copy up. `ReadErrors` logs it.
+            may_pass = copy.is_unreadable and len(image.nodes) == 1 and self._store.holds_alone(held.segment)
+            if damage is not None and not may_pass and find_sealed(image, name) == held:
+                self._store.resources.report_damage(folder, held.segment, damage)
             await self._throttle.spend(max(copy.position - begin, MIN_READ_BYTES))
             if damage is not None:
                 return

@@ -234,8 +234,7 @@ class Transfers:
     async def is_mended(self, held: LocalSegment) -> bool:
         """Verify this node's copy. Returns True if it is damaged and a repair will follow. Raises OSError."""
         try:
-            if self.is_serving:
-                await self.verified(held)
+            await self.verified(held)
         except CorruptMessage as damage:
             return self._store.resources.report_damage(self.folder_of(held), held.segment, str(damage))
         return False

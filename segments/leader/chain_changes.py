@@ -43,6 +43,8 @@ def switch_generation(partition: Partition, segment_id: int, segment: SealedSegm
         work = partial(_remove_segments, partition.resources.files, partition.log, [old])
     else:
         partition.chain.replace(place, segment)
+        if partition.log.folder.log_of(old) in partition.resources.salvaged_logs:
+            return
         work = partial(partition.log.folder.remove_log, old.id, old.generation)
     what = f"removing generation {old.generation} of {partition}:{old.id}"
     partition.resources.removals.add(what, work, partition.config.file_delete_delay_ms)

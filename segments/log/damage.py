@@ -73,7 +73,7 @@ def describe_missing(read: Read, position: int, end: int, next_offset: int, plac
         if at > position and header.base_offset > next_offset:
             missing.append((next_offset, header.base_offset - 1))
         position, next_offset = at + header.size_bytes, header.last_offset + 1
-    if position < end and next_offset < place.end_offset:
+    if position < max(end, place.size_bytes) and next_offset < place.end_offset:
         missing.append((next_offset, place.end_offset - 1))
     if not missing:
         return "the damaged batches"

@@ -57,14 +57,14 @@ def empty_batch(offset: int, leader_epoch: int) -> bytes:
 
 def cut_committed(
     files: Files, region: FileRegion, index: OffsetIndex, aborts: Aborts, offsets: range, known_end: int,
-    leader_epoch: int, max_aborts: int = MAX_ABORTS_PER_READ,
+    leader_epoch: int,
 ) -> Cut:  # fmt: skip
     """Shorten a region of a log to `offsets`, and find its aborts. All of its records are below `known_end`.
 
     If nothing is left, the region is unpinned, and an empty batch replaces it. Raises KafkaStorageError, OSError.
     """
     end = region.position + region.size
-    stop = min(offsets.stop, aborts.end_of(max_aborts, offsets.start) or offsets.stop)
+    stop = min(offsets.stop, aborts.end_of(MAX_ABORTS_PER_READ, offsets.start) or offsets.stop)
     beyond = index.ceiling_offset(end)
     if beyond is not None and beyond <= stop:
         stop = beyond
@@ -80,18 +80,14 @@ def cut_committed(
 def cut_sealed_committed(files: Files, region: FileRegion, log: SealedLog, offset: int, end_offset: int) -> Cut:
     """`cut_committed` for a sealed log. If it raises, the region is unpinned.
 
-    A damaged log may have lost a marker, so a read of it ends after the first abort.
     Raises IndexBeingRebuilt, KafkaStorageError, OSError.
     """
     segment = log.segment
     offsets = range(max(offset, segment.first_offset), min(end_offset, segment.end_offset))
     try:
         index, aborts = log.indexes().offsets, log.aborts()
-        max_aborts = MAX_ABORTS_PER_READ if log.size_bytes == segment.size_bytes else 1
         try:
-            return cut_committed(
-                files, region, index, aborts, offsets, segment.end_offset, segment.leader_epoch, max_aborts
-            )
+            return cut_committed(files, region, index, aborts, offsets, segment.end_offset, segment.leader_epoch)
         except KafkaStorageError:
             log.mark_suspect()
             raise

@@ -136,12 +136,16 @@ async def search_sealed(
 
     Raises KafkaStorageError, DamagedLog, OSError.
     """
-    indexes = log.indexes()
+    indexes, whole = log.indexes(), log.place()
     try:
-        return await first_in_log(files, searches, log.file, indexes, log.place(), timestamp, start_offset)
+        for run in log.runs():
+            place, offset = whole._replace(size_bytes=run.end_position), max(start_offset, run.first_offset)
+            if found := await first_in_log(files, searches, log.file, indexes, place, timestamp, offset):
+                return found
     except (DamagedLog, FileNotFoundError):
         log.repair()
         raise
+    return None
 
 
 async def first_in_log(

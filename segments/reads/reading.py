@@ -143,11 +143,11 @@ def cut_region(
 
 def cut_sealed(files: Files, log: SealedLog, offset: int, max_bytes: int, minimum_one: bool) -> FileRegion | None:
     """Like `cut_region`, for a sealed log. It may also raise IndexBeingRebuilt."""
-    index = log.indexes().offsets
-    offset = max(offset, log.segment.first_offset)
-    if offset >= log.end_offset:
+    run = next((each for each in log.runs() if offset < each.end_offset), None)
+    if run is None:
         raise OffsetInGap
-    return cut_region(files, log.file, index, log.place, offset, None, log.size_bytes, max_bytes, minimum_one)
+    index, offset = log.indexes().offsets, max(offset, run.first_offset)
+    return cut_region(files, log.file, index, log.place, offset, None, run.end_position, max_bytes, minimum_one)
 
 
 def _read_verified(

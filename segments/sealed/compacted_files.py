@@ -22,7 +22,7 @@ from walrusmq.runtime.background import Pace
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import read_exactly, write_exactly, write_whole
 from walrusmq.segments.log.abort_files import find_aborts, read_aborts, write_aborts
-from walrusmq.segments.log.damage import SECTOR_BYTES, scan_intact
+from walrusmq.segments.log.damage import SECTOR_BYTES, describe_missing, scan_intact
 from walrusmq.segments.log.gaps import Gaps, encode_gaps, load_gaps
 from walrusmq.segments.log.index_files import IndexFiles
 from walrusmq.segments.log.indexes import SegmentIndexes
@@ -77,6 +77,18 @@ def salvage(
     if not new.size_bytes:
         writer.discard()
     return new, size - intact_bytes
+
+
+def describe_loss(files: Files, folder: PartitionFolder, segment: SealedSegment, found: int) -> str:
+    """Name the offsets that `salvage` leaves out of the log of generation ``found``. Raises OSError."""
+    old = replace(segment, generation=found)
+    fd = files.open(path := folder.log_of(old))
+    try:
+        size = min(files.size(fd), segment.size_bytes) if found == segment.generation else files.size(fd)
+        place = LogPlace.of_sealed(segment, load_gaps(files, path, old) if size == segment.size_bytes else None)
+        return describe_missing(partial(_read_readable, files, fd), 0, size, segment.first_offset, place)
+    finally:
+        files.close(fd)
 
 
 def _new_marker(abort: Abort, segment: SealedSegment) -> Kept:

@@ -27,6 +27,7 @@ from support.waiting import until
 
 from walrusmq.broker.metadata.commands import MarkLeaving
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
+from walrusmq.runtime.files import OsFiles
 from walrusmq.segments.sealed import compacted_files
 
 SCRUBBING = {**SETTINGS, "scrub_bytes_per_second": 1 << 35}
@@ -91,8 +92,76 @@ async def test_the_scrubber_of_a_single_node_reports_damage_once_and_the_rest_st
         await until(node.store.names_set_aside)
         three_passes = node.metrics.scrubbed_bytes + 3 * sealed(node)[0].size_bytes
         await until(lambda: node.metrics.scrubbed_bytes > three_passes)
-        assert caplog.text.count("0000000001.log is damaged") == node.store.counters.damaged_copies == 1
+        assert caplog.text.count("Consumers of t-0 skip offset 3.") == node.store.counters.damaged_copies == 1
         assert await consume(node, 9) == VALUES[:3] + VALUES[4:]
+
+
+@pytest.mark.parametrize(
+    ("kind", "lost", "named"), [("a record", [3], "offset 3"), ("short", range(5, 10), "offsets 5 to 9")]
+)
+@pytest.mark.parametrize("stop", ["clean", "crash"])
+async def test_a_single_node_salvages_into_a_new_generation_and_a_backups_file_undoes_that(
+    tmp_path, caplog, kind, lost, named, stop
+):
+    async with running_node(tmp_path, **SETTINGS) as node:
+        await create([node])
+        await write_segment([node])
+        await put([node], "t", b"open")
+        path, backup = log_of(node), content(log_of(node))
+        DAMAGES[kind](node)
+        left = [value for offset, value in enumerate(VALUES) if offset not in lost]
+        assert await consume(node, len(left) + 1) == [*left, b"open"]
+        await until(lambda: f"skip {named}. If a backup has this file with all {len(backup)} bytes" in caplog.text)
+        assert log_of(node) != path
+        assert log_of(node).stat().st_size == sealed(node)[0].size_bytes
+    if stop == "crash":
+        (tmp_path / "segments.clean").unlink()
+    path.write_bytes(backup)
+    async with running_node(tmp_path, **SETTINGS) as node:
+        await until(lambda: sealed(node)[0].size_bytes == len(backup))
+        assert await consume(node, 11) == [*VALUES, b"open"]
+
+
+async def test_a_backups_file_that_is_damaged_too_is_set_aside_and_costs_nothing(tmp_path):
+    async with running_node(tmp_path, **SETTINGS) as node:
+        await create([node])
+        await write_segment([node])
+        path, backup, position = log_of(node), content(log_of(node)), in_batch(node, 5)
+        DAMAGES["a record"](node)
+        await consume(node, 9)
+        await until(node.store.names_set_aside)
+    path.write_bytes(backup)
+    flip(path, position)
+    async with running_node(tmp_path, **SETTINGS) as node:
+        await until(lambda: len(node.store.names_set_aside()) == 2)
+        assert await consume(node, 9) == VALUES[:3] + VALUES[4:]
+
+
+@pytest.mark.parametrize(("kind", "lost"), [("a record", [3]), ("short", range(5, 10)), ("missing", range(10))])
+async def test_consumers_get_all_intact_batches_while_the_disk_has_no_room_for_a_salvage(tmp_path, kind, lost):
+    class Disk(OsFiles):
+        is_full = False
+
+        def pwrite(self, fd, data, position, /):
+            if self.is_full:
+                raise OSError(errno.ENOSPC, "No space left on device")
+            return super().pwrite(fd, data, position)
+
+    disk = Disk()
+    async with running_node(tmp_path, files=disk, **SETTINGS) as node:
+        await create([node])
+        await write_segment([node])
+        await put([node], "t", b"open")
+        disk.is_full = True
+        next(iter(node.store)).chain.log(0).file.close()  # or it could be read after its removal
+        DAMAGES[kind](node)
+        left = [*(value for offset, value in enumerate(VALUES) if offset not in lost), b"open"]
+        assert await consume(node, len(left)) == left
+        assert (sealed(node)[0].generation, node.store.names_set_aside()) == (0, [])
+        disk.is_full = False
+        if kind != "missing":
+            await until(lambda: sealed(node)[0].generation)
+        assert await consume(node, len(left)) == left
 
 
 async def test_copies_that_are_all_damaged_in_different_places_mend_each_other(tmp_path):
@@ -207,6 +276,7 @@ async def test_a_salvage_on_a_full_disk_is_retried_without_writing_to_the_metada
         await write_segment(nodes)
         flip(log_of(nodes[0]), in_batch(nodes[0], 3))
         assert await consume(nodes[0], 9) == VALUES[:3] + VALUES[4:]
+        await until(lambda: sealed(nodes[0])[0].generation)
     assert versions == [0, 0, 0]
 
 

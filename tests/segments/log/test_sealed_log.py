@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import errno
 import logging
 import os
 from pathlib import Path
@@ -23,7 +22,6 @@ from support.segment_stores import (
 )
 from support.strict_files import StrictFiles
 
-from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.records.header import parse_header
 from walrusmq.runtime.files import OsFiles
 from walrusmq.segments.leader.chain_changes import move_log_start
@@ -167,7 +165,7 @@ async def test_with_fsync_never_sealed_logs_are_verified_after_an_unclean_stop(t
     store = a_store(tmp_path, StrictFiles(OsFiles()))
     partition = a_partition(store, image, NEVER)
     assert values(read_all(partition)) == VALUES[0] + VALUES[1][1:3] + VALUES[2]
-    assert len(store.names_set_aside()) == 1
+    assert paths[1].read_bytes() == content, "only a salvage takes damage out"
     await store.stop()
 
 
@@ -206,30 +204,3 @@ def test_an_oversized_index_is_cached_alone() -> None:
     cache.remove(large)
     cache.remove(large)
     assert cache.size_bytes == len(cache) == 0
-
-
-async def test_a_salvage_that_the_disk_refuses_is_retried_after_growing_pauses(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    image, paths = await a_chain(tmp_path)
-    paths[0].write_bytes(paths[0].read_bytes().replace(b"0.1", b"0.X", 1))
-    now_s, attempts_s = 0, []
-
-    class FullDisk(OsFiles):
-        def mkdir(self, path: str, /) -> None:
-            if path.endswith("set-aside") and now_s < 10:
-                attempts_s.append(now_s)
-                raise OSError(errno.ENOSPC, "No space left")
-            super().mkdir(path)
-
-    monkeypatch.setattr(sealed_log, "perf_counter", lambda: now_s)
-    store = a_store(tmp_path, FullDisk())
-    partition = a_partition(store, image)
-    while now_s < 10:
-        with pytest.raises(KafkaStorageError, match="No space left"):
-            read_all(partition)
-        now_s += 1
-    now_s = 15
-    assert values(read_all(partition))[:3] == [VALUES[0][0], *VALUES[0][2:]]
-    await store.stop()
-    assert attempts_s == [0, 1, 3, 7]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import errno
 from itertools import product
 from pathlib import Path
 
@@ -27,7 +26,6 @@ from support.segment_stores import (
 
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.records.batch import decode_batches
-from walrusmq.runtime.files import OsFiles
 from walrusmq.segments.leader.partition_lookups import offset_for_timestamp
 from walrusmq.segments.log import scanner, verification
 from walrusmq.segments.log.verification import BATCH_COST_BYTES, FRESH_S
@@ -66,62 +64,35 @@ async def test_the_only_copy_loses_just_the_damaged_batch_and_its_file_is_named(
     assert offsets(partition) == [each for each in range(3) if each != number]
     assert f"{log.name} is damaged" in caplog.text
     assert f"Consumers of t-0 skip offset {number}." in caplog.text
-    assert store.counters.damaged_copies == 1
     await store.stop()
 
 
-async def test_the_log_names_the_missing_offsets_and_its_advice_brings_them_back(tmp_path, caplog):
+async def test_reads_go_around_damage_that_isnt_mended_and_the_log_names_its_offsets(tmp_path, caplog):
     store, image = a_store(tmp_path), Image()
     partition = a_partition(store, image, NEVER)
     log = fill(partition, 300)
     await roll(partition, image)
-    backup = content(log)
-    log.write_bytes(backup[: SIZE + 30] + bytes(64) + backup[SIZE + 94 :])
+    whole = content(log)
+    log.write_bytes(whole[: SIZE + 30] + bytes(64) + whole[SIZE + 94 : -2 * len(batch("299"))])
     flip(log, 7 * SIZE + FIELDS["value"])
-    assert set(range(300)) - set(offsets(partition)) == {1, 2, 7}
-    assert "skip offsets 1 to 2, 7." in caplog.text
-    assert f"all {len(backup)} bytes, stop the node and put it back" in caplog.text
-    await store.stop()
-    log.write_bytes(backup)
-    store = a_store(tmp_path)
-    assert offsets(a_partition(store, image, NEVER)) == list(range(300))
-    await store.stop()
-
-
-async def test_a_salvage_that_finds_no_room_leaves_no_files_behind(tmp_path, monkeypatch):
-    monkeypatch.setattr("walrusmq.segments.log.sealed_log.FIRST_SALVAGE_RETRY_S", 0)
-
-    class NearlyFull(OsFiles):
-        is_full = False
-
-        def pwrite(self, fd, data, position, /):
-            if self.is_full and position >= SIZE:
-                raise OSError(errno.ENOSPC, "No space left on device")
-            return super().pwrite(fd, data, position)
-
-    disk = NearlyFull()
-    store, image = a_store(tmp_path, disk), Image()
-    partition = a_partition(store, image, NEVER)
-    log = fill(partition)
-    await roll(partition, image)
-    flip(log, SIZE + FIELDS["value"])
-    disk.is_full = True
-    for _ in range(3):
-        with pytest.raises(KafkaStorageError):
-            read_bytes(partition, 0)
-    assert (store.names_set_aside(), list(log.parent.glob("*.log.new"))) == ([], [])
-    disk.is_full = False
-    assert offsets(partition) == [0, 2]
+    damaged, left = content(log), [each for each in range(298) if each not in (1, 2, 7)]
+    assert offsets(partition) == left
+    assert "skip offsets 1 to 2, 7, 298 to 299." in caplog.text
+    for offset in range(298):
+        first = next(each for each in left if each >= offset)
+        assert read_batches(partition, offset)[0].header.base_offset == first
+        assert await offset_for_timestamp(partition, NOW_MS + offset) == (NOW_MS + first, first)
+    assert (content(log), store.names_set_aside()) == (damaged, [])
     await store.stop()
 
 
-async def test_a_log_that_is_damaged_again_is_salvaged_again(tmp_path):
+async def test_reads_go_around_further_damage_too(tmp_path):
     store, image = a_store(tmp_path), Image()
     partition = a_partition(store, image, NEVER)
     log = fill(partition, 5)
     await roll(partition, image)
-    for left in ([0, 2, 3, 4], [0, 3, 4]):
-        flip(log, SIZE + FIELDS["value"])
+    for number, left in ((1, [0, 2, 3, 4]), (2, [0, 3, 4])):
+        flip(log, number * SIZE + FIELDS["value"])
         assert offsets(partition) == left
     await store.stop()
 
@@ -270,7 +241,7 @@ async def first_read_for_another_node(partition, store, offset):
 @pytest.mark.parametrize("reader", ["open", "sealed", "another node"])
 async def test_no_flipped_bit_in_a_header_makes_a_read_skip_or_change_a_batch(tmp_path, reader):
     """Three batches share an index entry. The damaged copy is never mended, so each read meets the damage."""
-    store = a_store(tmp_path, callbacks=NodeCallbacks(mender=lambda: lambda *_: True))
+    store = a_store(tmp_path, callbacks=NodeCallbacks(mender=lambda *_: True))
     image = Image(open=OpenSegment(1, 1, 0, 0, (1, 2)))
     partition = a_partition(store, image, NEVER)
     for _ in range(48):
@@ -298,7 +269,7 @@ async def test_no_flipped_bit_in_a_header_makes_a_read_skip_or_change_a_batch(tm
 
 async def test_a_sealed_log_that_vanishes_after_its_first_read_is_reported(tmp_path):
     reports = []
-    store = a_store(tmp_path, callbacks=NodeCallbacks(mender=lambda: lambda *what: not reports.append(what[-1])))
+    store = a_store(tmp_path, callbacks=NodeCallbacks(mender=lambda *what: not reports.append(what[-1])))
     image = Image()
     partition = a_partition(store, image, NEVER)
     log = fill(partition)

@@ -173,16 +173,17 @@ async def test_an_open_log_whose_aborts_cannot_be_found_gives_an_error_instead_o
         committed(partition)
 
 
-@pytest.mark.parametrize("repair", ["set aside", "salvaged"])
-async def test_a_damaged_abort_marker_neither_shows_aborted_records_nor_hides_later_ones(log: Log, repair: str) -> None:
+async def test_a_damaged_abort_marker_neither_shows_aborted_records_nor_hides_later_ones(log: Log) -> None:
     position = abort_then_commit(log.partition)
     sealed = await roll(log.partition, log.image)
     await log.stop()
     flip(log.files("*1.log")[0], position + 65)
-    if repair == "salvaged":
-        log.image.sealed[0], lost_bytes = salvage(log.disk, log.partition.log.folder, sealed, 0, 1)
-        assert lost_bytes
-        log.files("*-1.aborts")[0].unlink()  # as on a node that copies the new log
+    with pytest.raises(KafkaStorageError, match="wait for its salvage"):
+        committed(log.start())
+    await log.stop()
+    log.image.sealed[0], lost_bytes = salvage(log.disk, log.partition.log.folder, sealed, 0, 1)
+    assert lost_bytes
+    log.files("*-1.aborts")[0].unlink()  # as on a node that copies the new log
     partition = log.start()
     partition.mark_suspect(0)
     assert committed(partition) == committed(partition, 1) == [b"committed"]
