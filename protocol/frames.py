@@ -14,6 +14,7 @@ from walrusmq.protocol.schema import schema_of
 
 __all__ = [
     "FRAME_SIZE_BYTES",
+    "LARGEST_FRAME_BYTES",
     "MAX_FRAME_BYTES",
     "FileHandle",
     "FileRegion",
@@ -31,6 +32,12 @@ __all__ = [
 
 MAX_FRAME_BYTES = 100 * 1024 * 1024
 """The default of ``socket.request.max.bytes``, as in Kafka: a larger frame is refused before it is read."""
+LARGEST_FRAME_BYTES = 2**31 - 1
+"""The most that a frame's size field can say. It is the only limit on frames that carry acknowledged batches.
+
+A batch's size is checked once, when it is produced. The settings may change afterwards, and differ between nodes. So
+every later limit on bytes lets a single batch pass, whatever its size.
+"""
 FRAME_SIZE_BYTES = 4
 MAX_HEADER_FIELDS = 1000
 """The limit on tagged fields in a request header. No client sends any yet, and they are read in one go."""
@@ -99,6 +106,11 @@ class FrameReader:
         self._allocate = allocate
         self._frame: memoryview | None = None
         self._missing_bytes = 0
+
+    @property
+    def is_mid_frame(self) -> bool:
+        """Whether a part of a frame has been received."""
+        return bool(self._missing_bytes or self.start)
 
     def buffer(self, read_bytes: int | None = None) -> memoryview:
         """Where the next bytes go. ``read_bytes`` limits a read that may begin new frames."""

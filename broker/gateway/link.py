@@ -27,6 +27,7 @@ from walrusmq.protocol.codec import Codec, codec
 from walrusmq.protocol.errors import ErrorCode, MalformedMessage
 from walrusmq.protocol.frames import (
     FRAME_SIZE_BYTES,
+    LARGEST_FRAME_BYTES,
     FrameReader,
     RequestHeader,
     decode_response,
@@ -54,7 +55,7 @@ MAX_SENT_PER_TURN_BYTES = 1 << 21
 #: The size limit for the first response. A non-Kafka server may announce any size.
 MAX_GREETING_BYTES = 1 << 16
 #: Later responses may have any size that a frame allows. ``response_memory.py`` limits their total.
-MAX_RESPONSE_BYTES = (1 << 31) - 1
+MAX_RESPONSE_BYTES = LARGEST_FRAME_BYTES
 #: Responses up to this size are read without reserving memory.
 MAX_UNCOUNTED_BYTES = 1 << 15
 #: How much is read at a time, except for the rest of a long answer. One turn handles all answers in a read.

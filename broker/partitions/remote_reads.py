@@ -20,6 +20,7 @@ from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.protocol.messages.internal.find_timestamp import FindTimestampRequest, FindTimestampResponse
 from walrusmq.protocol.messages.internal.read_segment import ReadSegmentRequest, ReadSegmentResponse
 from walrusmq.segments.leader.partition import Partition
+from walrusmq.segments.log.verification import KEEP_FOR_CONSUMER_S
 from walrusmq.segments.reads.committed_reads import RecordsWithAborts
 from walrusmq.segments.segment import Abort, SealedSegment
 
@@ -33,12 +34,14 @@ logger = logging.getLogger("walrusmq.partitions")
 MAX_RANGE_BYTES = 1 << 22
 """The limit on one remote read, however much the consumer asks for."""
 MAX_KEPT_BYTES = 1 << 26
-"""The total limit on prefetched data."""
+"""The total limit on data that waits for consumers, not counting its largest piece."""
 MAX_READS_PER_HOLDER = 16
 """The limit on concurrent reads from one set of holders. A holder keeps each answer in memory until it is sent."""
 KEEP_S = 10.0
 """How long prefetched data waits. Its consumer may have left, or followed the partition to another node."""
 READ_TIMEOUT_MS = 5_000
+SLOWEST_BYTES_PER_MS = 1_000
+"""A read gets more time if its topic allows large batches: enough to receive one at this rate."""
 PATIENCE_S = 0.3
 """How long to wait for one holder's answer before also asking the next."""
 END_OF_TIME = 2**63 - 1
@@ -57,6 +60,8 @@ class _Kept(NamedTuple):
 
     records: bytes
     next_offset: int
+    timer: asyncio.TimerHandle
+    """Drops them."""
 
 
 class RemoteReads:
@@ -97,13 +102,13 @@ class RemoteReads:
             raise KafkaStorageError(f"{partition} can't be read at offset {offset}: {error}")
         kept = self._kept.get(key)
         if kept is None:
-            self._begin(partition, segment, offset, max_bytes)
+            self._begin(partition, segment, offset, max_bytes, KEEP_FOR_CONSUMER_S)
             return None
         if len(kept.records) > max_bytes and not minimum_one:
             return None
         self._forget(key)
         if offset < kept.next_offset < segment.end_offset:
-            self._begin(partition, segment, kept.next_offset, max_bytes)
+            self._begin(partition, segment, kept.next_offset, max_bytes, KEEP_S)
         return kept.records
 
     async def first_since(
@@ -149,20 +154,24 @@ class RemoteReads:
             start_offset=start_offset,
         )
         try:
-            response: FindTimestampResponse = await self._ask_holders(segment.holders, request)
+            response: FindTimestampResponse = await self._ask_holders(segment.holders, request, READ_TIMEOUT_MS)
         except KafkaStorageError as error:
             if segment.stored_key:
                 return None
             raise type(error)(f"segment {segment.id} of {partition} can't be searched: {error}") from error
         return response
 
-    def _begin(self, partition: Partition, segment: SealedSegment, offset: int, max_bytes: int) -> None:
+    def _begin(self, partition: Partition, segment: SealedSegment, offset: int, max_bytes: int, keep_s: float) -> None:
         key = partition.topic_id, partition.index, segment.id, segment.generation, offset
         if key not in self._kept:
-            self._pending.begin(partition, key, partial(self._load, key, segment.holders, max_bytes))
+            self._pending.begin(partition, key, partial(self._load, key, partition, segment, max_bytes, keep_s))
 
-    async def _load(self, key: Key, holders: tuple[int, ...], max_bytes: int) -> None:
+    async def _load(
+        self, key: Key, partition: Partition, segment: SealedSegment, max_bytes: int, keep_s: float
+    ) -> None:
         topic_id, index, segment_id, generation, offset = key
+        largest_bytes = min(segment.size_bytes, partition.config.max_message_bytes)
+        timeout_ms = READ_TIMEOUT_MS + largest_bytes // SLOWEST_BYTES_PER_MS
         request = ReadSegmentRequest(
             topic_id=topic_id,
             partition=index,
@@ -171,11 +180,12 @@ class RemoteReads:
             max_bytes=min(max_bytes, MAX_RANGE_BYTES),
             generation=generation,
         )
-        async with self._slots[holders]:
-            response: ReadSegmentResponse = await self._ask_holders(holders, request)
-        self._keep(key, _Kept(_records_of(response), response.next_offset))
+        async with self._slots[segment.holders]:
+            response: ReadSegmentResponse = await self._ask_holders(segment.holders, request, timeout_ms)
+        timer = asyncio.get_running_loop().call_later(keep_s, self._forget, key)
+        self._keep(key, _Kept(_records_of(response), response.next_offset, timer))
 
-    async def _ask_holders(self, holders: tuple[int, ...], request: Any) -> Any:
+    async def _ask_holders(self, holders: tuple[int, ...], request: Any, timeout_ms: int) -> Any:
         """Return the first successful response from a holder. Raises KafkaStorageError if all holders fail."""
         unasked = sorted(holders, key=lambda each: (not self._is_live(each), each in self._slow))
         asked: dict[asyncio.Task[Any], int] = {}
@@ -185,7 +195,7 @@ class RemoteReads:
                 if unasked:
                     holder = unasked.pop(0)
                     self._slow.add(holder)
-                    asked[asyncio.create_task(self._ask(holder, request), name="asking a holder")] = holder
+                    asked[asyncio.create_task(self._ask(holder, request, timeout_ms), name="asking a holder")] = holder
                 patience_s = PATIENCE_S if unasked else None
                 await asyncio.wait(asked, timeout=patience_s, return_when=asyncio.FIRST_COMPLETED)
                 for task in [task for task in asked if task.done()]:
@@ -203,10 +213,10 @@ class RemoteReads:
                 task.cancel()
         raise error
 
-    async def _ask(self, holder: int, request: Any) -> Any:
+    async def _ask(self, holder: int, request: Any, timeout_ms: int) -> Any:
         """A holder's response, or else a KafkaStorageError."""
         try:
-            return await self._call_peer(holder, request, READ_TIMEOUT_MS)
+            return await self._call_peer(holder, request, timeout_ms)
         except TransportError as error:
             return HolderUnreachable(f"node {holder}, which holds it, can't be reached: {error}")
         except KafkaError as error:
@@ -215,13 +225,15 @@ class RemoteReads:
     def _keep(self, key: Key, kept: _Kept) -> None:
         self._kept[key] = kept
         self._kept_bytes += len(kept.records)
-        while self._kept_bytes > MAX_KEPT_BYTES and len(self._kept) > 1:
+        while self._kept_bytes > MAX_KEPT_BYTES:
+            if self._kept_bytes - max(len(each.records) for each in self._kept.values()) <= MAX_KEPT_BYTES:
+                break
             self._forget(next(iter(self._kept)))
-        asyncio.get_running_loop().call_later(KEEP_S, self._forget, key)
 
     def _forget(self, key: Key) -> None:
         kept = self._kept.pop(key, None)
         if kept is not None:
+            kept.timer.cancel()
             self._kept_bytes -= len(kept.records)
 
 

@@ -18,7 +18,6 @@ from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
 from walrusmq.protocol.records.markers import Marker, read_marker
 from walrusmq.segments.log.transactions import Transactions
-from walrusmq.segments.sealed.copied_files import MAX_BATCH_BYTES
 from walrusmq.segments.segment import NO_TIMESTAMP, Abort, OpenSegment, OpenTransaction, SealedSegment
 
 if TYPE_CHECKING:
@@ -129,7 +128,11 @@ async def _batches(bucket: Bucket, unnamed: Unnamed) -> AsyncIterator[tuple[Batc
 
     while position + HEADER_BYTES <= unnamed.size_bytes and len(head := await read(HEADER_BYTES)) == HEADER_BYTES:
         header = parse_header(head)
-        if header.magic != 2 or not HEADER_BYTES <= header.size_bytes <= MAX_BATCH_BYTES or is_table(head):
+        if (
+            header.magic != 2
+            or not HEADER_BYTES <= header.size_bytes <= unnamed.size_bytes - position
+            or is_table(head)
+        ):
             return
         marker = None
         if header.is_control:

@@ -208,7 +208,7 @@ class DialedConnection(FramedConnection):
         size_bytes = REQUEST_HEADER_BYTES + len(body)
         if size_bytes > self._max_frame_bytes:
             raise RequestTooLarge(f"a request of {size_bytes} bytes, at most {self._max_frame_bytes} may be sent")
-        if self.unsent_bytes + size_bytes > self._limits.unsent_bytes:
+        if self.unsent_bytes and self.unsent_bytes + size_bytes > self._limits.unsent_bytes:
             raise TooMuchOutstanding(f"{self.unsent_bytes} bytes are already queued for {self.peer_address}")
         kind = Kind.URGENT_REQUEST if api.is_urgent else Kind.REQUEST
         if self._is_full(kind):

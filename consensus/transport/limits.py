@@ -8,14 +8,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from walrusmq.protocol.frames import LARGEST_FRAME_BYTES
 from walrusmq.protocol.messages.internal import Purpose
 
 MIB = 1 << 20
 CONTROL_FRAME_BYTES = 4 * MIB
 """An entry of the metadata log is 1 MiB at the most, and several messages share a frame."""
-REPLICATION_FRAME_BYTES = 101 * MIB
-"""Large enough for any batch that ``socket.request.max.bytes`` allows."""
-BULK_FRAME_BYTES = 16 * MIB
 JOIN_FRAME_BYTES = 1 << 16
 UNPROVEN_FRAME_BYTES = 1 << 12
 """The limit before a node is authenticated. A hello has a few hundred bytes."""
@@ -27,8 +25,8 @@ class TransportLimits:
 
     unproven_frame_bytes: int = UNPROVEN_FRAME_BYTES
     control_frame_bytes: int = CONTROL_FRAME_BYTES
-    replication_frame_bytes: int = REPLICATION_FRAME_BYTES
-    bulk_frame_bytes: int = BULK_FRAME_BYTES
+    #: For all connections that carry record batches. A receiver's buffer grows only as the bytes arrive.
+    batches_frame_bytes: int = LARGEST_FRAME_BYTES
     join_frame_bytes: int = JOIN_FRAME_BYTES
     #: All accepted connections. Each node may have one for each purpose.
     connections: int = 1024
@@ -43,7 +41,7 @@ class TransportLimits:
     outstanding_requests: int = 1024
     #: The same two limits for urgent requests, which are counted separately.
     urgent_requests: int = 64
-    #: Unsent bytes per connection. Further requests are refused.
+    #: Unsent bytes per connection. Further requests are refused. A larger request travels alone.
     unsent_bytes: int = 64 * MIB
     #: Raft messages that wait for one connection.
     queued_messages: int = 4096
@@ -56,10 +54,8 @@ class TransportLimits:
         match purpose:
             case Purpose.CONTROL:
                 return self.control_frame_bytes
-            case Purpose.REPLICATION | Purpose.STREAM:
-                return self.replication_frame_bytes
-            case Purpose.BULK:
-                return self.bulk_frame_bytes
+            case Purpose.REPLICATION | Purpose.STREAM | Purpose.BULK:
+                return self.batches_frame_bytes
             case Purpose.JOIN:
                 return self.join_frame_bytes
 

@@ -26,7 +26,13 @@ SKIMMED_BATCH_COST_BYTES = 2560
 FRESH_S = 10.0
 """How long bytes are trusted after they were written. They come from the page cache then, and not from the disk."""
 KEEP_VERDICT_S = 10.0
-"""How long the result of verifying a large batch is kept, so that its consumers can fetch it again."""
+"""How long the result of verifying a large batch is kept after its first use, or if it is an error."""
+KEEP_FOR_CONSUMER_S = 3600.0
+"""How long work that a fetch has asked for waits for its consumer's next fetch.
+
+A fetch doesn't wait for such work while other partitions have records. If the work were dropped before a slow consumer
+comes back, that consumer would never get the batch.
+"""
 
 
 class FreshOffsets:
@@ -60,6 +66,8 @@ class ReadVerifier:
         self._left_bytes = BUDGET_BYTES
         self._verdicts: dict[tuple[object, int], asyncio.Future[tuple[int, int]]] = {}
         """The running and recent verifications of large batches, by open file and position."""
+        self._unused: dict[tuple[object, int], asyncio.TimerHandle] = {}
+        """The timers that drop the verdicts which no read has used yet."""
 
     def begin_response(self) -> None:
         """Renew the budget."""
@@ -117,16 +125,26 @@ class ReadVerifier:
     ) -> tuple[int, int]:
         key = region.handle, region.position
         if (verdict := self._verdicts.get(key)) is not None:
+            if (timer := self._unused.pop(key, None)) is not None:
+                timer.cancel()
+                asyncio.get_running_loop().call_later(KEEP_VERDICT_S, self._forget, key)
             return verdict.result() if verdict.done() else (0, 0)
 
         def ended(verdict: asyncio.Future[tuple[int, int]]) -> None:
             region.handle.unpin()
-            asyncio.get_running_loop().call_later(KEEP_VERDICT_S, self._verdicts.pop, key)
+            loop = asyncio.get_running_loop()
+            if verdict.cancelled() or verdict.exception() is not None:  # the next read raises it
+                loop.call_later(KEEP_VERDICT_S, self._forget, key)
+            else:
+                self._unused[key] = loop.call_later(KEEP_FOR_CONSUMER_S, self._forget, key)
             if not verdict.cancelled():
-                verdict.exception()  # the next read raises it
                 when_ready()
 
         self._verdicts[key] = self._searches.run(scan)
         self._verdicts[key].add_done_callback(ended)
         region.handle.pin()
         return 0, 0
+
+    def _forget(self, key: tuple[object, int]) -> None:
+        del self._verdicts[key]
+        self._unused.pop(key, None)

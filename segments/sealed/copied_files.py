@@ -39,8 +39,6 @@ logger = logging.getLogger("walrusmq.segments")
 
 PART_BYTES = 1 << 20
 """How many bytes are read, sent or verified at a time."""
-MAX_BATCH_BYTES = 1 << 28
-"""A batch is verified in memory before it is written. A header that claims more than this counts as damaged."""
 COPIED = (*OF_A_LOG, PRODUCERS)
 """The suffixes of the files that other nodes may read. Only the log is sure to exist."""
 
@@ -227,7 +225,8 @@ class LogCopy:
         if self.position > begin:
             self.write_unverified(begin, bytes(pending[: self.position - begin]))
             del pending[: self.position - begin]
-        is_cut_off = len(pending) < HEADER_BYTES or len(pending) < parse_header(pending).size_bytes <= MAX_BATCH_BYTES
+        left_bytes = self._segment.size_bytes - self.position
+        is_cut_off = len(pending) < HEADER_BYTES or len(pending) < parse_header(pending).size_bytes <= left_bytes
         return None if is_cut_off and end < self._segment.size_bytes else damage
 
     def forget_added(self) -> None:

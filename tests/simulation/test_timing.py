@@ -8,6 +8,7 @@ import inspect
 from collections.abc import Iterator
 from concurrent.futures import Executor
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from simulation.brokers.scene import LONG_US
@@ -21,7 +22,9 @@ from support.waiting import until
 
 from walrusmq.client import Admin, ClientError, Consumer
 from walrusmq.client.access import DEFAULT
+from walrusmq.client.connection import Connection
 from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.messages.fetch import FetchPartition
 from walrusmq.runtime.waits import DEADLINE_GRAIN_S
 
 pytestmark = pytest.mark.slow
@@ -156,3 +159,44 @@ async def test_a_consumer_that_ignores_its_pauses_is_held_to_its_quota(world: Ti
         assert (counts, pauses[0]) == ([10, 10, 4], 0), (counts, pauses)
         assert_lasted(world.now_s - began_s, 1)
         assert len(world.node.services.meters) == 1, "the gateway's links aren't charged again"
+
+
+@in_virtual_time
+async def test_a_slow_consumer_gets_a_large_batch_in_its_turn(world: TimedWorld) -> None:
+    """Partition 1 has a backlog, so no response waits for the thread that verifies partition 0."""
+    request = fetch("t", 0)
+    request.topics[0].partitions.append(FetchPartition(partition=1, fetch_offset=0, partition_max_bytes=1 << 20))
+    with patch("walrusmq.segments.log.verification.BUDGET_BYTES", len(BATCH) - 1):
+        async with await Wire.to(world.node) as wire:
+            await create_topic(wire, "t", partitions=2)
+            await wire.ask(produce("t", BATCH), 9)
+            await wire.ask(produce("t", batch_of(b"small"), partition=1), 9)
+            counts = []
+            for _ in range(2):
+                await asyncio.sleep(30)
+                counts.append([len(found_in(each)) for each in (await wire.ask(request, 12)).responses[0].partitions])
+    assert [each[0] for each in counts] == [0, 1], counts
+
+
+@in_virtual_time
+async def test_a_consumer_waits_for_a_response_whose_bytes_keep_arriving(world: TimedWorld) -> None:
+    async def relay(source: asyncio.StreamReader, target: asyncio.StreamWriter) -> None:
+        while data := await source.read(200):
+            target.write(data)
+            await asyncio.sleep(1 if len(data) == 200 else 0)
+        target.close()
+
+    async def slow_link(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        from_node, to_node = await asyncio.open_connection(*world.node.listen_address)
+        await asyncio.gather(relay(reader, to_node), relay(from_node, writer))
+
+    async with await Wire.to(world.node) as wire:
+        await create_topic(wire, "t")
+        await wire.ask(produce("t", BATCH), 9)
+    with contextlib.closing(await asyncio.start_server(slow_link, world.clients.host, 9999)):
+        connection = await Connection.open(world.clients.host, 9999, client_id="slow", timeout_s=60)
+        began_s = world.now_s
+        response = await connection.send(fetch("t", 0), 10, version=12)
+        connection.close()
+    assert len(found_in(only_partition(response))) == 1
+    assert world.now_s - began_s > 40

@@ -16,20 +16,25 @@ from walrusmq.client.login import Login, LoginFailed, NoToken
 from walrusmq.protocol.errors import MalformedMessage
 from walrusmq.protocol.foreign import foreign_protocol
 from walrusmq.protocol.frames import (
+    LARGEST_FRAME_BYTES,
     FrameReader,
     decode_response,
     encode_request,
 )
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
+from walrusmq.protocol.messages.fetch import FetchRequest
 from walrusmq.protocol.messages.sasl_authenticate import SaslAuthenticateRequest
 from walrusmq.protocol.messages.sasl_handshake import SaslHandshakeRequest
+from walrusmq.protocol.messages.share_fetch import ShareFetchRequest
 from walrusmq.protocol.schema import schema_of
 from walrusmq.runtime.address import address_text
 from walrusmq.runtime.dialing import dial
 
 MAX_RESPONSE_BYTES = 256 << 20
-"""No broker sends a larger frame. A peer that announces one isn't a broker."""
+"""No broker sends a larger frame, except with records. A peer that announces one isn't a broker."""
+WITH_RECORDS = frozenset({schema_of(FetchRequest).api_key, schema_of(ShareFetchRequest).api_key})
+"""The response to these may have a batch of any size. It doesn't time out while its bytes keep arriving."""
 RECEIVE_BUFFER_BYTES = 64 << 10
 """How much is read at a time, except for the rest of a long response."""
 SILENCE_S = 3.0
@@ -266,6 +271,8 @@ class Connection(asyncio.BufferedProtocol):
         version = self.version(api_key, version)
         self._correlation_id = correlation_id = (self._correlation_id + 1) & 0x7FFF_FFFF
         frame = encode_request(request, version, correlation_id, self._client_id)
+        if api_key in WITH_RECORDS:
+            self._frames.max_bytes = LARGEST_FRAME_BYTES
         response = self._loop.create_future()
         unsent = Unanswered(correlation_id, response, api_key, version)
         if (self._pause is None and not self._awaits_login()) or api_key in (SASL_HANDSHAKE, SASL_AUTHENTICATE):
@@ -320,6 +327,9 @@ class Connection(asyncio.BufferedProtocol):
     def _check_deadlines(self) -> None:
         """Close the connection if a request is overdue. Warn if the broker is silent."""
         self._watch = None
+        if self._frames.is_mid_frame and self._unanswered and self._unanswered[0].api_key in WITH_RECORDS:
+            for each in self._unanswered:
+                each.deadline = max(each.deadline, self._heard_at + SILENCE_S)
         first = min((*self._unanswered, *self._unwritten), key=lambda each: each.deadline, default=None)
         if first is None:
             return

@@ -26,7 +26,7 @@ from walrusmq.protocol.records.record_bytes import unpack
 PARTITION_BYTES = 1 << 20
 """A partition isn't fetched while this much of it is unread."""
 MAX_UNPACKED_BYTES = 256 << 20
-"""The size limit for one batch after decompression."""
+"""The size limit for a compressed batch after decompression."""
 MAX_JOINED_BATCHES = 500
 MAX_JOINED_BYTES = 4 << 20
 """Limits on what `Position.hand_out` unpacks in one call, so that it doesn't hold up the event loop."""

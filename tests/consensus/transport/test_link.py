@@ -412,3 +412,15 @@ async def test_a_peer_that_has_moved_is_reached_while_its_name_is_still_cached(h
     await until(lambda: one.transport.is_up(2) and one.transport.is_up(2, Purpose.BULK))
     assert one.events == [("up", 2)]
     await stop_all([one, other])
+
+
+async def test_a_request_beyond_the_limit_on_unsent_bytes_travels_alone() -> None:
+    deaf = RawAcceptor(Manner.DEAF)
+    one = await Node(1, limits=TransportLimits(unsent_bytes=1000)).start()
+    one.transport.set_peers({2: await deaf.start()})
+    await until(lambda: one.transport.is_up(2))
+    sent_bytes = one.transport.counters.bytes_sent
+    one.transport._connection(2, Purpose.CONTROL).call(ForwardProposeRequest(command=bytes(2000))).cancel()
+    assert one.transport.counters.bytes_sent > sent_bytes + 2000
+    await one.stop()
+    await deaf.stop()

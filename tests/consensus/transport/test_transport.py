@@ -173,7 +173,7 @@ async def test_an_impossible_send_fails_immediately() -> None:
 
 
 async def test_a_message_larger_than_a_frame_is_dropped_and_counted() -> None:
-    nodes = one, other = await cluster(2, limits=TransportLimits(bulk_frame_bytes=1000))
+    nodes = one, other = await cluster(2, limits=TransportLimits(batches_frame_bytes=1000))
     one.transport.send(2, piece(1, 2, 1000))
     one.transport.send(2, piece(1, 2, 500))
     await until(lambda: len(other.messages) == 1)
