@@ -145,6 +145,10 @@ class BrokerProcess:
         """Run this version from the next start on."""
         self._command = installed_command()
 
+    def downgrade(self, command: Sequence[str]) -> None:
+        """Run that older ``walrusmq`` from the next start on."""
+        self._command = list(command)
+
     def move(self) -> None:
         """Use a different internal address from the next start on."""
         self._addresses["internal_listen"] = free_address()

@@ -1,0 +1,94 @@
+"""A cluster that is held at the last release's feature level can return to that release."""
+
+from __future__ import annotations
+
+import subprocess
+from itertools import count
+from pathlib import Path
+
+import pytest
+from support.clusters import cluster
+from support.record_release import install
+from support.stock_traffic import PARTITIONS, stock_traffic
+from support.waiting import eventually
+
+from walrusmq.blocking import Admin, Consumer, Producer
+from walrusmq.protocol.messages.describe_cluster import DescribeClusterRequest
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
+
+RELEASE, LEVEL = "74f3713b", 5
+KEYS = 40
+"""Enough small segments for compaction to merge, if the feature level allowed that."""
+
+
+def test_a_cluster_at_level_5_goes_back_node_by_node_under_load(tmp_path: Path) -> None:
+    if subprocess.run(["git", "cat-file", "-e", RELEASE], check=False, capture_output=True).returncode:
+        pytest.skip("this clone doesn't have the release's commit")
+    old = [str(install(RELEASE, tmp_path, "store").with_name("walrusmq"))]
+    (tmp_path / "store").mkdir()
+    given = {
+        "feature.level.max": LEVEL,
+        "offsets.topic.num.partitions": 3,
+        "transaction.state.log.num.partitions": 1,
+        "log.cleaner.backoff.ms": 200,
+        "log.retention.check.interval.ms": 500,
+        "replica.rejoin.ms": 200,
+        "remote.storage.url": (tmp_path / "store").as_uri(),
+        "remote.snapshot.interval.ms": 2_000,
+    }
+    numbers, table = count(), {}
+    with cluster(tmp_path, 3, old, given) as nodes, Admin(nodes.bootstrap) as admin:
+
+        def change_the_table(keys: int) -> None:
+            with Producer(nodes.bootstrap, transactional_id="writer") as producer:
+                for _ in range(keys):
+                    value = b"%d" % (number := next(numbers))
+                    with producer.transaction():
+                        for key in (b"%d" % (number % KEYS), b"hot"):
+                            producer.send("table", value, key=key)
+                            table[key] = value
+
+        def read_the_table() -> dict[bytes, bytes]:
+            with Consumer(nodes.bootstrap, "table") as consumer:
+                return {record.key: record.value for record in consumer.read(until="end")}
+
+        def level() -> int:
+            return admin.ask(DescribeClusterRequest(include_details=True, include_copies=True)).copies.feature_level
+
+        eventually(lambda: len(nodes.voters(1)) == 3)
+        small = {"walrus.segment.entries": "3", "cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.01"}
+        admin.create_topic("table", partitions=1, configs=small)
+        admin.create_topic("t", partitions=PARTITIONS, configs={"walrus.segment.entries": "50"})
+        with stock_traffic("confluent-kafka", nodes.bootstrap, "t", retries_while_loading=True) as traffic:
+            for node in nodes.nodes.values():
+                traffic.goes_on()
+                assert node.stop() == 0
+                node.upgrade()
+                node.start()
+            change_the_table(KEYS)
+            for node_id, node in nodes.nodes.items():
+                traffic.goes_on()
+                if node_id == 2:  # the old version must also replay the new one's journal and logs
+                    node.kill()
+                else:
+                    assert node.stop() == 0
+                node.downgrade(old)
+                node.start()
+                change_the_table(2)
+            traffic.goes_on()
+        assert read_the_table() == table
+        assert level() == LEVEL
+
+        for node in nodes.nodes.values():
+            assert node.stop() == 0
+            del node.settings["feature.level.max"]
+            node.upgrade()
+            node.start()
+        eventually(lambda: level() > LEVEL)
+        assert read_the_table() == table
+        assert not any("Traceback" in node.log_text() for node in nodes.nodes.values())
+        assert node.stop() == 0
+        node.downgrade(old)
+        with pytest.raises(AssertionError, match=r"newer"):
+            node.start()
