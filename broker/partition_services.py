@@ -61,16 +61,14 @@ class PartitionServices:
         self._store = store
         self._cluster = cluster
         self.leases = Leases(me, image, store.resources.lease, metrics, parts.lifecycle)
-        self.rollovers = Rollovers(
-            me, image, proposer, metrics, store.appends, cluster.call, seals=lambda: self._replication_parts().seals
-        )
+        self.rollovers = Rollovers(parts, store.appends, cluster.call, seals=lambda: self._replication_parts().seals)
         earlier = EarlierBatches(image, settings, clock, cluster.request, parts.awake)
         self.hand_overs = HandOvers(image, cluster.request, earlier, is_failing_over, parts.awake)
         self.led = LedPartitions(me, image, settings, store, self.rollovers, slicer, self.hand_overs, self._replicate)
         self._remote_reads = RemoteReads(cluster.call, image.is_live)
         self._sealed: RepairServices | None = None
         self.requested_rollovers = RequestedRollovers(
-            me, image, proposer, self.led, self.rollovers, cluster.call, lambda: self._replication_parts().failover
+            parts, self.led, self.rollovers, cluster.call, lambda: self._replication_parts().failover
         )
         self.retention = Retention(clock, proposer, self.led, self.rollovers, metrics, slicer)
         self._monitor = Monitor(settings, clock, image, proposer, self.led, self.rollovers, self.retention)

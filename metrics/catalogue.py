@@ -238,6 +238,9 @@ DISK_SICK = Metric(
     "Whether the disk hangs or fails, labelled with the failing system call.",
     ("folder", "call"),
 )
+DISK_SYNC = Metric(
+    "walrus_disk_sync_seconds", Kind.GAUGE, "The median duration of the disk's last eight syncs. From 0.25 it is slow."
+)
 OUTVOTED = Metric(
     "walrus_outvoted",
     Kind.GAUGE,

@@ -25,6 +25,7 @@ from walrusmq.protocol.messages.internal.describe_members import (
 )
 from walrusmq.protocol.messages.internal.describe_node import DescribeNodeRequest, DescribeNodeResponse, HeardNode
 from walrusmq.runtime.address import HostPort
+from walrusmq.runtime.disk_health import SLOW_SYNC_S
 from walrusmq.runtime.tasks import SharedWork
 
 TIMEOUT_MS = 1_000
@@ -79,6 +80,7 @@ class NodeStatus:
         self._holdings = holdings
         self._heard_ms_ago = heard_ms_ago
         self._is_copy = is_copy
+        self._disk = parts.disk
         self._disk_problem = disk_problem
         self._internal_address = internal_address
         self._shared_work = SharedWork()
@@ -96,6 +98,7 @@ class NodeStatus:
             size_bytes=size_bytes,
             heard=[HeardNode(node_id=node_id, heard_ms_ago=ms) for node_id, ms in self._heard_ms_ago().items()],
             disk_problem=self._disk_problem(),
+            slow_sync_ms=round(sync_s * 1000) if (sync_s := self._disk.usual_sync_s) >= SLOW_SYNC_S else 0,
         )
 
     async def answer_members(self, request: DescribeMembersRequest, peer: Peer) -> DescribeMembersResponse:
@@ -206,6 +209,7 @@ class NodeStatus:
         if info is not None:
             details.version, details.disk_problem = info.version, info.disk_problem
             details.entries, details.size_bytes = info.entries, info.size_bytes
+            details.slow_sync_ms = info.slow_sync_ms
         return details
 
     def _state(self, node_id: int) -> State:

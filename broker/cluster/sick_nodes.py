@@ -15,7 +15,7 @@ from walrusmq.broker.node_parts import NodeParts
 RECENT_S = 1.0
 """A node counts as sick for this long after its report, so disks that recover almost together cause no failover."""
 PROOF_S = 2.0
-"""The voters have this long to sync the new entry. After that, a new proof begins."""
+"""How long a proof is valid. Until it is complete, it waits for the voters, however slow their disks are."""
 
 
 class _Report(NamedTuple):
@@ -25,7 +25,7 @@ class _Report(NamedTuple):
 
 class _Proof(NamedTuple):
     entry_index: int
-    began_s: float
+    renewed_s: float
 
 
 class SickNodes:
@@ -76,9 +76,12 @@ class SickNodes:
         }
         if 2 * len(candidates) <= len(voters):
             return set()
-        if now_s > self._proof.began_s + PROOF_S:
+        if now_s > self._proof.renewed_s + PROOF_S:
             if (index := log.add_empty_entry()) is not None:
                 self._proof = _Proof(index, now_s)
             return set()
         proven = {each for each in candidates if leadership.match_index(each) >= self._proof.entry_index}
-        return proven if 2 * len(proven) > len(voters) else set()
+        if 2 * len(proven) > len(voters):
+            return proven
+        self._proof = self._proof._replace(renewed_s=now_s)
+        return set()

@@ -64,6 +64,7 @@ def provide_disk_metrics(metrics: Metrics, disk: DiskHealth) -> None:
     """Register the disk's space and health."""
     metrics.provide(catalogue.DISK_FREE, lambda: disk.space().free_bytes)
     metrics.provide(catalogue.DISK_SIZE, lambda: disk.space().total_bytes)
+    metrics.provide(catalogue.DISK_SYNC, lambda: disk.usual_sync_s)
     metrics.provide(
         catalogue.DISK_SICK, lambda: {(disk.folder, disk.fault.call if disk.fault else ""): int(bool(disk.fault))}
     )

@@ -60,7 +60,7 @@ class Readiness:
 
     def for_doctor(self, rollovers: Rollovers) -> list[str]:
         """List why this node refuses records, for ``walrusmq doctor``. No topic is named, since ACLs may hide it."""
-        refused, stuck = len(self._store.write_failures()), rollovers.count_older(STUCK_S)
+        refused, stuck = len(self._store.write_failures()), rollovers.count_older(rollovers.patience_s(STUCK_S))
         lines = [f"the disk has refused the last write of {refused} of its partitions"] if refused else []
         lines += [f"{stuck} of its partitions can't open their next segment, and take no records"] if stuck else []
         if unloaded := sum(each.cannot_load and each.unloaded is not None for each in self._store):

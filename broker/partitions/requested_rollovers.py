@@ -24,16 +24,14 @@ from walrusmq.protocol.messages.internal.roll_over import ANY_NODE, RollOverRequ
 
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import CallPeer, PeerHandler
-    from walrusmq.broker.data_folder import NodeIdentity
-    from walrusmq.broker.metadata.image import ClusterImage
-    from walrusmq.broker.metadata.proposer import Proposer
+    from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.partitions.led_partitions import LedPartitions
     from walrusmq.broker.partitions.rollovers import Rollovers
     from walrusmq.consensus.transport.hello import Peer
 
 TIMEOUT_S = 10.0
 """How long to wait for a rollover. A slower one continues in the background."""
-ASK_TIMEOUT_MS = 12_000
+TRAVEL_S = 2.0
 POLL_S = 0.05
 
 
@@ -52,17 +50,15 @@ class RequestedRollovers:
 
     def __init__(
         self,
-        me: NodeIdentity,
-        image: ClusterImage,
-        proposer: Proposer,
+        parts: NodeParts,
         led: LedPartitions,
         rollovers: Rollovers,
         call_peer: CallPeer,
         failover: Callable[[], UncleanFailover],
     ) -> None:
-        self._me = me
-        self._image = image
-        self._proposer = proposer
+        self._me = parts.me
+        self._image = parts.image
+        self._proposer = parts.proposer
         self._led = led
         self._rollovers = rollovers
         self._call_peer = call_peer
@@ -92,8 +88,9 @@ class RequestedRollovers:
         await self._ask(closer, "should take over", request)
 
     async def _ask(self, node_id: int, role: str, request: RollOverRequest) -> None:
+        timeout_ms = round((self._rollovers.patience_s(TIMEOUT_S) + TRAVEL_S) * 1000)
         try:
-            await self._call_peer(node_id, request, ASK_TIMEOUT_MS, self._do)
+            await self._call_peer(node_id, request, timeout_ms, self._do)
         except NotSent as error:
             raise NotLeaderOrFollower(f"node {node_id} {role} and can't be reached: {error}") from None
         except TransportError as error:
@@ -120,7 +117,7 @@ class RequestedRollovers:
         """
         segment_id = self._image.partition(topic_id, index).open.id
         failover, segment = self._failover(), ((topic_id, index), segment_id)
-        until_s = asyncio.get_running_loop().time() + TIMEOUT_S
+        until_s = asyncio.get_running_loop().time() + self._rollovers.patience_s(TIMEOUT_S)
         failover.unclean.add(segment)
         try:
             failover.check_soon()
@@ -150,7 +147,7 @@ class RequestedRollovers:
         if reason is RolloverReason.REBALANCE and not may_move:
             raise PolicyViolation(f"{partition} stays where it is: it is pinned or compacted")
         rollover = self._rollovers.begin(partition, "drain" if drains else reason.name.lower(), requested)
-        await asyncio.wait([rollover], timeout=TIMEOUT_S)
+        await asyncio.wait([rollover], timeout=self._rollovers.patience_s(TIMEOUT_S))
         if not rollover.done():
             raise RequestTimedOut(f"the rollover of {partition} isn't recorded yet; it is still in progress")
         leader = self._image.partition(topic_id, index).open.leader

@@ -30,9 +30,8 @@ from walrusmq.segments.log.producer_snapshots import encode_snapshot
 if TYPE_CHECKING:
     from walrusmq.broker.cluster.peer_handlers import CallPeer
     from walrusmq.broker.data_folder import NodeIdentity
-    from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.metadata.proposer import Proposer
-    from walrusmq.metrics import Metrics
+    from walrusmq.broker.node_parts import NodeParts
     from walrusmq.segments.leader.append_queue import AppendQueue
     from walrusmq.segments.leader.partition import Partition
     from walrusmq.segments.segment import OpenTransaction, SealedSegment
@@ -76,19 +75,13 @@ class Rollovers:
     """Runs at most one rollover per segment. Once a segment is stopped, its rollover retries until it is sealed."""
 
     def __init__(
-        self,
-        me: NodeIdentity,
-        image: ClusterImage,
-        proposer: Proposer,
-        metrics: Metrics,
-        appends: AppendQueue,
-        call_peer: CallPeer,
-        seals: Callable[[], ReplicatedSeals],
+        self, parts: NodeParts, appends: AppendQueue, call_peer: CallPeer, seals: Callable[[], ReplicatedSeals]
     ) -> None:
-        self._me = me
-        self._image = image
-        self._proposer = proposer
-        self._metrics = metrics
+        self._me = parts.me
+        self._image = parts.image
+        self._proposer = parts.proposer
+        self._metrics = parts.metrics
+        self._disk = parts.disk
         self._appends = appends
         self._call_peer = call_peer
         self._seals = seals
@@ -122,6 +115,10 @@ class Rollovers:
             partition, segment_id = key
             logger.error("the rollover of %s:%d failed, nothing can be appended", partition, segment_id, exc_info=error)
             self._appends.refuse(partition, f"the rollover of {partition} failed: {error}")
+
+    def patience_s(self, usual_s: float) -> float:
+        """How long to wait for a rollover: ``usual_s``, or more while the disk is slow."""
+        return self._disk.patience_s(usual_s, steps=2)
 
     def count_older(self, age_s: float) -> int:
         """How many rollovers have been under way for longer than this. Their partitions take no records meanwhile."""
@@ -230,7 +227,7 @@ class Rollovers:
                 producers=encode_snapshot(partition.producers.snapshot(partition.resources.clock.now_ms())),
             )
             try:
-                await self._call_peer(node_id, offer, OFFER_TIMEOUT_MS)
+                await self._call_peer(node_id, offer, round(self._disk.patience_s(OFFER_TIMEOUT_MS / 1000) * 1000))
             except TransportError as error:
                 logger.info("node %d can't lead the next segment of %s: %s", node_id, partition, error)
             except KafkaError as error:

@@ -35,6 +35,7 @@ from walrusmq.broker.replication.close_requests import CloseHandler, CloseReques
 from walrusmq.broker.replication.failover import Failover
 from walrusmq.broker.replication.followers import Followers
 from walrusmq.broker.replication.member_changes import MemberChanges
+from walrusmq.broker.replication.patience import Patience
 from walrusmq.broker.replication.rejoins import Rejoins
 from walrusmq.broker.replication.seals import Seals
 from walrusmq.broker.replication.stream import Stream
@@ -59,18 +60,20 @@ class ReplicationServices:
         self._rollovers = rollovers
         self._tasks, self._warming_up = Tasks(logger), Tasks(logger)
         self._has_opened = has_opened = asyncio.Event()
-        self._rejoins = Rejoins(lambda: parts.settings.replica_rejoin_ms / 1000)
+        self.rejoins = Rejoins(lambda: parts.settings.replica_rejoin_ms / 1000)
+        patience = Patience(parts, self.rejoins)
         self.stream = Stream(
-            parts, store.appends, cluster.stream_to, on_lost=self._lost, on_failed_sync=self.report_failed_sync
-        )
+            parts, store.appends, cluster.stream_to, patience, on_lost=self._lost,
+            on_failed_sync=self.report_failed_sync,
+        )  # fmt: skip
         self._followers = Followers(parts, store, led.log_config, has_opened)
         self.close_handler = CloseHandler(parts, store, CopyReads(store, cluster.call), led.log_config, has_opened)
-        requests = CloseRequests(parts, cluster.call, self.close_handler, lambda: self.stream.max_lag_ms)
-        self.seals = Seals(parts, requests, self._rejoins)
+        requests = CloseRequests(parts, cluster.call, self.close_handler, patience)
+        self.seals = Seals(parts, requests, self.rejoins)
         self.failover = Failover(
             parts, store, led, requests, self.close_handler, self.seals, rollovers.slots, is_copy=cluster.is_copy
         )
-        self._member_changes = MemberChanges(parts, led, rollovers, self._rejoins)
+        self._member_changes = MemberChanges(parts, led, rollovers, self.rejoins)
         self.streamed = self._followers.streamed
 
     def peer_handlers(self) -> dict[type, PeerHandler]:
@@ -131,9 +134,9 @@ class ReplicationServices:
         self._followers.node_changed(command.node_id)
         self.stream.node_ended(command.node_id)
         if isinstance(command, RegisterNode):
-            self._rejoins.started(command.node_id, self._parts.clock.monotonic())
+            self.rejoins.started(command.node_id, self._parts.clock.monotonic())
             if command.node_id == self._parts.me.node_id:
-                self._rejoins.forgive()
+                self.rejoins.forgive()
             elif command.loss == Loss.ANY and any(self._parts.image.nodes[command.node_id].losses):
                 # A node whose syncs keep failing reports one loss after another, so avoid it as a follower for a while.
                 # This doesn't affect a new node, which has no recorded losses.
@@ -151,7 +154,7 @@ class ReplicationServices:
         self._rollovers.begin(partition, "replica_lost")
 
     def _rest(self, node_id: int) -> None:
-        self._rejoins.failed(node_id, self._parts.clock.monotonic())
+        self.rejoins.failed(node_id, self._parts.clock.monotonic())
 
     def report_failed_sync(self) -> None:
         """Tell the cluster, in the background, that this node may have lost records."""

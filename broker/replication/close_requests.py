@@ -21,6 +21,7 @@ from walrusmq.broker.metadata.image import PartitionImage, TopicImage
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.segment_offers import Offer, accept_offer
 from walrusmq.broker.repair.copy_reads import CopyReads, LogName
+from walrusmq.broker.replication.patience import Patience
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.consensus.transport.hello import Peer
 from walrusmq.protocol.errors import (
@@ -229,14 +230,12 @@ class CloseRequests:
     It waits for an answer as long as the node makes progress, so a long queue at its disk is no failure.
     """
 
-    def __init__(
-        self, parts: NodeParts, call_peer: CallPeer, handler: CloseHandler, max_lag_ms: Callable[[], int]
-    ) -> None:
+    def __init__(self, parts: NodeParts, call_peer: CallPeer, handler: CloseHandler, patience: Patience) -> None:
         self._image = parts.image
         self._awake = parts.awake
         self._call_peer = call_peer
         self._handler = handler
-        self._max_lag_ms = max_lag_ms
+        self._patience = patience
         self._batchers = {int(step): NodeBatcher(self._send, MAX_SENT_QUESTIONS) for step in Step}
         """Each step has its own batcher, so that a slow step doesn't hold up a quick one."""
         self._advanced_s: dict[int, float] = {}
@@ -245,7 +244,7 @@ class CloseRequests:
     async def ask(self, node_id: int, question: Question) -> Answer:
         """Ask any node, even this one.
 
-        The answer is REQUEST_TIMED_OUT if that node makes no progress within ``replica.lag.time.max.ms``.
+        The answer is REQUEST_TIMED_OUT if that node makes no progress within the time that `Patience` allows.
         """
         asked_s = self._awake.monotonic()
         while (left_s := self._deadline_s(node_id, asked_s) - self._awake.monotonic()) > 0:
@@ -259,15 +258,17 @@ class CloseRequests:
             if answer.error_code != ErrorCode.REQUEST_TIMED_OUT or not self._image.is_live(node_id):
                 return answer
             await asyncio.sleep(ASK_AGAIN_S)
+        self._patience.ran_out(node_id, self._awake.monotonic() - asked_s)
         return Answer(error_code=ErrorCode.REQUEST_TIMED_OUT, error_message="it didn't answer in time")
 
     def _deadline_s(self, node_id: int, asked_s: float) -> float:
         since_s = max(asked_s, self._advanced_s.get(node_id, asked_s))
-        return min(since_s + self._patience_ms / 1000, asked_s + LONGEST_MS / 1000)
+        return min(since_s + self._patience.limit_s(node_id) + TRAVEL_MS / 1000, asked_s + LONGEST_MS / 1000)
 
     @property
     def _patience_ms(self) -> int:
-        return min(self._max_lag_ms(), LONGEST_MS) + TRAVEL_MS
+        """The timeout of one request. A node responds in time however slow its disk is, unless it is frozen."""
+        return min(round(self._patience.usual_s * 1000), LONGEST_MS) + TRAVEL_MS
 
     async def _send(self, node_id: int, questions: list[Question]) -> list[Answer]:
         request = CloseSegmentsRequest(

@@ -198,7 +198,8 @@ class Failover:
     def _until_my_turn_s(self, key: PartitionKey, partition: PartitionImage, since_s: float) -> float:
         if (place := self._closer_rank(key, partition)) is None:
             return LONGEST_RETRY_S
-        return max(since_s, self._progress_s) + place * NEXT_CLOSER_S - self._parts.awake.monotonic()
+        turn_s = self._parts.disk.patience_s(NEXT_CLOSER_S, steps=2) if place else 0.0
+        return max(since_s, self._progress_s) + place * turn_s - self._parts.awake.monotonic()
 
     async def _try_closing(self, key: PartitionKey, segment_id: int, since_s: float) -> str:
         """Make one attempt, if it is this node's turn. Returns a problem to log, or an empty string."""
@@ -299,7 +300,7 @@ class Failover:
                     elif answer.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
                         unable.add(node_id)
                 if until_s is None and self._parts.me.node_id in sizes and has_witness(members, sizes):
-                    until_s = now_s() + OTHER_MEMBERS_S
+                    until_s = now_s() + self._parts.disk.patience_s(OTHER_MEMBERS_S)
         finally:
             for task in asking:
                 task.cancel()

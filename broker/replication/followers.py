@@ -72,6 +72,7 @@ class Followers:
         """``has_opened`` is set once the node has registered and checked its files."""
         self._me = parts.me
         self._awake = parts.awake
+        self._disk = parts.disk
         self._image = parts.image
         self._proposer = parts.proposer
         self._store = store
@@ -120,7 +121,7 @@ class Followers:
             while backlog:
                 request, answer = backlog[0]
                 try:
-                    async with self._awake.timeout(CATCH_UP_S):
+                    async with self._awake.timeout(self._disk.patience_s(CATCH_UP_S)):
                         await self._has_opened.wait()
                         await self._proposer.log.wait_until(partial(self._is_ready_for, request), None)
                 except TimeoutError:

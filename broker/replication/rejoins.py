@@ -7,6 +7,8 @@ from collections.abc import Callable
 
 MAX_DOUBLINGS = 5
 """With the default ``replica.rejoin.ms``, a node that keeps failing is tried about every five minutes."""
+MAX_EXTRA_S = 30.0
+"""The limit on how much longer a resting node is waited for."""
 FORGIVEN_S = 600.0
 """If a node doesn't fail for this long after a rest, its next rest has the shortest length again."""
 
@@ -15,7 +17,7 @@ class Rejoins:
     """Tracks which nodes have recently started, or failed as followers of this node.
 
     A node that fails *rests* for ``replica.rejoin.ms``, which means that it is avoided as a follower. Each further
-    failure doubles that time, up to a limit.
+    failure doubles that time, up to a limit. If ``min.insync.replicas`` needs it all the same, it gets more time.
     """
 
     def __init__(self, rejoin_s: Callable[[], float]) -> None:
@@ -25,12 +27,14 @@ class Rejoins:
         self._rests_until_s: dict[int, float] = {}
         self._failures: dict[int, tuple[int, float]] = {}
         """By node: how often it has failed, and when its last rest ends."""
+        self._extra_s: dict[int, float] = {}
 
     def started(self, node_id: int, now_s: float) -> None:
         """Record that a node has registered, and forget its earlier failures."""
         self._started_s[node_id] = now_s
         self._rests_until_s.pop(node_id, None)
         self._failures.pop(node_id, None)
+        self._extra_s.pop(node_id, None)
 
     def forgive(self) -> None:
         """Forget all failures. This node has registered again, so it may have been the one that was cut off."""
@@ -49,6 +53,14 @@ class Rejoins:
         count = 0 if now_s - rested_s > FORGIVEN_S else min(count, MAX_DOUBLINGS)
         until_s = self._rests_until_s[node_id] = now_s + self._rejoin_s() * 2**count
         self._failures[node_id] = count + 1, until_s
+
+    def timed_out(self, node_id: int, waited_s: float) -> None:
+        """Record that a node hasn't answered in this time. While it rests, its timeouts are that much longer."""
+        self._extra_s[node_id] = min(waited_s, MAX_EXTRA_S)
+
+    def extra_s(self, node_id: int, now_s: float) -> float:
+        """What to add to a timeout for this node. It grows with each timeout, so a slow node is never asked in vain."""
+        return self._extra_s.get(node_id, 0.0) if now_s < self._rests_until_s.get(node_id, now_s) else 0.0
 
     def resting(self, now_s: float) -> set[int]:
         """The nodes that have failed lately. They only become members if ``min.insync.replicas`` needs them."""

@@ -1,8 +1,8 @@
 """The leader's side of replication: pushes the batches of all replicated segments to their followers.
 
 The batches from one turn of the event loop go to a follower in one request, called a *frame*. A follower is *lost* for
-a segment if it refuses batches, is disconnected, or lags by ``replica.lag.time.max.ms``. A lost follower still counts
-for the high watermark. So nothing more is acknowledged until a new segment opens without that follower.
+a segment if it refuses batches, is disconnected, or lags for longer than `Patience` allows. A lost follower still
+counts for the high watermark. So nothing more is acknowledged until a new segment opens without that follower.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from collections.abc import Callable
 from functools import partial
 
 from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.replication.patience import Patience
 from walrusmq.broker.replication.progress import FollowerProgress, Frame
 from walrusmq.consensus.transport.dialed_connection import DialedConnection
 from walrusmq.consensus.transport.errors import TransportError
@@ -31,7 +32,6 @@ If this node itself stalls, at most twice this time is added to their lag.
 """
 CONNECT_GRACE_S = 0.1
 """How long batches wait for a connection to their follower. A node that has just started may not be connected yet."""
-SHORTEST_LAG_MS = 100
 WARNINGS_PER_S = 5
 
 
@@ -137,12 +137,12 @@ class Stream:
     """
 
     def __init__(
-        self, parts: NodeParts, appends: AppendQueue, connection_to: Callable[[int], DialedConnection | None], *,
-        on_lost: Callable[[Partition, int], None], on_failed_sync: Callable[[], None],
+        self, parts: NodeParts, appends: AppendQueue, connection_to: Callable[[int], DialedConnection | None],
+        patience: Patience, *, on_lost: Callable[[Partition, int], None], on_failed_sync: Callable[[], None],
     ) -> None:  # fmt: skip
         """``on_lost`` gets a partition and the follower that it has lost."""
         self.on_failed_sync = on_failed_sync
-        self._settings = parts.settings
+        self._patience = patience
         self._image = parts.image
         self._metrics = parts.metrics
         self._appends = appends
@@ -160,11 +160,6 @@ class Stream:
         """
         self._awake_s = self._awake.monotonic()
         """The time of the last check, or at which bytes began to wait."""
-
-    @property
-    def max_lag_ms(self) -> int:
-        """How long a follower may take to acknowledge a frame."""
-        return max(SHORTEST_LAG_MS, self._settings.replica_lag_time_max_ms)
 
     def backlogs(self) -> dict[int, tuple[int, float]]:
         """By follower: the bytes that it hasn't acknowledged, and how many seconds the oldest have been under way."""
@@ -269,8 +264,9 @@ class Stream:
             follower.progress.excuse(self._awake_s, ReplicatedSegment.awaits_sync)
             if follower.unconnected_s is not None and self._awake_s - follower.unconnected_s >= CONNECT_GRACE_S:
                 self._give_up(follower, "there is no connection to it")
-            elif follower.progress.lag_s(self._awake_s) * 1000 >= self.max_lag_ms:
-                self._give_up(follower, f"it hasn't acknowledged batches for {self.max_lag_ms} ms")
+            elif follower.progress.lag_s(self._awake_s) >= (limit_s := self._patience.limit_s(follower.node_id)):
+                self._patience.ran_out(follower.node_id, limit_s)
+                self._give_up(follower, f"it hasn't acknowledged batches for {limit_s * 1000:.0f} ms")
         if self._timer is None and any(each.progress.unacknowledged_bytes for each in self._followers.values()):
             self._check_later()
 

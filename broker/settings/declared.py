@@ -178,7 +178,7 @@ class ClusterSettings:
         Integer(-MAX_INT64, MAX_INT64),
         2_000,
         "How long a leader waits for a follower before dropping it from the in-sync replicas. A value below 100 "
-        "counts as 100.",
+        "counts as 100. A leader whose own disk is slow waits longer.",
     )
     replica_rejoin_ms: int = ours(
         Integer(0, MAX_INT32),

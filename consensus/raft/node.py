@@ -71,12 +71,16 @@ class RaftNode:
         self._leadership: Leadership | None = None
         self._votes: set[int] = set()
         self._refusals: set[int] = set()
+        self._ballots: set[int] | None = None
+        """The votes for this node in this term, or None unless it has stood and knows no winner.
+
+        They outlast the election timeout, because a voter with a slow disk answers late.
+        """
         self._leader_heard_s = float("-inf")
         self._timer = ElectionTimer(config, random)
         self._incoming: IncomingSnapshot | None = None
         self._saved_hard_state = hard_state
-        self._synced_term = hard_state.term
-        """The latest synced term."""
+        self._synced_hard_state = hard_state
         self._saved_index = log.last_index
         """The last entry that was handed out to be persisted."""
         self._installed: Snapshot | None = None
@@ -205,7 +209,7 @@ class RaftNode:
         elif now_s >= self._timer.due_s:
             self._timer.postpone(now_s)
             self.leader = NOBODY
-            if self._may_campaign():
+            if self._may_campaign() and not self._is_storing_vote:
                 self._pre_vote(now_s)
 
     def leader_has_crashed(self, leader: int, now_s: float) -> None:
@@ -287,12 +291,11 @@ class RaftNode:
     def persisted(self, mark: Mark, now_s: float) -> None:
         """Report that a Ready was persisted and synced. Call this in the order of the Readies."""
         if mark.hard_state is not None:
-            self._synced_term = mark.hard_state.term
+            self._synced_hard_state = mark.hard_state
         if mark.last_index and self.log.term_at(mark.last_index) == mark.last_term:
             self.log.persisted_index = max(self.log.persisted_index, mark.last_index)
-        if self.role is Role.CANDIDATE and mark.hard_state == (self.term, self.node_id):
-            self._votes.add(self.node_id)
-            self._count_votes(now_s)
+        if mark.hard_state == (self.term, self.node_id):
+            self._count_ballot(self.node_id, now_s)
         if self._leadership is not None:
             self._leadership.advance_commit(now_s)
 
@@ -321,7 +324,7 @@ class RaftNode:
     def follow(self, term: int, leader: int, now_s: float) -> None:
         """Become a follower in this term."""
         if term > self.term:
-            self.term, self.vote = term, NOBODY
+            self.term, self.vote, self._ballots = term, NOBODY, None
         if self._leadership is not None:
             for read_id in self._leadership.rounds.give_up():
                 self.read_done(read_id, None)
@@ -347,7 +350,8 @@ class RaftNode:
             self._campaign(now_s)
             return
         self.vote = self.node_id
-        self._saved_hard_state = HardState(self.term, self.vote)  # no need to save it: there are no peers
+        # There is no need to save the vote: there are no peers.
+        self._saved_hard_state = self._synced_hard_state = HardState(self.term, self.vote)
         self.commit = self.log.last_index
         self._lead(now_s, self.log.last_index)
 
@@ -365,6 +369,15 @@ class RaftNode:
     def _hears_leader(self, now_s: float) -> bool:
         """Whether this node leads, or has heard from the leader within the shortest election time."""
         return self._leadership is not None or now_s < self._leader_heard_s + self.config.election_min_s
+
+    @property
+    def _is_storing_vote(self) -> bool:
+        """Whether this node's term or vote isn't synced yet. It then neither begins nor supports another election.
+
+        So an election lasts as long as its disks need, and no timeout cuts it short. A disk that hangs blocks nothing:
+        an election that needs this node's pre-vote would need its synced vote too.
+        """
+        return self._synced_hard_state != (self.term, self.vote)
 
     def _may_campaign(self) -> bool:
         """Whether this node may start an election.
@@ -392,7 +405,7 @@ class RaftNode:
         self.role = Role.CANDIDATE
         self.elections += 1
         self.leader = NOBODY
-        self._votes.clear()
+        self._ballots = set()
         self._refusals.clear()
         self._timer.restart(now_s)
         for voter in self.configuration.voters - {self.node_id}:
@@ -409,7 +422,7 @@ class RaftNode:
         is_protected = is_disturbing or not self._may_lead(request.sender, now_s)
         is_new_enough = (request.last_term, request.last_index) >= (self.log.last_term, self.log.last_index)
         if request.is_pre:
-            is_granted = request.term > self.term and is_new_enough and not is_protected
+            is_granted = request.term > self.term and is_new_enough and not (is_protected or self._is_storing_vote)
             if self._timer.is_staggered(now_s):
                 is_granted = is_granted and self._gives_way(request, now_s)
                 # The refused candidate knows of the crash too, so it would grant this node's pre-vote now.
@@ -442,26 +455,35 @@ class RaftNode:
         )
 
     def _vote_came(self, response: VoteResponse, now_s: float) -> None:
+        if response.is_granted and not response.is_pre:
+            self._count_ballot(response.sender, now_s)
+            return
         requested = Role.PRE_CANDIDATE if response.is_pre else Role.CANDIDATE
         if self.role is not requested or response.sender not in self.configuration.voters:
             return
-        if response.is_pre and response.is_granted and response.term != self.term + 1:
+        if response.is_granted and response.term != self.term + 1:
             return
         (self._votes if response.is_granted else self._refusals).add(response.sender)
         self._count_votes(now_s)
 
     def _count_votes(self, now_s: float) -> None:
-        voters = self.configuration.voters
-        majority = len(voters) // 2 + 1
-        if len(self._votes & voters) >= majority:
-            if self.role is Role.PRE_CANDIDATE:
-                self._campaign(now_s)
-            else:
-                self._lead(now_s, self.log.last_index + 1)
-        elif len(self._refusals & voters) >= majority:
+        if self.role is Role.PRE_CANDIDATE and self._is_majority(self._votes):
+            self._campaign(now_s)
+        elif self._is_majority(self._refusals):
             self.follow(self.term, NOBODY, now_s)
 
+    def _count_ballot(self, voter: int, now_s: float) -> None:
+        if self._ballots is not None:
+            self._ballots.add(voter)
+            if self._is_majority(self._ballots):
+                self._lead(now_s, self.log.last_index + 1)
+
+    def _is_majority(self, node_ids: set[int]) -> bool:
+        voters = self.configuration.voters
+        return len(node_ids & voters) > len(voters) // 2
+
     def _lead(self, now_s: float, first_index: int) -> None:
+        self._ballots = None
         self.role = Role.LEADER
         self.leader = self.node_id
         self._leadership = Leadership(self, first_index, now_s)
@@ -476,7 +498,7 @@ class RaftNode:
             raise RaftViolation(f"nodes {self.node_id} and {leader} both lead in term {self.term}")
         if self.role is not Role.FOLLOWER:
             self.follow(self.term, leader, now_s)
-        self.leader = leader
+        self.leader, self._ballots = leader, None
         self._leader_heard_s = now_s
         self._timer.restart(now_s, is_idle=is_idle)
 
@@ -497,7 +519,7 @@ class RaftNode:
         response = self._append_response(request.sender, True, min(last, self.log.last_index), request.round)
         # Answer a heartbeat even while the disk stalls, since it refers only to synced entries. A stalled disk mustn't
         # make the leader step down or sessions expire.
-        if self.log.persisted_index >= last and self._synced_term == self.term:
+        if self.log.persisted_index >= last and self._synced_hard_state.term == self.term:
             self.send(response)
         else:
             self._messages_after.append(response)

@@ -108,6 +108,20 @@ tests:
               description: "The node's log names the file. In a cluster the node steps aside, and it comes back once the disk works."
       - {alertname: WalrusDiskSick, eval_time: 6m, exp_alerts: []}
 
+  # One disk has a bad minute, and another stays slow.
+  - interval: 1m
+    input_series:
+      - {series: 'walrus_disk_sync_seconds{instance="one"}', values: "0.002x7 2 0.002x7"}
+      - {series: 'walrus_disk_sync_seconds{instance="two"}', values: "0.002x2 0.5x12"}
+    alert_rule_test:
+      - alertname: WalrusDiskSlow
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: two}
+            exp_annotations:
+              summary: "A sync on two takes 500ms."
+              description: "Each record waits for a sync, and a failover for about ten. A cloud disk may have used up its credits."
+
   # One node comes back with records that the cluster has forgotten.
   - interval: 1m
     input_series:

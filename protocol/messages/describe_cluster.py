@@ -66,6 +66,8 @@ class NodeDetails:
     highest_feature_level: int = field(Int32, "0+", tag=2, default=UNKNOWN)
     disk_problem: str = field(ErrorText, "0+", tag=3)
     """A description of the node's disk failure, or empty if the disk is healthy."""
+    slow_sync_ms: int = field(Int32, "0+", tag=4)
+    """How long a sync usually takes, if the disk is slow. Otherwise 0."""
 
 
 @struct

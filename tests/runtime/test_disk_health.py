@@ -13,7 +13,8 @@ from support.crash_disk import CrashDisk
 from support.sick_disk import HANGS, SYNCS, WRITES, sick
 from support.waiting import PATIENCE_S, until
 
-from walrusmq.runtime.disk_health import CHECK_S, MAX_UNREADABLE_FILES, DiskHealth
+from walrusmq.runtime.disk_health import CHECK_S, MAX_UNREADABLE_FILES, SYNCS_IN_A_ROW, DiskHealth
+from walrusmq.runtime.watched_files import RECENT_SYNCS
 from walrusmq.runtime.whole_files import read_file, write_durably
 
 TIMEOUT_LOOKS = 8
@@ -93,3 +94,17 @@ async def test_read_errors_are_damage_until_many_files_have_them(
                 await health._probing
     assert f"pread of {paths[-1]} has failed" in health.problem
     assert set(reported) == set(paths[:-1])
+
+
+async def test_timeouts_grow_with_the_latest_syncs_up_to_the_disks_timeout(health: DiskHealth) -> None:
+    health.files.recent_syncs_s.extend([0.01] * RECENT_SYNCS)
+    assert health.patience_s(2) == 2
+    health.files.recent_syncs_s.append(1.5)
+    assert (health.patience_s(2), health.usual_sync_s) == (1.5 * SYNCS_IN_A_ROW, 0.01)
+    health.files.recent_syncs_s.append(3600)
+    assert health.patience_s(2) == health.timeout_s() * SYNCS_IN_A_ROW
+
+
+async def test_an_idle_node_notices_that_its_disk_is_fast_again(health: DiskHealth) -> None:
+    health.files.recent_syncs_s.extend([1000] * RECENT_SYNCS)
+    await until(lambda: health.check() or health.usual_sync_s < 1000)

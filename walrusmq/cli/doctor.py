@@ -160,7 +160,7 @@ def _health(cluster: DescribeClusterResponse) -> list[Finding]:
     problems = [Finding(Verdict.WARNING, problem) for problem in cluster.problems]
     return [
         *problems, *majority(cluster), *states(cluster), *copies(cluster), *racks(cluster), versions(cluster),
-        *feature_level(cluster),
+        *feature_level(cluster), *slow_disks(cluster),
     ]  # fmt: skip
 
 
@@ -214,6 +214,16 @@ def codecs() -> Finding:
 def states(cluster: DescribeClusterResponse) -> list[Finding]:
     """Nodes that are down."""
     return [_down(node, cluster) for node in cluster.details if node.state not in UP]
+
+
+def slow_disks(cluster: DescribeClusterResponse) -> list[Finding]:
+    """Nodes whose disks work, but slowly."""
+    advice = "each record waits for a sync. Check whether the disk is throttled or busy, or use a faster one"
+    return [
+        Finding(Verdict.WARNING, f"node {node.node_id} has a slow disk: a sync takes {node.slow_sync_ms:,} ms", advice)
+        for node in cluster.details
+        if node.slow_sync_ms and not node.disk_problem
+    ]
 
 
 def _down(node: NodeDetails, cluster: DescribeClusterResponse) -> Finding:

@@ -6,6 +6,8 @@ file.
 
 A read error usually means that one file is damaged, so that file is reported for repair. The disk counts as sick only
 if many files have read errors, or if the probe fails too.
+
+A disk that is only *slow* stays in service. Every timeout that waits for a disk grows with it: see `patience_s`.
 """
 
 from __future__ import annotations
@@ -32,6 +34,12 @@ QUIET_S = 1.0
 MAX_UNREADABLE_FILES = 5
 UNREADABLE_S = 60.0
 """The disk is sick if `MAX_UNREADABLE_FILES` files have read errors within this time."""
+SLOW_SYNC_S = 0.25
+"""A disk is slow if its usual sync takes this long."""
+SLOW_PROBE_CHECKS = 20
+"""After a slow sync, the disk is probed at every so many checks. Otherwise an idle node would miss its recovery."""
+SYNCS_IN_A_ROW = 8
+"""The most syncs that a node makes before it answers another: those that are under way, and then the answer's."""
 PROBE_FILE = "probe" + UNFINISHED
 PROBE_BYTES = 512
 LOG_FAILS = "the metadata log can't be written"
@@ -111,6 +119,27 @@ class DiskHealth:
         call = self.slow_call
         return call is not None and call.checks * CHECK_S > min(QUIET_S, self.timeout_s())
 
+    @property
+    def usual_sync_s(self) -> float:
+        """The median duration of the latest syncs."""
+        recent = sorted(self.files.recent_syncs_s.copy())
+        return recent[(len(recent) - 1) // 2] if recent else 0.0
+
+    def patience_s(self, usual_s: float, steps: int = 1) -> float:
+        """The timeout for work that waits for any node's disk: ``usual_s``, or more while this disk is slow.
+
+        ``steps`` is how many nodes' answers the work needs, one after the other. Disks often slow down together, and
+        giving up on one that is no slower than this one would gain nothing.
+        """
+        call = self.slow_call
+        under_way_s = 0.0 if call is None else (call.checks - 1) * CHECK_S
+        sync_s = min(max(under_way_s, self._longest_sync_s), self.timeout_s())
+        return max(usual_s, steps * SYNCS_IN_A_ROW * sync_s)
+
+    @property
+    def _longest_sync_s(self) -> float:
+        return max(self.files.recent_syncs_s.copy(), default=0.0)
+
     def space(self) -> DiskSpace:
         """The disk's space, for status reports. While the disk hangs or fails, this returns the last known values."""
         if not self.is_stalled:
@@ -151,6 +180,8 @@ class DiskHealth:
                 self._set(None)
             elif (self.check_count - self._last_fault_check) * CHECK_S >= QUIET_S:
                 self._begin_probe()
+        elif self.check_count % SLOW_PROBE_CHECKS == 0 and self._longest_sync_s >= SLOW_SYNC_S:
+            self._begin_probe()
 
     async def examine(self) -> None:
         """Probe the disk now, and update ``fault``. Without a probe, an idle node wouldn't notice a broken disk."""

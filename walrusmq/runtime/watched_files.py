@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from itertools import count
 from typing import Any, NamedTuple, TypeVar
 
+from walrusmq.runtime.clock import perf_counter
 from walrusmq.runtime.files import Buffer, Files
 from walrusmq.runtime.whole_files import UNFINISHED
 
@@ -22,6 +23,8 @@ NOT_THE_DISKS_FAULT = frozenset({
 """Errors that don't indicate a broken disk: no space, a limit of the process, or a problem with a file's name."""
 MAX_FAILURES = 100
 """How many failed calls are kept until somebody checks."""
+RECENT_SYNCS = 8
+"""How many syncs' durations are kept. With more, one slow sync would lengthen the node's timeouts for longer."""
 
 
 @dataclass(slots=True)
@@ -54,6 +57,8 @@ class WatchedFiles:
         self.under_way: dict[int, Call] = {}
         """The running calls, with the oldest first."""
         self.failures: deque[Failure] = deque(maxlen=MAX_FAILURES)
+        self.recent_syncs_s: deque[float] = deque(maxlen=RECENT_SYNCS)
+        """How long the latest syncs of files and folders have taken."""
         self._numbers = count()
         self._paths: dict[int, str] = {}
 
@@ -76,6 +81,11 @@ class WatchedFiles:
         finally:
             del self.under_way[number]
 
+    def _sync(self, name: str, path: str, call: Callable[[T], None], argument: T) -> None:
+        began_s = perf_counter()
+        self._watch(name, path, True, call, argument)
+        self.recent_syncs_s.append(perf_counter() - began_s)
+
     def _path(self, fd: int) -> str:
         return self._paths.get(fd, "a file")
 
@@ -94,7 +104,7 @@ class WatchedFiles:
         return self._watch("pwrite", self._path(fd), True, self.unwatched.pwrite, fd, data, position)
 
     def fdatasync(self, fd: int, /) -> None:
-        self._watch("fdatasync", self._path(fd), True, self.unwatched.fdatasync, fd)
+        self._sync("fdatasync", self._path(fd), self.unwatched.fdatasync, fd)
 
     def ftruncate(self, fd: int, size: int, /) -> None:
         self._watch("ftruncate", self._path(fd), True, self.unwatched.ftruncate, fd, size)
@@ -127,7 +137,7 @@ class WatchedFiles:
         return self._watch("stat", path, False, self.unwatched.exists, path)
 
     def sync_folder(self, path: str, /) -> None:
-        self._watch("fsync", path, True, self.unwatched.sync_folder, path)
+        self._sync("fsync", path, self.unwatched.sync_folder, path)
 
     def free_bytes(self, path: str, /) -> int:
         return self._watch("statvfs", path, False, self.unwatched.free_bytes, path)

@@ -87,6 +87,14 @@ groups:
     annotations:
       summary: The disk of {{ $labels.folder }} on {{ $labels.instance }} hangs or fails in {{ $labels.call }}.
       description: The node's log names the file. In a cluster the node steps aside, and it comes back once the disk works.
+  - alert: WalrusDiskSlow
+    expr: quantile_over_time(0.5, walrus_disk_sync_seconds{job=~"walrusmq(-cluster)?"}[5m]) >= 0.25
+    for: 2m
+    labels:
+      severity: warning
+    annotations:
+      summary: A sync on {{ $labels.instance }} takes {{ $value | humanizeDuration }}.
+      description: Each record waits for a sync, and a failover for about ten. A cloud disk may have used up its credits.
   - alert: WalrusRecordsForgotten
     expr: walrus_outvoted{job=~"walrusmq(-cluster)?"} == 1
     labels:

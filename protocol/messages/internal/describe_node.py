@@ -35,3 +35,5 @@ class DescribeNodeResponse:
     heard: list[HeardNode] = field(Array(HeardNode), "0+")
     disk_problem: str = field(ErrorText, "0+", tag=0)
     """A description of the node's disk failure, or empty if the disk is healthy."""
+    slow_sync_ms: int = field(Int32, "0+", tag=1)
+    """How long a sync usually takes, if the disk is slow. Otherwise 0."""

@@ -17,6 +17,7 @@ from support.sick_disk import HANGS, SYNCS, WRITES, sick
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.node import Node
+from walrusmq.cli.doctor import _findings
 from walrusmq.protocol.messages.api_versions import ApiVersionsRequest
 
 pytestmark = pytest.mark.slow
@@ -122,6 +123,14 @@ async def test_doctor_finds_a_sick_disk_that_nobody_has_used_yet(tmp_path: Path)
         with sick(nodes.disks[1], SYNCS, errno.EIO, "/metadata"):
             (found,) = await doctors_problems(nodes[1])
             assert "is sick: fdatasync of" in found.what
+
+
+async def test_doctor_and_a_metric_name_the_node_with_a_slow_disk(tmp_path: Path) -> None:
+    async with copied_topic(tmp_path, 2) as nodes:
+        with patch.object(type(nodes[2].disk), "usual_sync_s", property(lambda disk: 0.4 * (disk is nodes[2].disk))):
+            found = [each.what async for each in _findings(nodes[1].bootstrap_servers) if "slow disk" in each.what]
+            assert found == ["node 2 has a slow disk: a sync takes 400 ms"]
+            assert "walrus_disk_sync_seconds 0.4" in await http_get(nodes[2], "/metrics")
 
 
 async def test_the_log_names_topics_with_one_copy(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

@@ -36,3 +36,10 @@ def test_failures_before_and_right_after_a_restart_do_not_delay_the_return() -> 
     rejoins.started(2, 31.0)
     assert rest_s(rejoins, 35) == 6
     assert rest_s(rejoins, 50) == 10
+
+
+def test_a_node_that_has_timed_out_gets_that_much_more_time_while_it_rests():
+    rejoins = Rejoins(lambda: 10.0)
+    rejoins.failed(2, 100)
+    rejoins.timed_out(2, 2.0)
+    assert [rejoins.extra_s(2, 109), rejoins.extra_s(3, 109), rejoins.extra_s(2, 111)] == [2, 0, 0]

@@ -19,9 +19,20 @@ from simulation.brokers import (
     registry,
     rollbacks,
     sick_disks,
+    slow_disks,
     transactions,
 )
-from simulation.brokers.scenarios import disks, failovers, flipped_bits, freezes, one_copy, repairs, rotations, schemas
+from simulation.brokers.scenarios import (
+    disks,
+    failovers,
+    flipped_bits,
+    freezes,
+    one_copy,
+    repairs,
+    rotations,
+    schemas,
+    slowness,
+)
 from simulation.brokers.scene import Scene, Script
 from simulation.brokers.world import WRITABLE
 from simulation.violations import Violation
@@ -488,5 +499,21 @@ REGISTRY = (
     ),
 )
 
+SLOW_DISKS = (
+    Mistake(
+        "an election doesn't wait for its votes",
+        slowness.the_controller_is_killed_on_slow_disks,
+        slow_disks.NEVER_STUCK,
+        (Edit("consensus.raft.node:RaftNode._is_storing_vote", "return self", "return False and self"),),
+    ),
+    Mistake(
+        "timeouts ignore slow disks",
+        slowness.segments_roll_over_on_slow_disks,
+        slow_disks.NOBODY_DROPPED,
+        (Edit("runtime.disk_health:DiskHealth.patience_s", "steps * SYNCS_IN_A_ROW", "0"),),
+    ),
+)
+
 MISTAKES = OPEN_SEGMENTS + DAMAGE + SEALED_SEGMENTS + ONE_COPY + TRANSACTIONS + SICK_DISKS + ROTATIONS + REGISTRY
+MISTAKES += SLOW_DISKS
 MISTAKES += ALL_AT_ONCE

@@ -19,6 +19,8 @@ ONE_DISK_FRACTION = 0.25
 CROWDED_FRACTION = 0.02
 """The fraction of the seeds that have hundreds of partitions (see `crowd`). Each costs as much as ten other seeds."""
 HEALTHY_FRACTION = 0.1
+SLOW_FRACTION = 0.04
+"""The fraction of the seeds whose disks are slow together (see `slow_disks`)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +63,8 @@ class Plan:
     """The number of partitions in a crowded seed (see `crowd`), or 0 in any other seed."""
     is_healthy: bool = False
     """Whether nothing fails, and some clients are `careless`."""
+    slow_sync_us: int = field(default=0, repr=False)
+    """How long a sync takes while the disks are slow (see `slow_disks`), or 0 in any other seed."""
     has_registry: bool = field(default=False, repr=False)
     """Only scenarios have a schema registry (see `registry`)."""
 
@@ -101,6 +105,11 @@ def draw_plan(chance: Random) -> Plan:
             plan, nodes=3, copies=1, fsync="batch", assigned=(2,), has_transactions=False, journal_bytes=1 << 16,
             think_s=0.15, sync_us=5_000, segment_entries=1_000, turmoil_us=3 * US_PER_S,
             checkpoint_bytes=chance.choice([600, 1 << 20, 1 << 20]),
+        )  # fmt: skip
+    if chance.random() > 1 - SLOW_FRACTION:
+        return replace(
+            plan, slow_sync_us=chance.choice([350_000, 700_000, 1_200_000, 2_000_000, 2_800_000]), copies=3,
+            lease_ms=3_000, think_s=2.0, has_damage=False, is_healthy=False, patience_us=300 * US_PER_S,
         )  # fmt: skip
     return plan
 

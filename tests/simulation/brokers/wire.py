@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from simulation.brokers.machine import CLIENT_PORT
 from simulation.brokers.records import Where
+from simulation.events import US_PER_S
 
 from walrusmq.protocol.frames import decode_response, encode_request
 from walrusmq.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic
@@ -17,6 +19,8 @@ if TYPE_CHECKING:
 
 TIMEOUT_S = 2.5
 RETRY_S = 0.15
+PATIENT_SYNCS = 10
+"""On slow disks, clients wait for this many syncs more. Real clients wait for 30 s."""
 
 
 class Unanswered(Exception):
@@ -26,7 +30,9 @@ class Unanswered(Exception):
 class Wire(asyncio.Protocol):
     """A connection. Requests may be sent before earlier ones are answered."""
 
-    def __init__(self) -> None:
+    def __init__(self, extra_s: float = 0.0) -> None:
+        """``extra_s`` is added to each timeout."""
+        self._extra_s = extra_s
         self.transport: Any = None
         self._received = b""
         self._waiting: deque[tuple[asyncio.Future[Any], int, int]] = deque()
@@ -54,7 +60,7 @@ class Wire(asyncio.Protocol):
             return answer
         self._waiting.append((answer, request.SCHEMA.api_key, version))
         self.transport.write(encode_request(request, version, 0, "simulated"))
-        loop.call_later(timeout_s, lambda: answer.done() or self.transport.abort())
+        loop.call_later(timeout_s + self._extra_s, lambda: answer.done() or self.transport.abort())
         return answer
 
 
@@ -76,9 +82,10 @@ class Client:
         """Raises Unanswered."""
         wire = self._wires.get(host)
         if wire is None or wire.transport.is_closing():
+            new_wire = partial(Wire, PATIENT_SYNCS * self.world.plan.slow_sync_us / US_PER_S)
             try:
                 async with asyncio.timeout(0.5):
-                    _, wire = await asyncio.get_running_loop().create_connection(Wire, host, CLIENT_PORT)
+                    _, wire = await asyncio.get_running_loop().create_connection(new_wire, host, CLIENT_PORT)
             except OSError:
                 raise Unanswered from None
             self._wires[host] = wire

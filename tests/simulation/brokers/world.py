@@ -34,6 +34,7 @@ from simulation.brokers.process import Process, Running
 from simulation.brokers.records import Where
 from simulation.brokers.rollbacks import roll_back_in_some_seeds
 from simulation.brokers.sick_disks import DISK_TIMEOUT_MS, SickDisks
+from simulation.brokers.slow_disks import slow_turmoil
 from simulation.brokers.tcp import Network
 from simulation.brokers.transactions import (
     ENDS,
@@ -152,7 +153,7 @@ class BrokerWorld:
             "cluster.secret": "the same on all nodes",
             "fsync": plan.fsync,
             "lease.ms": plan.lease_ms,
-            "disk.timeout.ms": DISK_TIMEOUT_MS,
+            "disk.timeout.ms": 3_000 if plan.slow_sync_us else DISK_TIMEOUT_MS,
             "replica.rejoin.ms": plan.rejoin_ms,
             "repair.delay.ms": plan.repair_delay_ms,
             "monitor.check.ms": 500,
@@ -263,6 +264,9 @@ class BrokerWorld:
             return
         if self.plan.crowd:
             crowded_turmoil(self)
+            return
+        if self.plan.slow_sync_us:
+            slow_turmoil(self)
             return
         roll_back_in_some_seeds(self)
         self.start_clients()

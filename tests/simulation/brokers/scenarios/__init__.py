@@ -1,6 +1,27 @@
 """Scripts for orders of events that random seeds rarely reach. Importing this package adds them all to `PLANS`."""
 
-from simulation.brokers.scenarios import disks, failovers, flipped_bits, freezes, one_copy, repairs, rotations, schemas
+from simulation.brokers.scenarios import (
+    disks,
+    failovers,
+    flipped_bits,
+    freezes,
+    one_copy,
+    repairs,
+    rotations,
+    schemas,
+    slowness,
+)
 from simulation.brokers.scene import PLANS
 
-__all__ = ["PLANS", "disks", "failovers", "flipped_bits", "freezes", "one_copy", "repairs", "rotations", "schemas"]
+__all__ = [
+    "PLANS",
+    "disks",
+    "failovers",
+    "flipped_bits",
+    "freezes",
+    "one_copy",
+    "repairs",
+    "rotations",
+    "schemas",
+    "slowness",
+]

@@ -1,0 +1,33 @@
+"""How long this node waits for another member's disk, before it continues without that member."""
+
+from __future__ import annotations
+
+from walrusmq.broker.node_parts import NodeParts
+from walrusmq.broker.replication.rejoins import Rejoins
+
+SHORTEST_LAG_MS = 100
+
+
+class Patience:
+    """The one timeout for batches, holds and offers.
+
+    It is ``replica.lag.time.max.ms``, or longer while this node's own disk is slow. It also grows for a node that has
+    timed out, and is asked again because no other node can replace it.
+    """
+
+    def __init__(self, parts: NodeParts, rejoins: Rejoins) -> None:
+        self._parts = parts
+        self._rejoins = rejoins
+
+    @property
+    def usual_s(self) -> float:
+        """The timeout on fast disks."""
+        return max(SHORTEST_LAG_MS, self._parts.settings.replica_lag_time_max_ms) / 1000
+
+    def limit_s(self, node_id: int) -> float:
+        """The present timeout for this node."""
+        return self._parts.disk.patience_s(self.usual_s) + self._rejoins.extra_s(node_id, self._parts.clock.monotonic())
+
+    def ran_out(self, node_id: int, waited_s: float) -> None:
+        """Record that the node hasn't answered in time."""
+        self._rejoins.timed_out(node_id, waited_s)
