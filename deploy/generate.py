@@ -1,11 +1,12 @@
 """Writes what the Helm chart copies from other sources, and then renders deploy/kubernetes/ from the chart.
 
-Run ``python deploy/generate.py`` after a change of the chart, the settings, the rules or the dashboards. It needs helm.
+``scripts/generate.py`` runs this. Rendering needs helm.
 """
 
 from __future__ import annotations
 
 import re
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -61,6 +62,6 @@ def manifests() -> dict[Path, str]:
 
 
 if __name__ == "__main__":
-    for generate in (chart_files, manifests):
+    for generate in (chart_files, manifests) if shutil.which("helm") else (chart_files,):
         for path, content in generate().items():
             path.write_text(content)

@@ -250,7 +250,7 @@ def main(arguments: Sequence[str]) -> int:
     pages = stale()
     for path, text in pages.items():
         if "--check" in arguments:
-            print(f"{path.name} is out of date: run python docs/generate.py", file=sys.stderr)
+            print(f"{path.name} is out of date: run python scripts/generate.py", file=sys.stderr)
         else:
             path.write_text(text)
     return 1 if pages and "--check" in arguments else 0

@@ -514,7 +514,7 @@ def main() -> int:
         if "--check" not in sys.argv:
             path.write_text(make())
         elif path.read_text() != make():
-            print(f"{path.name} is out of date: run python deploy/grafana/generate.py", file=sys.stderr)
+            print(f"{path.name} is out of date: run python scripts/generate.py", file=sys.stderr)
             return 1
     return 0
 

@@ -57,7 +57,7 @@ def everything() -> dict[tuple[str, str], Any]:
 def test_the_generated_files_are_up_to_date() -> None:
     generator = runpy.run_path(str(CHART.with_name("generate.py")))
     for path, content in (generator["chart_files"]() | generator["manifests"]()).items():
-        assert path.read_text() == content, "run deploy/generate.py"
+        assert path.read_text() == content, "run scripts/generate.py"
 
 
 def test_all_objects_match_the_schemas_of_the_oldest_supported_kubernetes(everything) -> None:
