@@ -2,6 +2,7 @@
 
 - ``coordinator`` finds a request's group, and has ``coordination/shards.py`` do the I/O that the group asks for.
 - ``committed_offsets`` reads, commits and expires offsets.
+- ``live_reset`` sets the offsets of a group whose members run.
 - ``share_groups`` runs the requests of share groups. Partition leaders reach it through the ``share_store``.
 
 The rest has no I/O:
@@ -11,5 +12,5 @@ The rest has no I/O:
 - ``shard`` has the groups and offsets of one partition of the topic. ``group`` is the interface of all three kinds.
   ``members`` has the limits on members, and ``silent_members`` preserves session deadlines when the coordinator moves.
 - ``offsets`` has the form of committed offsets in memory and on disk. ``pending_offsets`` holds the offsets of open
-  transactions.
+  transactions. ``reset_fences`` keeps the members that a live reset has removed from undoing it.
 """

@@ -119,6 +119,8 @@ class CommittedOffsets:
     async def expire(self, retention_ms: int, now_ms: Callable[[], int]) -> None:
         """Remove the offsets that have expired, and groups without members that have none left (KIP-211)."""
         for shard in self._shards.loaded:
+            shard.fences.expire(REMOVALS_PER_BATCH, self._shards.now_ms())
+            self._shards.act(shard)
             # hold ids, not groups: freeing many groups at once would block the loop
             group_ids = list(shard.groups)
             await self._remove_old(shard, (shard.expired(each, retention_ms, now_ms()) for each in group_ids))

@@ -14,6 +14,8 @@ from walrusmq.protocol.messages.group_records import (
     GroupMetadataValue,
     OffsetCommitKey,
     OffsetCommitValue,
+    ResetFenceKey,
+    ResetFenceValue,
     SilentMembersKey,
     SilentMembersValue,
 )
@@ -46,6 +48,8 @@ class CommittedOffset(NamedTuple):
     """The topic's id, which distinguishes a recreated topic from the old one. All zeros if unknown."""
     owner: str = ""
     """The client that is charged for its memory. Empty if it was loaded from the log."""
+    unchecked_client: str | None = None
+    """The id of the client, if it committed in a transaction without naming a member. No rebalance stops it."""
 
 
 OffsetsByTopic = Mapping[str, Mapping[int, CommittedOffset]]
@@ -116,7 +120,7 @@ class Offsets:
 
 def bytes_of_offset(committed: CommittedOffset) -> int:
     """The memory used by a committed offset."""
-    return OFFSET_BYTES + len(committed.metadata)
+    return OFFSET_BYTES + len(committed.metadata) + len(committed.unchecked_client or "")
 
 
 def expired(
@@ -148,6 +152,7 @@ def offset_record(group_id: str, key: TopicPartition, committed: CommittedOffset
             commit_timestamp=committed.commit_ms,
             expire_timestamp=committed.expire_ms,
             topic_id=committed.topic_id,
+            unchecked_client=committed.unchecked_client,
         ),
     )
 
@@ -172,6 +177,7 @@ def committed_of(value: OffsetCommitValue) -> CommittedOffset:
         commit_ms=value.commit_timestamp,
         expire_ms=value.expire_timestamp,
         topic_id=value.topic_id,
+        unchecked_client=value.unchecked_client,
     )
 
 
@@ -184,6 +190,7 @@ GROUP_RECORDS = RecordTable(
     RecordType(RECORD_TYPES[OffsetCommitKey], OffsetCommitKey, OffsetCommitValue, _offset_version),
     RecordType(RECORD_TYPES[GroupMetadataKey], GroupMetadataKey, GroupMetadataValue, lambda _: GROUP_VERSION),
     RecordType(RECORD_TYPES[SilentMembersKey], SilentMembersKey, SilentMembersValue),
+    RecordType(RECORD_TYPES[ResetFenceKey], ResetFenceKey, ResetFenceValue),
     *(
         RecordType(consumers.RECORD_TYPES[key], key, value)
         for key, value in (

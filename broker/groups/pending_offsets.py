@@ -50,6 +50,10 @@ class PendingOffsets:
         """Return a mapping whose keys are the partitions for which a group has a pending offset."""
         return self._by_group.get(group_id, {})
 
+    def offsets_of(self, group_id: str) -> list[CommittedOffset]:
+        """A group's pending offsets."""
+        return [each.committed for rivals in self._by_group.get(group_id, {}).values() for each in rivals.values()]
+
     def add(self, producer_id: int, group_id: str, key: TopicPartition, committed: CommittedOffset) -> None:
         """Apply a transaction's stored commit."""
         if (group_id, key) in self._by_producer.get(producer_id, ()):

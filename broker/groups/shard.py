@@ -34,6 +34,7 @@ from walrusmq.broker.groups.offsets import (
     offset_removal,
 )
 from walrusmq.broker.groups.pending_offsets import PendingOffsets, bytes_of_pending
+from walrusmq.broker.groups.reset_fences import ResetFences
 from walrusmq.broker.groups.share.share_group import ShareGroup
 from walrusmq.broker.groups.share.share_records import StoredShareGroup
 from walrusmq.broker.groups.silent_members import SilentMembers
@@ -49,6 +50,7 @@ from walrusmq.protocol.messages.group_records import (
     GroupMetadataKey,
     GroupMetadataValue,
     OffsetCommitKey,
+    ResetFenceKey,
     SilentMembersKey,
 )
 from walrusmq.protocol.messages.offset_commit import CURSOR_METADATA
@@ -88,6 +90,7 @@ class GroupShard:
         self.offsets = Offsets(limits.memory)
         self.pending = PendingOffsets(limits.memory)
         self.silent = SilentMembers(self.groups, self.effects, limits.max_record_bytes)
+        self.fences = ResetFences(self.effects)
         self.may_be_stale = False
         """Whether there may be offsets of topics that have been deleted."""
         self._stored: dict[str, GroupMetadataValue | StoredGroup | None] = {}
@@ -122,6 +125,8 @@ class GroupShard:
                 self._stored[key.group] = value
         elif isinstance(key, SilentMembersKey):
             self.silent.replay(value)
+        elif isinstance(key, ResetFenceKey):
+            self.fences.replay(key.group_id, value)
         else:  # the latest record with a value decides the group's type
             kind = StoredGroup if isinstance(key, CONSUMER_KEYS) else StoredShareGroup
             stored = self._stored.get(key.group_id)
@@ -265,6 +270,7 @@ class GroupShard:
                     self.effects.append(Write(records, partial(self._tell, group, written), late))
                 case Work(steps):
                     self.effects.append(Work(self._work(group, steps)))
+        self.fences.follow(group)
         if group.next_deadline_ms is not None:
             self.silent.with_members.add(group.group_id)
             self.effects.append(Alarm(group.group_id, group.next_deadline_ms))
@@ -391,6 +397,7 @@ class GroupShard:
                     self._remove_offset(group_id, key)
                 elif group is not None and not group.has_members and not self._has_offsets(group_id):
                     self._forget(group)
+                    self.fences.lift(group_id)
             self.effects.append(Reply(to, outcome if isinstance(outcome, KafkaError) else None))
 
         self.effects.append(Write(records, written, partial(self._answer, to)) if records else Reply(to, None))

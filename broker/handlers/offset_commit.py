@@ -12,13 +12,26 @@ from typing import NamedTuple
 
 from walrusmq.broker.coordination.state_log import state_partition
 from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup
+from walrusmq.broker.groups.live_reset import check_live_reset, reset_live
+from walrusmq.broker.groups.members import MAX_NAME_LENGTH
 from walrusmq.broker.groups.offsets import NO_EXPIRY_MS, CommittedOffset, TopicPartition
 from walrusmq.broker.handlers.context import Context, Services
-from walrusmq.broker.handlers.guards.needs import READ, each_topic, on_group
+from walrusmq.broker.handlers.guards.needs import GROUP, READ, Whole, each_topic, on_group, topic_refusal
+from walrusmq.broker.metadata.commands import AGEING_LEVEL
 from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.server.handling import handles
-from walrusmq.protocol.errors import ErrorCode, GroupIdNotFound, IllegalGeneration, KafkaError, UnsupportedVersion
+from walrusmq.protocol.errors import (
+    ErrorCode,
+    GroupIdNotFound,
+    IllegalGeneration,
+    InvalidRequest,
+    KafkaError,
+    NotCoordinator,
+    UnknownMemberId,
+    UnsupportedVersion,
+    error_for,
+)
 from walrusmq.protocol.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
@@ -46,6 +59,8 @@ NO_RETENTION = -1
 MAX_TIME_MS = 2**63 - 1
 #: How many offsets are stored in one batch.
 OFFSETS_PER_BATCH = 500
+#: The rights on the topics of a live reset are checked in one step, which takes a few milliseconds for this many.
+MAX_LIVE_TOPICS = 2000
 
 
 AnyCommit = OffsetCommitRequest | TxnOffsetCommitRequest
@@ -60,10 +75,27 @@ class Accepted(NamedTuple):
     offset: CommittedOffset
 
 
-@handles(OffsetCommitRequest, needs=(on_group(READ), each_topic(READ)))
+def _live_refusal(request: OffsetCommitRequest, context: Context) -> KafkaError | None:
+    """A live reset is refused as a whole, because even a part of it would remove all members."""
+    if not request.is_live:
+        return None
+    by_id = context.api_version >= FIRST_VERSION_WITH_IDS
+    if len(request.topics) > MAX_LIVE_TOPICS:
+        return InvalidRequest(f"a live reset can name at most {MAX_LIVE_TOPICS} topics")
+    of_topics = (topic_refusal(READ, each.topic_id if by_id else each.name, context) for each in request.topics)
+    return context.access.refusal(READ, GROUP, request.group_id) or next(filter(None, of_topics), None)
+
+
+def _refused_live(_: OffsetCommitRequest, error: KafkaError, __: Context) -> OffsetCommitResponse:
+    return OffsetCommitResponse(live_error_code=error.code, live_error_message=str(error))
+
+
+@handles(OffsetCommitRequest, needs=(Whole(_live_refusal, _refused_live), on_group(READ), each_topic(READ)))
 async def offset_commit(request: OffsetCommitRequest, context: Context) -> OffsetCommitResponse:
     """Handle each partition independently. If the member is refused, all of them fail."""
     topics, accepted = await check_offsets(request, context, by_id=context.api_version >= FIRST_VERSION_WITH_IDS)
+    if request.is_live:
+        return await _reset_live(request.group_id, OffsetCommitResponse(topics=topics), accepted, context)
     if accepted:
         try:
             _check_member(request, accepted, context)
@@ -74,6 +106,34 @@ async def offset_commit(request: OffsetCommitRequest, context: Context) -> Offse
     return OffsetCommitResponse(topics=topics)
 
 
+async def _reset_live(
+    group_id: str, response: OffsetCommitResponse, accepted: list[Accepted], context: Context
+) -> OffsetCommitResponse:
+    """Reset a group whose members run. Nothing changes unless all offsets are valid."""
+    shards = context.node.groups().shards
+
+    def check_parts() -> None:
+        for topic in response.topics:
+            if code := next((part.error_code for part in topic.partitions if part.error_code), 0):
+                raise error_for(code, f"the offsets in topic {topic.name} are refused")
+
+    async def store_offsets() -> None:
+        await store(group_id, accepted, context)
+        check_parts()
+
+    try:
+        context.require_feature_level(AGEING_LEVEL, "live resets")
+        check_parts()
+        await check_live_reset(shards, context.slicer, group_id)
+        if accepted:
+            await reset_live(shards, group_id, store_offsets)
+        response.live_error_code = ErrorCode.NONE
+    except KafkaError as error:
+        fail(accepted, error.code)
+        response.live_error_code, response.live_error_message = error.code, str(error)
+    return response
+
+
 async def check_offsets(
     request: AnyCommit, context: Context, *, by_id: bool
 ) -> tuple[list[OffsetCommitResponseTopic], list[Accepted]]:
@@ -82,6 +142,8 @@ async def check_offsets(
     await node.failovers.wait_for(state_partition(node.image, OFFSETS_TOPIC, request.group_id))
     await node.groups().wait_for_load(request.group_id)
     owner = _owner(request, context)
+    is_unchecked = isinstance(request, TxnOffsetCommitRequest) and not names_member(request)
+    unchecked = (context.client_id or "")[:MAX_NAME_LENGTH] if is_unchecked else None
     unknown = ErrorCode.UNKNOWN_TOPIC_ID if by_id else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     topics: list[OffsetCommitResponseTopic] = []
     accepted: list[Accepted] = []
@@ -99,16 +161,25 @@ async def check_offsets(
             part.error_code = _refusal(partition, topic, node)
             if not part.error_code:
                 key = topic.name, partition.partition_index
-                accepted.append(Accepted(part, key, _committed(partition, request, topic, node, owner)))
+                accepted.append(Accepted(part, key, _committed(partition, request, topic, node, owner, unchecked)))
     return topics, accepted
 
 
 async def store(group_id: str, accepted: list[Accepted], context: Context, origin: Origin | None = None) -> None:
-    """Store the valid offsets. Many offsets go into several batches, each of which succeeds or fails."""
+    """Store the valid offsets. Many offsets go into several batches, each of which succeeds or fails.
+
+    The caller must have checked the member just now, without waiting in between.
+    """
     under_way = []
+    shard = context.node.groups().shards.find(group_id)
+    resets = None if shard is None else shard.fences.begun.get(group_id)
     async for batch in context.slicer.each(batches(accepted, OFFSETS_PER_BATCH)):
         stored: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
         try:
+            if context.node.groups().shard(group_id) is not shard:
+                raise NotCoordinator(f"group {group_id} has been loaded again since the member was checked")
+            if shard.fences.begun.get(group_id) != resets:
+                raise UnknownMemberId(f"group {group_id} has been reset since the member was checked")
             committed = {each.key: each.offset for each in batch}
             context.node.groups().committed.commit(group_id, committed, settles(stored), origin)
         except KafkaError as error:
@@ -127,8 +198,19 @@ def fail(refused: Sequence[Accepted], code: ErrorCode) -> None:
         each.part.error_code = code
 
 
+def names_member(request: AnyCommit) -> bool:
+    """Whether a commit says which member of the group it comes from."""
+    return (
+        request.generation_id_or_member_epoch >= 0 or bool(request.member_id) or request.group_instance_id is not None
+    )
+
+
 def _check_member(request: OffsetCommitRequest, accepted: list[Accepted], context: Context) -> None:
     coordinator = context.node.groups()
+    fences = coordinator.shard(request.group_id).fences
+    fences.check_commit(request.group_id)
+    if request.generation_id_or_member_epoch < 0 and not request.is_reset:
+        fences.check_outsider(request.group_id, context.client_id or "", coordinator.now_ms())
     group = coordinator.group(request.group_id)
     generation = request.generation_id_or_member_epoch
     if isinstance(group, ConsumerGroup) and context.api_version < FIRST_VERSION_WITH_EPOCHS:
@@ -166,7 +248,7 @@ def _owner(request: AnyCommit, context: Context) -> str:
 
 
 def _committed(
-    partition: AnyPartition, request: AnyCommit, topic: TopicImage, node: Services, owner: str
+    partition: AnyPartition, request: AnyCommit, topic: TopicImage, node: Services, owner: str, unchecked: str | None
 ) -> CommittedOffset:
     now_ms = node.clock.now_ms()
     kept_ms = request.retention_time_ms if isinstance(request, OffsetCommitRequest) else NO_RETENTION
@@ -178,4 +260,5 @@ def _committed(
         expire_ms=NO_EXPIRY_MS if kept_ms == NO_RETENTION else min(now_ms + kept_ms, MAX_TIME_MS),
         topic_id=topic.id,
         owner=owner,
+        unchecked_client=unchecked,
     )

@@ -6,7 +6,7 @@ from walrusmq.broker.coordination.effects import OldConnection
 from walrusmq.broker.coordination.state_log import coordinator_error
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import READ, WRITE, each_topic, on_group, on_transactional_id
-from walrusmq.broker.handlers.offset_commit import Accepted, check_offsets, fail, store
+from walrusmq.broker.handlers.offset_commit import Accepted, check_offsets, fail, names_member, store
 from walrusmq.broker.handlers.steps.transaction_requests import recoverable_code
 from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
@@ -86,11 +86,15 @@ async def _commit(request: TxnOffsetCommitRequest, accepted: list[Accepted], con
 def _check_member(request: TxnOffsetCommitRequest, accepted: list[Accepted], context: Context) -> None:
     """Check the group member, if the request names one. Unlike in OffsetCommit, naming one is optional."""
     generation = request.generation_id_or_member_epoch
-    group = context.node.groups().group(request.group_id)
+    coordinator = context.node.groups()
+    group, fences = coordinator.group(request.group_id), coordinator.shard(request.group_id).fences
+    fences.check_commit(request.group_id)
+    if generation < 0:
+        fences.check_outsider(request.group_id, None, coordinator.now_ms())
     if group is None and generation >= 0:
         raise GroupIdNotFound(f"there is no group {request.group_id}")
-    if group is not None and (generation >= 0 or request.member_id or request.group_instance_id is not None):
+    if group is not None and names_member(request):
         offsets = ((each.key, each.offset) for each in accepted)
-        context.node.groups().check_commit(
+        coordinator.check_commit(
             group, request.member_id, request.group_instance_id, generation, offsets, is_transactional=True
         )

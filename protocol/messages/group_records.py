@@ -5,6 +5,7 @@ Each has an int16 prefix: the record type for a key, and the version for a value
 
 from __future__ import annotations
 
+from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
 from walrusmq.protocol.primitives import Array, Bytes, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import field, message, struct
 
@@ -28,6 +29,8 @@ class OffsetCommitValue:
     commit_timestamp: int = field(Int64, "0+")
     expire_timestamp: int = field(Int64, "1", default=-1, ignorable=True)
     topic_id: bytes = field(Uuid, "4+", tag=0, ignorable=True)
+    unchecked_client: str | None = field(String, "4+", tag=FIRST_OWN_TAG, nullable="4+", default=None, ignorable=True)
+    """The id of the client, if it committed in a transaction without naming a member. Kafka lacks this field."""
 
 
 @message(api_key=None, kind="coordinator-key", versions="0", flexible="none")
@@ -84,5 +87,26 @@ class SilentMembersValue:
     members: list[SilentMember] = field(Array(SilentMember), "0+")
 
 
-RECORD_TYPES: dict[type, int] = {OffsetCommitKey: 1, GroupMetadataKey: 2, SilentMembersKey: 10_002}
+@message(api_key=None, kind="coordinator-key", versions="0", flexible="none")
+class ResetFenceKey:
+    """The key of the record that a live reset leaves until the group's members are back. Kafka has no such record."""
+
+    group_id: str = field(String, "0")
+
+
+@message(api_key=None, kind="coordinator-value", versions="0", flexible="0+")
+class ResetFenceValue:
+    """How many members a reset has removed, and their client ids. No ids stand for all."""
+
+    until_ms: int = field(Int64, "0+")
+    members: int = field(Int32, "0+")
+    client_ids: list[str] = field(Array(String), "0+")
+
+
+RECORD_TYPES: dict[type, int] = {
+    OffsetCommitKey: 1,
+    GroupMetadataKey: 2,
+    SilentMembersKey: 10_002,
+    ResetFenceKey: 10_010,
+}
 """The record type of each key class, written as an int16 before the key. Offsets had type 0 before Kafka 0.9."""

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
-from walrusmq.protocol.primitives import Array, Int16, Int32, Int64, String, Uuid
+from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
+from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64, String, Uuid
 from walrusmq.protocol.schema import field, message, struct
+
+NOT_LIVE = -2
+"""In place of an error code: the broker hasn't treated the request as a live reset."""
 
 
 @struct
@@ -35,6 +39,10 @@ class OffsetCommitRequest:
     group_instance_id: str | None = field(String, "7+", default=None, nullable="7+")
     retention_time_ms: int = field(Int64, "2-4", default=-1, ignorable=True)
     topics: list[OffsetCommitRequestTopic] = field(Array(OffsetCommitRequestTopic), "0+")
+    is_reset: bool = field(Bool, "8+", tag=FIRST_OWN_TAG, ignorable=True)
+    """WalrusMQ only: an operator sets these offsets, and not a consumer."""
+    is_live: bool = field(Bool, "8+", tag=FIRST_OWN_TAG + 1, ignorable=True)
+    """WalrusMQ only: reset the group even if it has members. Without topics, only check that this can be done."""
 
 
 @struct
@@ -60,6 +68,9 @@ class OffsetCommitResponse:
 
     throttle_time_ms: int = field(Int32, "3+", ignorable=True)
     topics: list[OffsetCommitResponseTopic] = field(Array(OffsetCommitResponseTopic), "0+")
+    live_error_code: int = field(Int16, "8+", tag=FIRST_OWN_TAG, default=NOT_LIVE)
+    """WalrusMQ only: the outcome of a request that ``is_live``."""
+    live_error_message: str = field(ErrorText, "8+", tag=FIRST_OWN_TAG + 1)
 
 
 CURSOR_METADATA = "walrusmq:cursor"

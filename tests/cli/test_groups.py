@@ -11,7 +11,7 @@ from support.broker_process import installed_command
 from support.raw_client import RawClient
 
 from walrusmq.blocking import Producer, ShareConsumer
-from walrusmq.broker.handlers import api_versions
+from walrusmq.broker.handlers import api_versions, offset_commit
 from walrusmq.cli import main
 from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from walrusmq.testing import Broker
@@ -169,3 +169,44 @@ def test_a_share_group_keeps_the_records_of_a_pipe_whose_reader_has_left(broker:
         process.stdout.close()
         assert b"the pipe closed early" in process.stderr.read()
     assert (broker.lag("pipers"), broker.delivery_counts("pipers", "piped")) == (1, {})
+
+
+def test_one_partition_is_moved_by_a_number_of_offsets(broker: Broker, capsys: pytest.CaptureFixture[str]) -> None:
+    said(capsys, "topics", "create", "parts", "--partitions", "3")
+    for partition in "012":
+        said(capsys, "produce", "parts", "--partition", partition, "a", "b", "c")
+
+    def moved(*words: str) -> dict[int, int]:
+        rows = json.loads(said(capsys, "groups", "reset", "shifting", "--json", *words))["partitions"]
+        return {row["partition"]: row["after"] for row in rows}
+
+    assert moved("-t", "parts", "-p", "0", "-p", "1", "--to", "1") == {0: 1, 1: 1}
+    assert moved("-p", "1", "--by", "1") == {1: 2}
+    assert moved("--by", "-2") == {0: 0, 1: 0}
+    assert moved("-p", "0", "--by", "9", "--live") == {0: 3}
+    reset = ("groups", "reset", "shifting")
+    assert "no offset in parts-2" in said(capsys, *reset, "-p", "2", "--by", "1", code=1)
+    assert "3 partitions" in said(capsys, *reset, "-p", "3", "--by", "1", code=1)
+    assert "either --to or --by" in said(capsys, *reset, "--to", "1", "--by", "1", code=2)
+    assert "either --to or --by" in said(capsys, *reset, code=2)
+    said(capsys, "produce", "other-parts", "a")
+    moved("-t", "other-parts", "--to", "0")
+    assert "with --topic" in said(capsys, *reset, "-p", "0", "--by", "1", code=1)
+
+
+def test_a_live_reset_says_that_another_broker_cannot_do_it(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    check_offsets = offset_commit.check_offsets
+
+    def without_our_fields(request, context, **how):
+        request.is_live = request.is_reset = False
+        return check_offsets(request, context, **how)
+
+    monkeypatch.setattr(offset_commit, "check_offsets", without_our_fields)
+    with LocalBroker() as other:
+        monkeypatch.setenv("WALRUS_BOOTSTRAP", other.bootstrap_servers)
+        said(capsys, "produce", "t", "a")
+        refusal = said(capsys, "groups", "reset", "g", "-t", "t", "--to", "1", "--live", code=1)
+        assert "this broker can't reset a group while it runs" in refusal
+        assert said(capsys, "groups", "list", "--json") == "[]\n"

@@ -93,10 +93,12 @@ def _is_kept(old: Any, new: Any) -> bool:
             old["positional"],
             set(new["positional"] + new["named"]) - {*old["positional"], *old["named"]},
         )
+        # A command's required flag may become optional. Its own entry in the listing shows that it is still there.
+        named = {name for name in old["named"] if not name.startswith("-")}
         return (
             old["is_async"] == new["is_async"]
             and new["positional"][: len(positional)] == positional
-            and set(old["named"]) <= set(new["positional"] + new["named"])
+            and named <= set(new["positional"] + new["named"])
             and old["defaults"].items() <= new["defaults"].items()
             and all(name in new["defaults"] or name.startswith("*") for name in added)
         )

@@ -39,6 +39,8 @@ The number is limited because each lag may need a read of the log, to exclude tr
 SHARE = "share"
 
 T = TypeVar("T")
+Chosen = Mapping[str, Sequence[int] | None]
+"""Partitions by topic. None stands for all of them."""
 
 
 @click.group("groups", cls=Group)
@@ -135,8 +137,10 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
         show_table([column.upper() for column in columns], rows, key_columns=2)
 
 
-def _moment(_: click.Context, __: click.Parameter, text: str) -> Moment | int:
+def _moment(_: click.Context, __: click.Parameter, text: str | None) -> Moment | int | None:
     """``"earliest"``, ``"latest"``, a time, or an offset as an int."""
+    if text is None:
+        return None
     text = text.strip()
     if text.lower() in PLACES:
         return PLACES[text.lower()]
@@ -152,23 +156,28 @@ def _moment(_: click.Context, __: click.Parameter, text: str) -> Moment | int:
 @click.argument("name", metavar="GROUP")
 @click.option("-t", "--topic", "topics", multiple=True, metavar="TOPIC", help="Default: all of the group's topics.")
 @click.option(
-    "--to", required=True, callback=_moment, help="earliest, latest, an offset, a timestamp, or a time such as 10m."
+    "-p", "--partition", "partitions", type=click.IntRange(0), multiple=True, metavar="N", help="Default: all."
 )
+@click.option("--to", callback=_moment, help="earliest, latest, an offset, a timestamp, or a time such as 10m.")
+@click.option("--by", type=int, metavar="N", help="Move by N offsets: 1 skips a record, and -10 repeats ten.")
+@click.option("--live", is_flag=True, help="Reset the group while its members run. They join it again.")
 @click.option("--share", is_flag=True, help="If the group doesn't exist, make it a share group.")
 @click.option("--only-back", is_flag=True, help="Move no offset forward, so that the group skips no record.")
 @click.option("-n", "--dry-run", is_flag=True, help="Only show what would change.")
 @json_option
 @bootstrap_option
 async def reset(
-    name: str, topics: tuple[str, ...], to: Moment, share: bool, only_back: bool, dry_run: bool, as_json: bool,
-    bootstrap: str,
+    name: str, topics: tuple[str, ...], partitions: tuple[int, ...], to: Moment | None, by: int | None, live: bool,
+    share: bool, only_back: bool, dry_run: bool, as_json: bool, bootstrap: str,
 ) -> None:  # fmt: skip
     """Reset a group's offsets.
 
-    Stop the group's members first.
+    Stop the group's members first, or use --live.
     """
     from walrusmq.client.admin import Admin
 
+    if (to is None) == (by is None):
+        raise click.UsageError("give either --to or --by")
     async with Admin(bootstrap) as admin:
         is_shared = await _is_share_group(admin, name, share)
         before: Mapping[TopicPartition, int | None]
@@ -179,10 +188,18 @@ async def reset(
         requested = topics or _topics(before)
         if not requested:
             raise Failed(f"group {name} has read nothing yet: name a topic with --topic")
-        after = await (_near(admin, requested, to) if isinstance(to, int) else _places(admin, requested, to))
+        if partitions and not topics and len(requested) > 1:
+            raise Failed(f"group {name} reads {', '.join(requested)}: name the partition's topic with --topic")
+        chosen = dict.fromkeys(requested, partitions or None)
+        if to is None:
+            after = await _shifted(admin, chosen, before, by or 0)
+        else:
+            after = await (_near(admin, chosen, to) if isinstance(to, int) else _places(admin, chosen, to))
         if only_back:
             after = {where: min(old, new) for where, new in after.items() if (old := before.get(where)) is not None}
-        if after and not dry_run:
+        if live and not is_shared:
+            await admin.reset_group(name, {} if dry_run else after, live=True)
+        elif after and not dry_run:
             await (admin.reset_share_group if is_shared else admin.reset_group)(name, after)
     if as_json:
         moves = [{**where._asdict(), "before": before.get(where), "after": after[where]} for where in sorted(after)]
@@ -214,11 +231,28 @@ async def _is_share_group(admin: Admin, name: str, is_asked_for: bool) -> bool:
     return is_shared
 
 
-async def _places(admin: Admin, topics: Iterable[str], at: Moment) -> dict[TopicPartition, int]:
-    return {where: offset for topic in topics for where, offset in (await admin.find_offsets(topic, at)).items()}
+async def _places(admin: Admin, topics: Chosen, at: Moment) -> dict[TopicPartition, int]:
+    found = [await admin.find_offsets(topic, at, partitions=numbers) for topic, numbers in topics.items()]
+    return {where: offset for each in found for where, offset in each.items()}
 
 
-async def _near(admin: Admin, topics: Sequence[str], number: int) -> dict[TopicPartition, int]:
+async def _shifted(
+    admin: Admin, topics: Chosen, before: Mapping[TopicPartition, int | None], by: int
+) -> dict[TopicPartition, int]:
+    """Shift the committed offsets, within each partition's offsets. A partition that has none is left out."""
+    first, end = await _places(admin, topics, "earliest"), await _places(admin, topics, "latest")
+    wanted = {where: old + by for where in end if (old := before.get(where)) is not None}
+    if unread := ", ".join(str(where) for where in sorted(end.keys() - wanted.keys())):
+        if not wanted or any(topics.values()):
+            raise Failed(f"the group has no offset in {unread} to move from: use --to")
+        tell(f"The group has no offset in {unread}, so nothing moves there.", err=True)
+    nearest = {where: min(max(offset, first.get(where, 0)), end[where]) for where, offset in wanted.items()}
+    if outside := [str(where) for where in sorted(nearest) if nearest[where] != wanted[where]]:
+        tell(f"A move by {by} is out of range in {', '.join(outside)}: the nearest offset is used.", err=True)
+    return nearest
+
+
+async def _near(admin: Admin, topics: Chosen, number: int) -> dict[TopicPartition, int]:
     """Clamp ``number`` to each partition's offsets.
 
     If the number exceeds every end offset and looks like a timestamp, return the offsets at that time instead.

@@ -11,7 +11,7 @@ from typing import Any, Literal
 
 from walrusmq.client import access, admin_shares, admin_transactions, users
 from walrusmq.client.cluster import Cluster, bounded
-from walrusmq.client.committed import commit, fetch_committed
+from walrusmq.client.committed import commit, fetch_committed, reset_live
 from walrusmq.client.configs import TOPIC, alter_request, configs_in, describe_request
 from walrusmq.client.copies import PASSING, ask_for_copies, copies_of, copies_requests
 from walrusmq.client.descriptions import ClusterDescription as ClusterDescription
@@ -378,8 +378,13 @@ class Admin(AsyncioOnly):
         return await fetch_committed(self._cluster, group, None, require_stable=False)
 
     @bounded
-    async def reset_group(self, group: str, offsets: Mapping[TopicPartition, int] | Moment, *topics: str) -> None:
-        """Reset an empty group to these offsets, or to a point in time in these topics.
+    async def reset_group(
+        self, group: str, offsets: Mapping[TopicPartition, int] | Moment, *topics: str, live: bool = False
+    ) -> None:
+        """Reset a group to these offsets, or to a point in time in these topics.
+
+        The group must be empty, unless ``live`` is set. Then its members are removed. Each joins again after its next
+        heartbeat, and continues at the group's offsets. Apache Kafka can't do that, and raises BrokerError.
 
         >>> async with Admin("localhost:9092") as admin:
         ...     await admin.create_topic("payments", partitions=1)
@@ -388,6 +393,9 @@ class Admin(AsyncioOnly):
         {TopicPartition(topic='payments', partition=0): 0}
         """
         what, requested = f"resetting group {group}", await self._offsets_at(offsets, topics)
+        if live:
+            await reset_live(self._cluster, group, requested)
+            return
         try:
             await self._cluster.retry(
                 what, lambda: commit(self._cluster, group, requested), [ErrorCode.REBALANCE_IN_PROGRESS]

@@ -17,6 +17,7 @@ from walrusmq.protocol.codec import codec
 from walrusmq.protocol.error_codes import ErrorCode
 from walrusmq.protocol.messages.consumer_protocol import ConsumerProtocolAssignment
 from walrusmq.protocol.messages.offset_commit import (
+    NOT_LIVE,
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
@@ -106,9 +107,42 @@ async def fetch_some_committed(
 async def commit(cluster: Cluster, group: str, offsets: Mapping[TopicPartition, int]) -> None:
     """Commit offsets for an empty group, without joining it. Raises a ClientError."""
     commits = [(where, NO_TOPIC_ID, offset) for where, offset in offsets.items()]
-    codes = await send_commit(cluster, OffsetCommitRequest(group_id=group), commits, None)
+    codes = await send_commit(cluster, OffsetCommitRequest(group_id=group, is_reset=True), commits, None)
     for where, code in zip(offsets, codes, strict=True):
         check(code, f"committing for group {group} in {TopicPartition(*where)}")
+
+
+async def reset_live(cluster: Cluster, group: str, offsets: Mapping[TopicPartition, int]) -> None:
+    """Set the offsets of a group whose members may run. Without offsets, only check that. Raises a ClientError."""
+    what = f"resetting group {group}"
+
+    def codes(response: OffsetCommitResponse) -> list[int]:
+        parts = (each.error_code for topic in response.topics for each in topic.partitions)
+        return [code for code in (response.live_error_code, *parts) if code not in (NOT_LIVE, ErrorCode.NONE)]
+
+    async def ask(topics: list[OffsetCommitRequestTopic]) -> OffsetCommitResponse:
+        request = OffsetCommitRequest(group_id=group, topics=topics, is_reset=True, is_live=True)
+        response: OffsetCommitResponse = await cluster.ask_coordinator(group, request, codes)
+        for code in codes(response):
+            check(code, what, response.live_error_message or None)
+        return response
+
+    # Other brokers ignore our fields, so ask first without offsets.
+    if (await ask([])).live_error_code == NOT_LIVE:
+        advice = "this broker can't reset a group while it runs: that needs WalrusMQ 0.6 or later"
+        raise BrokerError(ErrorCode.UNSUPPORTED_VERSION, what, advice)
+    topics = [
+        OffsetCommitRequestTopic(
+            name=name, partitions=[_part(each, offsets[TopicPartition(name, each)]) for each in own]
+        )
+        for name, own in by_topic(offsets).items()
+    ]
+    if topics and (await ask(topics)).live_error_code == NOT_LIVE:
+        raise BrokerError(ErrorCode.UNSUPPORTED_VERSION, what, "the group has moved to a broker that can't do that")
+
+
+def _part(number: int, offset: int) -> OffsetCommitRequestPartition:
+    return OffsetCommitRequestPartition(partition_index=number, committed_offset=offset, committed_metadata="")
 
 
 async def send_commit(

@@ -123,6 +123,15 @@ class Generations:
         if self.state in _WITH_ASSIGNMENTS:
             self._prepare_rebalance(now_ms)
 
+    def remove_all(self, now_ms: int) -> None:
+        """Remove all members, and those that are about to join. The group is then empty."""
+        self._check_alive()
+        self._pending.clear()
+        for member_id in list(self.members):
+            self._remove(member_id, UnknownMemberId("the group has been reset"))
+        self._is_initial = False
+        self._continue_rebalance(now_ms)
+
     def _start_or_continue_rebalance(self, now_ms: int) -> None:
         if self.state is GroupState.PREPARING_REBALANCE:
             self._complete_join_if_all_joined(now_ms)

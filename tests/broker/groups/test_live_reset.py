@@ -1,0 +1,210 @@
+"""Resetting a group while its members run: no commit from before the reset can undo it."""
+
+from __future__ import annotations
+
+import asyncio
+import struct
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+from support.embedded import Wire, create_topic, running_node
+from support.group_members import (
+    commit,
+    commit_request,
+    committed,
+    join_request,
+    loaded,
+    make_coordinator,
+    subscription,
+)
+from support.group_members import stable_member as static_member
+from support.wire_transactions import Route, WireProducer
+
+from walrusmq.broker.groups import reset_fences
+from walrusmq.broker.handlers import offset_commit
+from walrusmq.protocol.errors import ErrorCode
+from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
+from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
+from walrusmq.protocol.messages.txn_offset_commit import (
+    TxnOffsetCommitRequest,
+    TxnOffsetCommitRequestPartition,
+    TxnOffsetCommitRequestTopic,
+)
+
+UNKNOWN = ErrorCode.UNKNOWN_MEMBER_ID
+SETTINGS = {"offsets_topic_num_partitions": 1, "transaction_state_log_num_partitions": 1}
+
+
+@asynccontextmanager
+async def started(folder: Path, **given):
+    """A node with the topic t, and a connection to it. A second call loads what the first has stored."""
+    async with running_node(folder, **SETTINGS, **given) as node, await Wire.to(node) as wire:
+        if "t" not in node.image.topics_by_name:
+            await create_topic(wire, "t", 2)
+        await make_coordinator(wire)
+        await loaded(node)
+        yield node, wire
+
+
+async def reset(wire: Wire, offset: int, **given) -> tuple[int, str]:
+    response = await wire.ask(commit_request("g", offset, is_reset=True, is_live=True, **given), 9)
+    return response.live_error_code, response.live_error_message
+
+
+def named(member) -> dict:
+    return {"member_id": member.member_id, "generation_id_or_member_epoch": member.generation}
+
+
+async def join_consumer(wire: Wire, member_id: str) -> dict:
+    request = ConsumerGroupHeartbeatRequest(
+        group_id="g", member_id=member_id, rebalance_timeout_ms=9000, subscribed_topic_names=["t"], topic_partitions=[]
+    )
+    response = await wire.ask(request, 1)
+    assert not response.error_code
+    return {"member_id": member_id, "generation_id_or_member_epoch": response.member_epoch}
+
+
+async def commit_in(producer: WireProducer, wire: Wire, offset: int, partition: int = 0, **member) -> int:
+    part = TxnOffsetCommitRequestPartition(partition_index=partition, committed_offset=offset)
+    request = TxnOffsetCommitRequest(
+        transactional_id=producer.transactional_id, group_id="g", producer_id=producer.id,
+        producer_epoch=producer.epoch, topics=[TxnOffsetCommitRequestTopic(name="t", partitions=[part])], **member,
+    )  # fmt: skip
+    return (await wire.ask(request, 5)).topics[0].partitions[0].error_code
+
+
+async def test_a_removed_member_commits_neither_with_its_id_nor_without_even_at_the_next_coordinator(tmp_path) -> None:
+    async with started(tmp_path) as (_, wire):
+        member = await static_member(wire, "g")
+        assert await commit(wire, "g", 9, **named(member)) == 0
+        assert await commit(wire, "g", 2, is_reset=True) == UNKNOWN  # without --live, as in Kafka
+        assert await reset(wire, 2) == (0, "")
+        assert [await commit(wire, "g", 9, **named(member)), await commit(wire, "g", 9)] == [UNKNOWN] * 2
+    async with started(tmp_path) as (_, wire):
+        assert await reset(wire, 2) == (0, "")  # as after a lost response
+        assert await member.heartbeat(wire) == UNKNOWN
+        assert [await commit(wire, "g", 9, **named(member)), await commit(wire, "g", 9)] == [UNKNOWN] * 2
+        assert await committed(wire, "g") == (2, "")
+
+
+@pytest.mark.parametrize("end", ["they are back", "time", "another client", "an operator"])
+async def test_a_fence_stops_only_the_removed_members_and_only_until_they_are_back(tmp_path, monkeypatch, end) -> None:
+    if end == "time":
+        monkeypatch.setattr(reset_fences, "FENCE_MS", 0)
+    async with started(tmp_path) as (_, wire):
+        await static_member(wire, "g")
+        await reset(wire, 2)
+        if end == "they are back":
+            leaving = MemberIdentity(member_id=(await static_member(wire, "g")).member_id)
+            await wire.ask(LeaveGroupRequest(group_id="g", members=[leaving]), 5)
+    async with started(tmp_path) as (_, wire):
+        wire.client_id = "tool" if end == "another client" else wire.client_id
+        assert await commit(wire, "g", 5, is_reset=end == "an operator") == 0
+
+
+async def test_a_member_that_comes_back_with_the_same_id_cannot_use_its_old_epoch(tmp_path) -> None:
+    async with started(tmp_path) as (_, wire):
+        old = await join_consumer(wire, "m")
+        assert await reset(wire, 2) == (0, "")
+    async with started(tmp_path) as (_, wire):
+        assert await commit(wire, "g", 9, **old) == UNKNOWN
+        new = await join_consumer(wire, "m")
+        assert await commit(wire, "g", 9, **old) == ErrorCode.STALE_MEMBER_EPOCH
+        assert await committed(wire, "g") == (2, "")
+        assert await commit(wire, "g", 3, **new) == 0
+
+
+async def test_a_removed_cooperative_member_must_give_up_its_partitions_to_join(tmp_path) -> None:
+    owned = struct.pack(">ih1sii", 1, 1, b"t", 1, 0)
+    claiming = {"metadata": struct.pack(">h", 1) + subscription("t")[2:] + owned}
+    async with started(tmp_path) as (_, wire):
+        await join_consumer(wire, "a")
+        joined = await wire.ask(join_request("g", member_id="b", **claiming), 9)
+        assert not joined.error_code
+        await reset(wire, 2)
+        await join_consumer(wire, "a")
+        assert (await wire.ask(join_request("g", member_id="b", **claiming), 9)).error_code == UNKNOWN
+        static = await wire.ask(join_request("g", group_instance_id="i", **claiming), 9)
+        assert static.error_code == ErrorCode.MEMBER_ID_REQUIRED
+        assert not (await wire.ask(join_request("g", group_instance_id="i"), 9)).error_code
+
+
+async def test_a_commit_that_was_checked_before_the_reset_is_not_stored_after_it(tmp_path, monkeypatch) -> None:
+    async with started(tmp_path) as (node, wire), await Wire.to(node) as operator:
+        member = await static_member(wire, "g")
+        checked, may_go_on, each = asyncio.Event(), asyncio.Event(), type(node.services.slicer).each
+        batches = offset_commit.batches
+
+        class Held(list):
+            pass
+
+        async def held(items):
+            checked.set()
+            await may_go_on.wait()
+            for item in items:
+                yield item
+
+        monkeypatch.setattr(
+            offset_commit, "batches", lambda *given: (list if checked.is_set() else Held)(batches(*given))
+        )
+        monkeypatch.setattr(
+            type(node.services.slicer),
+            "each",
+            lambda own, items: held(items) if type(items) is Held else each(own, items),
+        )
+        late = asyncio.ensure_future(commit(wire, "g", 9, **named(member)))
+        await checked.wait()
+        assert await reset(operator, 2) == (0, "")
+        may_go_on.set()
+        assert (await late, await committed(wire, "g")) == (UNKNOWN, (2, ""))
+
+
+@pytest.mark.parametrize("is_reloaded", [False, True])
+async def test_an_open_transaction_commits_only_the_offsets_that_were_not_reset(tmp_path, is_reloaded) -> None:
+    async with started(tmp_path) as (node, wire):
+        member, producer = await static_member(wire, "g"), await WireProducer(Route([node]), adds=True).init()
+        assert [await commit_in(producer, wire, 9, each, **named(member)) for each in (0, 1)] == [0, 0]
+        assert await reset(wire, 2) == (0, "")
+        assert [await commit_in(producer, wire, 10, **named(member)), await commit_in(producer, wire, 10)] == [
+            UNKNOWN
+        ] * 2
+        if not is_reloaded:
+            await producer.end(commits=True)
+            await node.coordinator.committed.wait_for_markers("g", None, asyncio.get_running_loop().time() + 15)
+            assert [await committed(wire, "g", partition=each) for each in (0, 1)] == [(2, ""), (9, "")]
+            return
+    async with started(tmp_path) as (node, wire):
+        producer.route = Route([node])
+        await producer.end(commits=True)
+        await node.coordinator.committed.wait_for_markers("g", None, asyncio.get_running_loop().time() + 15)
+        assert [await committed(wire, "g", partition=each) for each in (0, 1)] == [(2, ""), (9, "")]
+
+
+async def test_a_transactional_client_that_names_no_member_is_refused_by_name(tmp_path) -> None:
+    async with started(tmp_path) as (node, wire):
+        member, producer = await static_member(wire, "g"), await WireProducer(Route([node]), adds=True).init()
+        wire.client_id = "old-processor"
+        assert await commit_in(producer, wire, 9) == 0
+        assert (await reset(wire, 2))[0] == ErrorCode.NON_EMPTY_GROUP
+        await producer.end(commits=True)
+    async with started(tmp_path) as (_, wire):
+        code, message = await reset(wire, 2)
+        assert (code, await member.heartbeat(wire)) == (ErrorCode.NON_EMPTY_GROUP, 0)
+        assert "old-processor" in message
+        assert member.member_id in message
+
+
+@pytest.mark.parametrize(
+    ("settings", "joining", "resetting", "code"),
+    [
+        ({}, {"protocol_type": "connect"}, {}, ErrorCode.NON_EMPTY_GROUP),
+        ({}, {}, {"partition": 7}, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION),
+        ({"feature_level_max": 5}, {}, {}, ErrorCode.UNSUPPORTED_VERSION),
+    ],
+)
+async def test_a_refused_reset_changes_nothing(tmp_path, settings, joining, resetting, code) -> None:
+    async with started(tmp_path, **settings) as (_, wire):
+        member = await static_member(wire, "g", **joining)
+        assert (await reset(wire, 2, **resetting))[0] == code
+        assert (await member.heartbeat(wire), await committed(wire, "g")) == (0, (-1, ""))
