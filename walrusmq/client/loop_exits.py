@@ -28,10 +28,14 @@ from collections.abc import Callable, Iterable
 from types import CodeType, FrameType
 from typing import Any, NamedTuple
 
-TESTED_VERSIONS = ((3, 11), (3, 12), (3, 13), (3, 14))
+TESTED_VERSIONS = ((3, 11), (3, 12), (3, 13), (3, 14), (3, 15))
 
 DISCARDS = ("POP_TOP", "POP_ITER")
-ASYNC_FOR = ["GET_ANEXT", "LOAD_CONST", "SEND"]
+ASYNC_FOR = (
+    ["GET_ANEXT", "PUSH_NULL", "LOAD_COMMON_CONSTANT", "SEND"]
+    if sys.version_info >= (3, 15)
+    else ["GET_ANEXT", "LOAD_CONST", "SEND"]
+)
 #: The argument of RESUME tells ``yield`` and ``yield from`` apart from ``await`` and from the start of a function.
 RESUME_PLACE_BITS, AFTER_YIELDS = 0b11, (1, 2)
 NO_FALL_THROUGH = (
