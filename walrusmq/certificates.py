@@ -12,6 +12,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from walrusmq._extras import the_extra
 from walrusmq.runtime import shared_files
 
 if TYPE_CHECKING:
@@ -100,7 +101,7 @@ def make_certificates(
     try:
         from cryptography import x509
     except ImportError as error:
-        raise ImportError('making certificates needs an extra: pip install "walrusmq[certificates]"') from error
+        raise ImportError(f"making certificates needs {the_extra('certificates')}") from error
     if isinstance(hosts, str) or isinstance(clients, str):
         raise CertificateError("hosts and clients must be lists of names")
     if not 1 <= days <= MAX_DAYS:

@@ -16,6 +16,7 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from functools import partial
 from typing import Any
 
+from walrusmq._extras import the_extra
 from walrusmq.client import (
     Admin,
     BrokerError,
@@ -38,7 +39,7 @@ try:
     from faststream.kafka import KafkaBroker
     from faststream.kafka.helpers.admin import AdminService, CreateResult
 except ModuleNotFoundError as error:
-    error.add_note('walrusmq.faststream needs an extra. In a clone of WalrusMQ: pip install ".[faststream]"')
+    error.add_note(f"walrusmq.faststream needs {the_extra('faststream')}")
     raise
 
 __all__ = ["WalrusBroker"]

@@ -8,6 +8,7 @@ from contextlib import contextmanager, suppress
 from typing import Any, Self
 
 from walrusmq import __version__
+from walrusmq._extras import the_extra
 from walrusmq.client import Delivery, Record
 from walrusmq.client.records import encode_headers
 from walrusmq.client.tracing import Acceptance
@@ -16,7 +17,7 @@ from walrusmq.protocol.records.batch import Headers
 try:
     from opentelemetry import context, propagate, trace
 except ModuleNotFoundError as error:
-    error.add_note('walrusmq.opentelemetry needs an extra. In a clone of WalrusMQ: pip install ".[opentelemetry]"')
+    error.add_note(f"walrusmq.opentelemetry needs {the_extra('opentelemetry')}")
     raise
 
 MAX_LINKS = 128

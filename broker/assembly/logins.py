@@ -8,6 +8,7 @@ from contextlib import AsyncExitStack
 from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
+from walrusmq._extras import the_extra
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.metadata.users import setting
@@ -189,4 +190,4 @@ def _refuse_incomplete_logins(settings: Settings) -> None:
     if not settings.sasl_oauthbearer_jwks_endpoint_url:
         raise SettingError(f"{reported}, so set {KEYS}: only signed tokens are accepted")
     if find_spec("jwt") is None or find_spec("cryptography") is None:
-        raise SettingError(f'{reported}, which needs an extra: pip install "walrusmq[oauth]"')
+        raise SettingError(f"{reported}, which needs {the_extra('oauth')}")

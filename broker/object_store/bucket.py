@@ -18,6 +18,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from urllib.parse import urlsplit
 
+from walrusmq._extras import the_extra
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.broker.settings.value_types import HIDDEN
 from walrusmq.protocol.errors import KafkaStorageError
@@ -132,7 +133,7 @@ def open_bucket(url: str, settings: Settings) -> Bucket:
     try:
         import obstore  # noqa: F401
     except ImportError:
-        raise SettingError("an object store needs the extra `store`: pip install 'walrusmq[store]'") from None
+        raise SettingError(f"an object store needs {the_extra('store')}") from None
     atexit.unregister(_await_obstore_threads)
     atexit.register(_await_obstore_threads)
     return _Obstore(url, settings)

@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 import tomllib
 from collections.abc import Iterator
+from pathlib import PurePath
 from typing import Any
 
-from walrusmq.broker.settings.sources import MAX_SHOWN_CHARACTERS, SettingError, as_text, shown
+from walrusmq.broker.settings.sources import ENVIRONMENT_PREFIX, MAX_SHOWN_CHARACTERS, SettingError, as_text, shown
 from walrusmq.runtime.saved_text import UnreadableText, read_text
 
 #: The limit for a file without its comment lines. All settings together take a quarter of it.
@@ -17,6 +18,7 @@ MAX_DOTS_IN_LINE = 200
 
 #: A name, and a value without quotes, brackets or backslashes.
 _BARE_VALUE = re.compile(r"""([ \t]*+[\w."-]++[ \t]*+=[ \t]*+)([^\s"'\[{#=\\\u2018-\u201f][^"'\\]*+)""")
+_VARIABLE = re.compile(r"(?:export[ \t]++)?[A-Z][A-Z0-9_]*+[ \t]*+=")
 #: Patterns of common mistakes in a line of TOML, with advice for each. The first match applies.
 _ADVICE = (
     (r"[^\u2018-\u201f]*+[\u2018-\u201f]", "replace the curly quotes with straight ones"),
@@ -46,6 +48,7 @@ def read_settings_file(path: str) -> list[tuple[str, str]]:
         named = path if path.isprintable() and len(path) <= MAX_SHOWN_CHARACTERS else shown(path)
         raise SettingError(f"can't read the settings file {named}: {why}") from error
     _check_size(lines, path)
+    _refuse_env_file(lines, path)
     try:
         items = list(_flat(_parse(lines), "", path))
     except tomllib.TOMLDecodeError as error:
@@ -70,6 +73,20 @@ def _check_size(lines: list[str], path: str) -> None:
                 raise SettingError(f"line {number} of the settings file {path} has more than {MAX_DOTS_IN_LINE} dots")
     if characters > MAX_CHARACTERS:
         raise SettingError(f"the settings file {path} has more than {MAX_CHARACTERS:,} characters of settings")
+
+
+def _refuse_env_file(lines: list[str], path: str) -> None:
+    """A file of environment variables looks like TOML, so its first line would be reported as an unknown setting."""
+    entries = [line.strip() for line in lines if line.strip()[:1] not in ("", "#")]
+    if path.endswith(".toml") or not entries or not _VARIABLE.match(entries[0]):
+        return
+    is_named_so = "env" in PurePath(path).name.lower().split(".")
+    if is_named_so or any(each.startswith(("export", ENVIRONMENT_PREFIX, "KAFKA_")) for each in entries):
+        raise SettingError(
+            f"can't read the settings file {path}: it has environment variables, and a settings file is TOML or "
+            "Kafka's .properties. Load the variables first (in a shell: set -a; . ./FILE; set +a), "
+            "or write names such as num.partitions in place of WALRUS_NUM_PARTITIONS"
+        )
 
 
 def _parse(lines: list[str]) -> dict[str, Any]:

@@ -12,6 +12,7 @@ from enum import IntEnum
 from struct import Struct
 from types import ModuleType
 
+from walrusmq._extras import the_extra
 from walrusmq.protocol.errors import CorruptMessage, MessageTooLarge, UnsupportedCompressionType
 
 MAX_UNPACKED_BYTES = 32 * 1024 * 1024
@@ -52,7 +53,7 @@ class CodecMissing(UnsupportedCompressionType):
     """A codec that Kafka knows, but whose library isn't installed here."""
 
     def __init__(self, codec: Codec) -> None:
-        super().__init__(f'{codec.name.lower()} needs the extra "codecs": pip install "walrusmq[codecs]"')
+        super().__init__(f"{codec.name.lower()} needs {the_extra('codecs')}")
 
 
 def compress(codec: Codec, data: Packed) -> bytes:

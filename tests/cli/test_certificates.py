@@ -64,7 +64,7 @@ def test_what_is_missing_is_named(tmp_path, capsys, monkeypatch):
         assert f"{name} is missing" in run(capsys, "certificates", tmp_path, "--client", "alice")[1]
     assert "can't use" in run(capsys, "certificates", tmp_path / "node.pem")[1]
     monkeypatch.setitem(sys.modules, "cryptography", None)
-    assert 'pip install "walrusmq[certificates]"' in run(capsys, "certificates", tmp_path)[1]
+    assert 'pip install "cryptography' in run(capsys, "certificates", tmp_path)[1]
 
 
 def test_doctor_explains_each_tls_mistake_and_warns_of_an_expiry(tmp_path, capsys):

@@ -184,7 +184,7 @@ def test_without_the_extra_commands_say_what_to_install(run, walrus, monkeypatch
         monkeypatch.setattr(formats, "_is_installed", lambda _: False)
         for line in ("schemas check o.proto", "consume o", "produce o 1 --schema s"):
             code, _, err = run(f"{line} --schema-registry {other.url}")
-            assert (code, "walrusmq[schema-registry]" in err) == (1, True)
+            assert (code, 'the extra "schema-registry": pip install' in err) == (1, True)
 
 
 def test_a_named_registry_gets_its_own_tls_and_login(run, tmp_path):

@@ -135,7 +135,7 @@ async def test_the_error_for_a_missing_codec_says_what_to_install(
     monkeypatch.setitem(sys.modules, "cramjam", None)
     async with Consumer(bootstrap, topic) as consumer:
         await consumer.getone()
-        with pytest.raises(Unreadable, match=rf'{topic}-0 at offset 1: zstd needs .* pip install "walrusmq\[codecs\]"'):
+        with pytest.raises(Unreadable, match=rf'{topic}-0 at offset 1: zstd needs .* pip install "cramjam'):
             await consumer.getone()
     with pytest.raises(CodecMissing, match="zstd needs"):
         Producer(bootstrap, compression_type="zstd")
@@ -176,7 +176,7 @@ async def test_a_broker_without_codecs_still_serves_compressed_batches(
             assert [record.value async for record in consumer.read(until="end")] == [each * 500 for each in codecs]
             monkeypatch.setitem(sys.modules, "cramjam", None)
             consumer.seek(TopicPartition("t", 0), 3)
-            with pytest.raises(Unreadable, match=r"t-0 at offset 3: zstd needs .*\[codecs\]"):
+            with pytest.raises(Unreadable, match=r"t-0 at offset 3: zstd needs .*cramjam"):
                 await consumer.getone()
     finally:
         broker.kill()

@@ -19,7 +19,7 @@ from walrusmq.client import Unreadable
 from walrusmq.protocol.records.compression import CodecMissing
 from walrusmq.testing.local_broker import LocalBroker
 
-EXTRA = 'pip install "walrusmq[codecs]"'
+EXTRA = 'the extra "codecs": pip install "cramjam'
 LONG = b"walrus " * 1000
 
 

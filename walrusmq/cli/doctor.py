@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from walrusmq import __version__
+from walrusmq._extras import the_extra
 from walrusmq.cli import FAILED
 from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.commands import Failed, command, count, json_option, tell
@@ -206,7 +207,7 @@ def codecs() -> Finding:
     try:
         compress(Codec.ZSTD, b"")
     except CodecMissing:
-        advice = 'if producers use them, add the extra here and on the brokers: pip install "walrusmq[codecs]"'
+        advice = f"if producers use them, this machine and the brokers need {the_extra('codecs')}"
         return Finding(Verdict.WARNING, "this installation can't unpack snappy and zstd", advice)
     return Finding(Verdict.GOOD, "this installation can unpack gzip, lz4, snappy and zstd")
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from importlib import import_module
 from importlib.util import find_spec
 
+from walrusmq._extras import the_extra
 from walrusmq.schemas.schema import InvalidSchema, Schema
 
 # For each format: its module, its class, and the libraries that the module imports.
@@ -30,7 +31,7 @@ def require(*schema_types: str) -> None:
             raise InvalidSchema(f"{schema_type!r} is no schema type. Use one of {', '.join(SCHEMA_TYPES)}.")
         for library in _FORMATS[schema_type][2]:
             if not _is_installed(library):
-                raise MissingExtra(f"{schema_type} schemas need {library}: pip install 'walrusmq[schema-registry]'")
+                raise MissingExtra(f"{schema_type} schemas need {library}, from {the_extra('schema-registry')}")
 
 
 def schema_class(schema_type: str) -> type[Schema]:

@@ -277,4 +277,4 @@ Node(Settings.load({{**given, "remote.storage.url": "file://{tmp_path}/bucket"}}
 """
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
     assert done.stdout == "[]\n"
-    assert "pip install 'walrusmq[store]'" in done.stderr
+    assert 'the extra "store": pip install "obstore' in done.stderr

@@ -100,3 +100,19 @@ def test_any_file_is_read_or_refused_quickly(load, chance):
             told = str(error)
         assert time.process_time() - before_s < 3, content[:100]
         assert told.isprintable(), told[:200]
+
+
+@pytest.mark.parametrize(
+    ("name", "content"),
+    [
+        (".env", "WALRUS_NUM_PARTITIONS=3"),
+        (".env.local", "# the database\n\nPASSWORD=hunter2"),
+        ("walrusmq.conf", 'export WALRUS_FIRST_PASSWORD="hunter2"'),
+        ("variables", "PASSWORD=hunter2\nKAFKA_NUM_PARTITIONS=3"),
+    ],
+)
+def test_a_file_of_environment_variables_is_refused_as_such(load, name, content):
+    with pytest.raises(SettingError, match=r"it has environment variables.* set -a") as refusal:
+        load(content, name)
+    assert "hunter2" not in str(refusal.value)
+    assert load("num.partitions = 3", name).num_partitions == 3

@@ -41,7 +41,7 @@ def test_snappy_and_zstd_are_rejected_without_the_extra(value: str) -> None:
         Settings.load({"compression.type": value})
         planner.plan(change)
         return
-    told = rf'{value}.* needs the extra "codecs": pip install "walrusmq\[codecs\]"'
+    told = rf'{value}.* needs the extra "codecs": pip install "cramjam'
     with pytest.raises(InvalidConfig, match=told):
         validate("compression.type", value)
     with pytest.raises(SettingError, match=told):

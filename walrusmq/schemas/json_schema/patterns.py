@@ -7,6 +7,7 @@ import time
 from functools import lru_cache
 from typing import TYPE_CHECKING
 
+from walrusmq._extras import the_extra
 from walrusmq.schemas.json_text import shown
 from walrusmq.schemas.limits import LimitExceeded
 
@@ -50,7 +51,7 @@ def compiled(pattern: str) -> regex.Pattern[str]:
     try:
         import regex  # Most schemas have no pattern.
     except ImportError:
-        raise ValueError("patterns need regex: pip install 'walrusmq[schema-registry]'") from None
+        raise ValueError(f"patterns need regex, from {the_extra('schema-registry')}") from None
     size_of(pattern)
     try:
         return regex.compile(pattern, regex.VERSION0, cache_pattern=False)

@@ -1,0 +1,27 @@
+"""What to install for each extra.
+
+WalrusMQ isn't on PyPI, so pip can't find an extra by the package's name. The advice names the extra's libraries
+instead, which works however WalrusMQ was installed. A test compares them with ``pyproject.toml``.
+"""
+
+LIBRARIES = {
+    "certificates": ["cryptography>=42"],
+    "codecs": ["cramjam>=2.8"],
+    "faststream": ["faststream[kafka]>=0.7.8,<0.8"],
+    "oauth": ["pyjwt[crypto]>=2.10.1"],
+    "opentelemetry": ["opentelemetry-api>=1.27"],
+    "schema-registry": [
+        "avro>=1.12",
+        "jsonschema>=4.18",
+        "regex>=2024.4",
+        "protobuf>=5.26",
+        "googleapis-common-protos>=1.63",
+    ],
+    "store": ["obstore>=0.12"],
+}
+
+
+def the_extra(name: str) -> str:
+    """The end of a sentence such as "zstd needs …": the extra's name, and the command that installs it."""
+    libraries = " ".join(f'"{each}"' for each in LIBRARIES[name])
+    return f'the extra "{name}": pip install {libraries}'
