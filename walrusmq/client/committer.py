@@ -90,14 +90,19 @@ class Committer:
         if self._pending:
             await asyncio.wait(self._pending.copy())
 
+    @property
+    def is_held_up(self) -> bool:
+        """Whether no commit would move the group forward, but only because records are still in progress."""
+        is_busy = any(each.is_in_progress for each in self._fetcher.positions.values())
+        return is_busy and all(each.committed is None for each in self._news())
+
+    def _news(self) -> Offsets:
+        return {each: offset for each, offset in self._handled().items() if offset != each.committed}
+
     async def commit_automatically(self, *, retries: bool) -> None:
         """Commit the newly handled records. If the group has rebalanced, their new owner will handle them again."""
-
-        def news() -> Offsets:
-            return {each: offset for each, offset in self._handled().items() if offset != each.committed}
-
         try:
-            await (self._send_until_stored(news) if retries else self._send(news))
+            await (self._send_until_stored(self._news) if retries else self._send(self._news))
         except ClientError as error:
             if not may_pass(error):
                 raise

@@ -414,7 +414,8 @@ class Group:
                 self._outages.end(HEARTBEATS)
                 is_due = self._auto_commit_s is not None and loop.time() - committed_at >= self._auto_commit_s
                 if is_due and self.member.generation >= 0:
-                    committed_at = loop.time()
+                    if not self.committer.is_held_up:  # a slow record is committed soon, not a whole interval later
+                        committed_at = loop.time()
                     await self.committer.commit_automatically(retries=False)
             except ClientError as error:
                 self._record_or_raise(HEARTBEATS, error)

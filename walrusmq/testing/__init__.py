@@ -5,6 +5,7 @@
 In the test's process, which doesn't import the broker:
 
 - ``broker`` and ``cluster`` are the public classes. Their common methods are in ``controls`` and ``waits``.
+- ``at_least_once`` is the ``with`` block of ``assert_at_least_once``.
 - ``arguments`` checks what a test passes. ``results``, ``errors`` and ``planned_fault`` define what it gets back.
 - ``child`` starts the child process, ``handles`` forwards calls to it, and ``messages`` encodes those calls.
 - ``unpatched`` has threads and sleeps that work whatever the test has mocked.
@@ -15,8 +16,10 @@ In the child process:
 - ``local_broker``, ``local_cluster``, ``local_controls`` and ``contents`` implement the public methods.
 - ``host`` runs one node, using ``broker_thread``, ``disk``, ``clock`` and ``reserved_ports``. ``network`` cuts the
   links between nodes, ``security`` sets up users, TLS and ACLs, and ``logs`` hides expected warnings.
-- These modules run on a node's event loop: ``faults``, ``refusals``, ``records``, ``topics``, ``groups``, ``shares``,
-  ``transactions``, ``maintenance`` and ``copies``.
+- ``commit_check`` does the work of ``assert_at_least_once``. It uses ``readers``, which knows who fetches what, and
+  ``held_output``.
+- These modules run on a node's event loop: ``faults``, ``aims``, ``refusals``, ``records``, ``topics``, ``groups``,
+  ``shares``, ``transactions``, ``maintenance`` and ``copies``.
 
 ``existing`` and ``wire`` inspect a broker that the kit hasn't started, through the Kafka protocol.
 ``container`` runs a node in Docker instead, and ``without_docker`` lets testcontainers' classes run without Docker.

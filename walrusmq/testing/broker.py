@@ -27,8 +27,8 @@ class Broker(Controls):
     You can also use ``async with``, or call ``start`` and ``stop``. The broker runs in a child process, so clients
     may block, and nothing that a test patches reaches it.
 
-    All methods may be called from any thread. Except for ``wait_for`` and ``wait_for_records``, they return within
-    milliseconds, so coroutines may call them too. Those two have awaitable forms, which end in ``_async``.
+    All methods may be called from any thread. Those that don't wait for clients return within milliseconds, so
+    coroutines may call them too. The waits have awaitable forms, which end in ``_async``.
 
     As a node of a `Cluster`, it shows the partitions that it leads and the groups that it coordinates.
 

@@ -130,6 +130,23 @@ class Contents(Waits):
             raise LookupError(f"the group {group!r} doesn't read any topic yet: it is {found.state}")
         return self._backlog(found) if found.is_share_group else self._unread(found)
 
+    def _why_behind(self, group: str | None) -> str:
+        before, groups = self._spans(), self.groups
+        if group is not None and group not in groups:
+            return str(no_group(group, groups))
+        chosen = [groups[group]] if group is not None else [it for it in groups.values() if it.members or it.topics]
+        if not chosen:
+            return "no group reads yet"
+        if joining := [each.name for each in chosen if not each.topics]:
+            return f"the group {joining[0]!r} doesn't read any topic yet"
+        lags = {each.name: self._backlog(each) if each.is_share_group else self._unread(each) for each in chosen}
+        if any(lags.values()):
+            return ", ".join(f"{name!r} has a lag of {lag}" for name, lag in lags.items() if lag)
+        # One service may have written a record for another, after that one's lag was counted.
+        read = {topic for each in chosen for topic in each.topics}
+        grown = [where for where, span in self._spans().items() if where.topic in read and before.get(where) != span]
+        return f"{grown[0].topic!r} still gets records" if grown else ""
+
     @abstractmethod
     def _backlog(self, group: Group) -> int:
         """How many offsets a share group hasn't finished."""

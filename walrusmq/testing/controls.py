@@ -7,18 +7,20 @@ from __future__ import annotations
 import logging
 import os
 from abc import abstractmethod
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import AbstractContextManager, suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, Self, overload
 
 from walrusmq.client.records import HeadersLike, Record, encode_headers
+from walrusmq.testing.at_least_once import HOLD_S, AtLeastOnce
 from walrusmq.testing.child import LOG
 from walrusmq.testing.errors import ProcessDied
 from walrusmq.testing.handles import Handle, RemoteClock, RemoteFault, RemoteUndo
 from walrusmq.testing.planned_fault import Fault, Request
 from walrusmq.testing.results import Group, Member, with_ssl_context
 from walrusmq.testing.unpatched import InThread
-from walrusmq.testing.waits import Waits
+from walrusmq.testing.waits import Waits, advising
 
 if TYPE_CHECKING:
     from walrusmq.certificates import Certificates
@@ -182,6 +184,41 @@ class Controls(Waits):
         """
         return self._handle.call("lag", group)
 
+    def _why_behind(self, group: str | None) -> str:
+        return self._handle.call("_why_behind", group)
+
+    def wait_until_reading(self, group: str, *, timeout: float = 10) -> None:
+        """Wait until a group's members fetch all their partitions. They then get each record that is sent later.
+
+        The state ``Stable`` comes too early for that: a new consumer still has to look up where its partitions end.
+        Raises AssertionError after ``timeout`` seconds, with what is missing.
+        """
+        with advising():
+            self._handle.call("wait_until_reading", group, timeout=timeout)
+
+    async def wait_until_reading_async(self, group: str, *, timeout: float = 10) -> None:
+        """Like ``wait_until_reading``, but the event loop keeps running."""
+        await InThread(partial(self.wait_until_reading, group, timeout=timeout))
+
+    def assert_at_least_once(
+        self, group: str, *, topics: str | Iterable[str] | None = None, hold_for: float = HOLD_S, timeout: float = 30
+    ) -> AtLeastOnce:
+        """Check that a service commits its input only after its output is stored. Use ``with`` or ``async with``.
+
+        >>> with broker.assert_at_least_once("billing"):
+        ...     broker.send("orders", b"42")
+
+        The block begins once ``group`` reads. Send records in it that make the service write to Kafka. That output is
+        held back for ``hold_for`` seconds, which must be longer than the service's commit interval, and then let
+        through. ``topics`` chooses the output. By default, it is all topics that the group doesn't read.
+
+        Raises AssertionError if the group commits meanwhile. It also does if the service takes more than ``timeout``
+        seconds to begin reading or to write its output, or doesn't commit afterwards.
+        """
+        if topics is not None:
+            topics = [topics] if isinstance(topics, str) else list(topics)
+        return AtLeastOnce(self._handle.call("at_least_once", group, topics, hold_for=hold_for, timeout=timeout))
+
     def summary(self) -> str:
         """Summarise the topics and groups in one line."""
         return self._handle.call("summary")
@@ -282,28 +319,62 @@ class Controls(Waits):
         """
         self._handle.call("reset")
 
-    def fail(self, request: Request, *, error: str, times: int | None = 1) -> Fault:
+    def fail(
+        self,
+        request: Request,
+        *,
+        error: str,
+        times: int | None = 1,
+        topic: str | None = None,
+        partition: int | None = None,
+        group: str | None = None,
+        client_id: str | None = None,
+    ) -> Fault:
         """Fail the next requests of this type with a Kafka error, without carrying them out.
 
         With ``times=None``, the fault lasts until it is cancelled, for example at the end of a ``with`` block.
 
-        >>> broker.fail("Produce", error="NOT_LEADER_OR_FOLLOWER")
-        """
-        return RemoteFault(self._handle.call("fail", request, error=error, times=times))
+        ``topic``, ``partition``, ``group`` and ``client_id`` aim the fault: it hits only requests that match all of
+        them. A request's other topics and partitions are served. Raises ValueError if such requests name no such thing.
 
-    def delay(self, request: Request, seconds: float, *, times: int | None = 1) -> Fault:
-        """Serve the next requests of this type, but delay their responses by ``seconds``."""
-        return RemoteFault(self._handle.call("delay", request, seconds, times=times))
+        >>> broker.fail("Produce", error="NOT_LEADER_OR_FOLLOWER", topic="invoices")
+        """
+        aim = {"topic": topic, "partition": partition, "group": group, "client_id": client_id}
+        return RemoteFault(self._handle.call("fail", request, error=error, times=times, **aim))
+
+    def delay(
+        self,
+        request: Request,
+        seconds: float,
+        *,
+        times: int | None = 1,
+        topic: str | None = None,
+        partition: int | None = None,
+        group: str | None = None,
+        client_id: str | None = None,
+    ) -> Fault:
+        """Serve the next requests of this type, but delay their responses by ``seconds``. Aim it like `fail`."""
+        aim = {"topic": topic, "partition": partition, "group": group, "client_id": client_id}
+        return RemoteFault(self._handle.call("delay", request, seconds, times=times, **aim))
 
     def drop_connection(
-        self, request: Request = "Produce", *, after: Literal["request", "append"] = "request", times: int | None = 1
+        self,
+        request: Request = "Produce",
+        *,
+        after: Literal["request", "append"] = "request",
+        times: int | None = 1,
+        topic: str | None = None,
+        partition: int | None = None,
+        group: str | None = None,
+        client_id: str | None = None,
     ) -> Fault:
-        """Close the connection instead of responding to the next requests of this type.
+        """Close the connection instead of responding to the next requests of this type. Aim it like `fail`.
 
         With ``after="request"``, the request isn't carried out. With ``after="append"``, it is, and only the response
         is lost.
         """
-        return RemoteFault(self._handle.call("drop_connection", request, after=after, times=times))
+        aim = {"topic": topic, "partition": partition, "group": group, "client_id": client_id}
+        return RemoteFault(self._handle.call("drop_connection", request, after=after, times=times, **aim))
 
     def expire_session(self, member: Member) -> None:
         """Remove a member from its group, as if its session had timed out.
@@ -339,12 +410,12 @@ class Controls(Waits):
         """Fence the producer with this id, as a newer producer would. Its open transaction is aborted."""
         self._handle.call("fence_producer", transactional_id)
 
-    def lose_commit_response(self, *, times: int | None = 1) -> Fault:
+    def lose_commit_response(self, *, times: int | None = 1, client_id: str | None = None) -> Fault:
         """Commit the next transactions, but close the connection instead of responding. Aborts aren't affected.
 
         A client repeats its commit. With ``times=None``, it gets no answer until the fault is cancelled.
         """
-        return RemoteFault(self._handle.call("lose_commit_response", times=times))
+        return RemoteFault(self._handle.call("lose_commit_response", times=times, client_id=client_id))
 
     def roll_over(self, topic: str) -> None:
         """Begin a new segment in each partition of a topic."""

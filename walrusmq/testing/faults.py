@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import difflib
 from collections.abc import Callable
+from functools import partial
 from typing import Any, get_args
 
 from walrusmq.broker.handlers.context import Context
@@ -16,9 +17,10 @@ from walrusmq.protocol.messages import API_BY_KEY, Api
 from walrusmq.protocol.messages.fetch import FetchResponse
 from walrusmq.protocol.schema import schema_of
 from walrusmq.runtime.waits import Deferred
+from walrusmq.testing.aims import Aim
 from walrusmq.testing.contents import OWN_CLIENT_ID
 from walrusmq.testing.planned_fault import Fault, Request
-from walrusmq.testing.refusals import refuse
+from walrusmq.testing.refusals import refuse, refuse_part
 
 __tracebackhide__ = True
 
@@ -32,6 +34,8 @@ AS_HEARTBEATS: dict[str, Callable[[int], bool]] = {
 """Lets a fault for a classic group request also hit ConsumerGroupHeartbeat, whose member epoch shows its purpose."""
 Handler = Callable[[Any, Any], Any]
 """A request handler. A fault's *effect* runs in its place, and gets the handler, request, context and `FaultPlan`."""
+Watcher = Callable[[Handler, Any, Context], Any]
+"""Gets each request before the faults do, with the function that serves it."""
 
 
 class FaultPlan:
@@ -39,6 +43,7 @@ class FaultPlan:
 
     def __init__(self) -> None:
         self.faults: list[Fault] = []
+        self.watchers: list[Watcher] = []
         self._is_over = asyncio.Event()
 
     def new_route(self, module: str, api_key: int, version: int) -> Route:
@@ -57,11 +62,17 @@ class FaultPlan:
     def _unless_planned(self, api_key: int, handle: Handler) -> Handler:
         def handle_or_fail(request: Any, context: Context) -> Any:
             for fault in self.faults:
-                if _hits(fault, api_key, request) and context.client_id != OWN_CLIENT_ID and fault._use_if_due():
+                if _hits(fault, api_key, request, context) and fault._use_if_due():
                     return fault.effect(handle, request, context, self)
             return handle(request, context)
 
-        return handle_or_fail
+        def watched(request: Any, context: Context) -> Any:
+            serve: Handler = handle_or_fail
+            for watcher in self.watchers.copy():  # another thread may end a watch
+                serve = partial(watcher, serve)
+            return serve(request, context)
+
+        return watched
 
     async def delayed(self, outcome: Any, seconds: float) -> Any:
         """Return a handler's response after ``seconds``, or earlier if `end_delays` is called."""
@@ -74,13 +85,15 @@ class FaultPlan:
         return response
 
 
-def _hits(fault: Fault, api_key: int, request: Any) -> bool:
+def _hits(fault: Fault, api_key: int, request: Any, context: Context) -> bool:
     if api_key == CONSUMER_GROUP_HEARTBEAT and (means := AS_HEARTBEATS.get(API_BY_KEY[fault.api_key].name)):
-        return means(request.member_epoch)
-    return api_key == fault.api_key and fault._applies(request)
+        is_its_type = means(request.member_epoch)
+    else:
+        is_its_type = api_key == fault.api_key and fault._applies(request)
+    return is_its_type and fault.is_due and context.client_id != OWN_CLIENT_ID and fault._is_aimed_at(request, context)
 
 
-def refusal(request: Request, error: str, times: int | None) -> Fault:
+def refusal(request: Request, error: str, times: int | None, aim: Aim) -> Fault:
     """A fault that responds with an error. Raises ValueError for an unknown error name."""
     api = api_named(request)
     if error not in ErrorCode.__members__ or error == "NONE":
@@ -89,34 +102,41 @@ def refusal(request: Request, error: str, times: int | None) -> Fault:
     code = ErrorCode[error]
 
     def effect(handle: Handler, request: Any, context: Context, plan: FaultPlan) -> Any:
+        if aim.is_for_parts:
+            return refuse_part(handle, request, context, api, code, aim.chooses)
         return refuse(handle, request, context, API_BY_KEY[schema_of(type(request)).api_key or api.key], code)
 
-    return Fault(f"fail({request!r}, error={error!r})", api.key, times, effect)
+    return _aimed(Fault(f"fail({request!r}, error={error!r}{aim})", api.key, times, effect), aim)
 
 
-def delay(request: Request, seconds: float, times: int | None) -> Fault:
+def delay(request: Request, seconds: float, times: int | None, aim: Aim) -> Fault:
     """A fault that delays responses."""
 
     def effect(handle: Handler, request: Any, context: Context, plan: FaultPlan) -> Any:
         return plan.delayed(handle(request, context), seconds)
 
-    return Fault(f"delay({request!r}, {seconds:g})", api_named(request).key, times, effect)
+    return _aimed(Fault(f"delay({request!r}, {seconds:g}{aim})", api_named(request).key, times, effect), aim)
 
 
-def lost_connection(request: Request, after: str, times: int | None) -> Fault:
+def lost_connection(request: Request, after: str, times: int | None, aim: Aim) -> Fault:
     """A fault that closes the connection instead of responding."""
     effects = {"request": cut_off, "append": cut_off_after}
     if after not in effects:
         raise ValueError(f"a connection can be dropped after the request or the append, not after {after!r}")
-    text = f"drop_connection({request!r}, after={after!r})"
-    return Fault(text, api_named(request).key, times, effects[after])
+    text = f"drop_connection({request!r}, after={after!r}{aim})"
+    return _aimed(Fault(text, api_named(request).key, times, effects[after]), aim)
 
 
-def lost_commit_response(times: int | None) -> Fault:
+def lost_commit_response(times: int | None, aim: Aim) -> Fault:
     """A fault that lets commits happen, and closes the connection instead of responding."""
-    return Fault(
-        "lose_commit_response()", api_named("EndTxn").key, times, cut_off_after, lambda request: request.committed
-    )
+    text = f"lose_commit_response({str(aim).removeprefix(', ')})"
+    return _aimed(Fault(text, api_named("EndTxn").key, times, cut_off_after, lambda request: request.committed), aim)
+
+
+def _aimed(fault: Fault, aim: Aim) -> Fault:
+    aim.check(API_BY_KEY[fault.api_key].name)
+    fault._is_aimed_at = aim.hits
+    return fault
 
 
 def api_named(request: str) -> Api:

@@ -10,6 +10,7 @@ from operator import attrgetter
 from typing import Any
 
 from walrusmq.testing.clock import Clock
+from walrusmq.testing.commit_check import CommitCheck
 from walrusmq.testing.local_broker import LocalBroker
 from walrusmq.testing.local_controls import LocalControls, Undo
 from walrusmq.testing.messages import Reference, Surroundings
@@ -76,7 +77,7 @@ class Hosted:
     def _with_references(self, result: object) -> object:
         if type(result) is tuple:
             return tuple(map(self._with_references, result))
-        if not isinstance(result, LocalControls | Fault | Undo):
+        if not isinstance(result, LocalControls | Fault | Undo | CommitCheck):
             return result
         known = (number for number, each in self._objects.copy().items() if each is result)
         number = next(itertools.chain(known, self._numbers))

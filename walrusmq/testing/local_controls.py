@@ -9,8 +9,8 @@ from __future__ import annotations
 import time
 from abc import abstractmethod
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from functools import partial
 from typing import Any, Literal, Self, TypeVar
 
@@ -28,11 +28,14 @@ from walrusmq.protocol.errors import CoordinatorLoadInProgress, NotCoordinator, 
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.testing import faults, maintenance, shares
+from walrusmq.testing.aims import Aim
+from walrusmq.testing.commit_check import CommitCheck
 from walrusmq.testing.contents import Contents, Span, View, no_group
 from walrusmq.testing.groups import delete_group_configs, delete_groups, expire_session, groups_in, rebalance
 from walrusmq.testing.host import Host
 from walrusmq.testing.network import Network, at_once
 from walrusmq.testing.planned_fault import Fault, Request
+from walrusmq.testing.readers import Readers
 from walrusmq.testing.records import records_in, span_of
 from walrusmq.testing.results import Group, Member, with_ssl_context
 from walrusmq.testing.topics import create_topic, delete_quotas, delete_topics, plain_configs
@@ -208,16 +211,46 @@ class LocalControls(Contents):
         for host in hosts:
             host.ask(keep)
 
-    def fail(self, request: Request, *, error: str, times: int | None = 1) -> Fault:
-        return self._plan(faults.refusal(request, error, times))
+    def fail(self, request: Request, *, error: str, times: int | None = 1, **aim: Any) -> Fault:
+        return self._plan(faults.refusal(request, error, times, Aim(**aim)))
 
-    def delay(self, request: Request, seconds: float, *, times: int | None = 1) -> Fault:
-        return self._plan(faults.delay(request, seconds, times))
+    def delay(self, request: Request, seconds: float, *, times: int | None = 1, **aim: Any) -> Fault:
+        return self._plan(faults.delay(request, seconds, times, Aim(**aim)))
 
     def drop_connection(
-        self, request: Request = "Produce", *, after: Literal["request", "append"] = "request", times: int | None = 1
+        self,
+        request: Request = "Produce",
+        *,
+        after: Literal["request", "append"] = "request",
+        times: int | None = 1,
+        **aim: Any,
     ) -> Fault:
-        return self._plan(faults.lost_connection(request, after, times))
+        return self._plan(faults.lost_connection(request, after, times, Aim(**aim)))
+
+    def wait_until_reading(self, group: str, *, timeout: float = 10) -> None:
+        readers = Readers(self, group)
+        with self._watching(readers):
+            readers.wait(timeout)
+
+    def at_least_once(self, group: str, topics: list[str] | None, *, hold_for: float, timeout: float) -> CommitCheck:
+        """The check behind ``assert_at_least_once``. It hasn't begun yet."""
+        return CommitCheck(self, group, topics, hold_for, timeout)
+
+    @contextmanager
+    def _watching(self, watcher: faults.Watcher) -> Iterator[None]:
+        """Show each request of every node to a watcher, until the end of the ``with`` block."""
+        hosts = self._open_hosts()
+        if len(hosts) < len(self._network.hosts):
+            raise RuntimeError("a group's clients use all nodes: call this on the cluster, not on one of its nodes")
+        if guests := self._network.guests():
+            raise RuntimeError(f"this call needs all nodes in brokers, but node {min(guests)} has joined from outside")
+        for host in hosts:
+            host.plan.watchers.append(watcher)
+        try:
+            yield
+        finally:
+            for host in hosts:
+                host.plan.watchers.remove(watcher)
 
     def expire_session(self, member: Member) -> None:
         self._ask_coordinator(member.group, lambda node, _: expire_session(node, member))
@@ -269,8 +302,8 @@ class LocalControls(Contents):
     def fence_producer(self, transactional_id: str) -> None:
         self._ask_transaction_coordinator(transactional_id, lambda node, _: fence(node, transactional_id))
 
-    def lose_commit_response(self, *, times: int | None = 1) -> Fault:
-        return self._plan(faults.lost_commit_response(times))
+    def lose_commit_response(self, *, times: int | None = 1, client_id: str | None = None) -> Fault:
+        return self._plan(faults.lost_commit_response(times, Aim(client_id=client_id)))
 
     def roll_over(self, topic: str) -> None:
         self._wait_for_leaders(of_topic(topic))

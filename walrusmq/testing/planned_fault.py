@@ -46,6 +46,7 @@ class Fault:
         """How often it has happened."""
         self.effect = effect
         self._applies = applies
+        self._is_aimed_at: Callable[[Any, Any], bool] = lambda _request, _context: True
         self._is_cancelled = False
         self._turns = itertools.count()
 

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import inspect
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
 from typing import Any, TypeVar, overload
 
 from walrusmq.client.records import Record
@@ -31,6 +33,26 @@ class Waits(ABC):
     @abstractmethod
     def summary(self) -> str:
         """Summarise the topics and groups in one line."""
+
+    @abstractmethod
+    def _why_behind(self, group: str | None) -> str:
+        """Say why a group, or with None any group, hasn't caught up. Empty if it has."""
+
+    def wait_until_caught_up(self, group: str | None = None, *, timeout: float = 10) -> None:
+        """Wait until a group has committed all records of its topics. Without a name, wait for all groups.
+
+        Raises AssertionError after ``timeout`` seconds, with each group's lag. A group that doesn't exist or read yet
+        hasn't caught up.
+        """
+        ends_s = perf_counter() + timeout
+        while why := self._why_behind(group):
+            if _has_passed(ends_s):
+                raise self._timed_out(f"not caught up after {timeout:g} s: {why}")
+            sleep(POLL_S)
+
+    async def wait_until_caught_up_async(self, group: str | None = None, *, timeout: float = 10) -> None:
+        """Like ``wait_until_caught_up``, but the event loop keeps running."""
+        await InThread(partial(self.wait_until_caught_up, group, timeout=timeout))
 
     def wait_for_records(self, topic: str, count: int = 1, *, timeout: float = 10) -> list[Record]:
         """Wait until a topic has at least ``count`` records, and return all of them.
@@ -141,8 +163,19 @@ async def _awaited(awaitable: Awaitable[T], ends_s: float) -> tuple[T | None, Ex
             task.cancel()
 
 
+@contextmanager
+def advising() -> Iterator[None]:
+    """Add the advice about a blocked event loop to the failure of a wait that has run in the brokers' process."""
+    try:
+        yield
+    except AssertionError as error:
+        raise AssertionError(f"{error}{_advice()}") from None
+
+
 def _advice() -> str:
     """A hint for the timeout's message if the wait has blocked an event loop, and with it the test's clients."""
     if running_library() is None:
         return ""
-    return "; this wait blocked the event loop: in a coroutine, await wait_for_async or wait_for_records_async"
+    return (
+        "; this wait blocked the event loop: in a coroutine, await its form that ends in _async, such as wait_for_async"
+    )

@@ -198,6 +198,10 @@ class FetchSessions:
         self._sessions.move_to_end(session_id)
         return session
 
+    def find(self, session_id: int) -> FetchSession | None:
+        """The session with this id, if it exists."""
+        return self._sessions.get(session_id)
+
     def belongs_to(self, session_id: int, principal: str) -> bool:
         """Whether this principal has such a session."""
         return session_id in self._sessions and self._sessions[session_id].principal == principal

@@ -1,0 +1,247 @@
+"""``assert_at_least_once`` tells losing services from safe ones, and never passes without a verdict."""
+
+import asyncio
+import threading
+
+import pytest
+from confluent_kafka import Producer
+from support.services import AUTO_COMMIT, Service, running_service
+from support.waiting import PATIENCE_S
+
+from walrusmq import client
+from walrusmq.testing.local_broker import LocalBroker
+
+pytestmark = pytest.mark.slow
+
+SHORT_S = 0.3
+TRANSACTIONAL = {"transactional.id": "billing-1"}
+
+
+@pytest.fixture
+def broker(walrus):
+    return with_topics(walrus)
+
+
+def with_topics(broker):
+    for topic in ("orders", "invoices", "audit"):
+        broker.create_topic(topic, partitions=2)
+    return broker
+
+
+def check(broker, **arguments):
+    with broker.assert_at_least_once("billing", **{"hold_for": SHORT_S, **arguments}):
+        broker.send("orders", b"42", partition=1)
+
+
+def loss(broker, **arguments):
+    """The message of a check that finds a loss. It ends as soon as it does, so it can be patient."""
+    with pytest.raises(AssertionError, match="loses records") as failure:
+        check(broker, hold_for=PATIENCE_S, **arguments)
+    return str(failure.value)
+
+
+def values(broker, topic="invoices"):
+    return [record.value for record in broker.records(topic)]
+
+
+def waits(service, record):
+    service.wait_for(service.write(record))
+
+
+def waits_and_commits(service, record):
+    waits(service, record)
+    service.commit(record)
+
+
+def commits_and_waits(service, record):
+    service.commit(record)
+    waits(service, record)
+
+
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_a_timer_that_commits_is_found_and_the_output_is_let_through(broker, protocol):
+    with running_service(broker, waits, {"group.protocol": protocol, **AUTO_COMMIT}):
+        lines = [" ".join(line.split()) for line in loss(broker).splitlines()]
+        assert lines[1:5] == [
+            "record: b'42' at offset 0 of orders-1",
+            "commit: offset 1 of orders-1",
+            "not stored: b'42' for 'invoices', from 'rdkafka'",
+            "library: confluent-kafka",
+        ]
+        assert broker.wait_for_records("invoices")[0].value == b"42"
+
+
+@pytest.mark.parametrize("protocol", ["classic", "consumer"])
+def test_a_service_that_waits_passes_even_without_retries(broker, protocol):
+    with running_service(broker, waits_and_commits, {"group.protocol": protocol}, {"retries": 0}):
+        check(broker)
+        check(broker)
+        assert values(broker) == [b"42", b"42"]
+
+
+def test_a_cluster_gives_both_verdicts(walrus_cluster):
+    with_topics(walrus_cluster)
+    with running_service(walrus_cluster, waits_and_commits):
+        check(walrus_cluster)
+    with running_service(walrus_cluster, commits_and_waits):
+        loss(walrus_cluster)
+    with pytest.raises(RuntimeError, match="call this on the cluster"):
+        check(walrus_cluster.brokers[0])
+
+
+@pytest.mark.parametrize("topics", [None, "invoices"])
+def test_output_without_acknowledgements_is_found_and_not_dropped(broker, topics):
+    with running_service(broker, waits_and_commits, producer={"acks": 0}):
+        loss(broker, topics=topics)
+        broker.wait_for_records("invoices")
+
+
+def test_topics_finds_the_output_that_a_service_does_not_wait_for(broker):
+    def handle(service, record):
+        service.write(record, "audit")
+        waits_and_commits(service, record)
+
+    with running_service(broker, handle):
+        check(broker, topics=["invoices"])
+        assert "for 'audit'" in loss(broker, topics="audit")
+
+
+def test_a_commit_after_the_service_has_given_up_on_its_output_is_a_loss(broker):
+    with running_service(broker, waits_and_commits, producer={"retries": 0}):
+        loss(broker, topics="invoices")
+
+
+def test_an_earlier_record_does_not_hide_a_loss(broker):
+    may_commit = threading.Event()
+
+    def handle(service, record):
+        may_commit.wait(PATIENCE_S)
+        commits_and_waits(service, record) if record.value() == b"42" else waits_and_commits(service, record)
+
+    with running_service(broker, handle):
+        broker.wait_until_reading("billing")
+        broker.send("orders", b"earlier", partition=1)
+        threading.Timer(SHORT_S, may_commit.set).start()
+        assert "record:     b'42'" in loss(broker)
+
+
+def test_the_tests_own_producer_may_send_the_input(broker):
+    producer = Producer({"bootstrap.servers": broker.bootstrap_servers})
+    with running_service(broker, waits_and_commits), broker.assert_at_least_once("billing", hold_for=SHORT_S):
+        for value in (b"1", b"2"):
+            producer.produce("orders", value)
+            assert producer.flush(PATIENCE_S) == 0
+    assert sorted(values(broker)) == [b"1", b"2"]
+
+
+@pytest.mark.parametrize("is_safe", [True, False])
+def test_a_transactions_output_counts_only_once_it_commits(broker, is_safe):
+    def handle(service, record):
+        producer, consumer = service.producer, service.consumer
+        producer.init_transactions()
+        producer.begin_transaction()
+        waits(service, record)
+        if is_safe:
+            offsets = consumer.position(consumer.assignment())
+            producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata())
+        else:
+            service.commit(record)
+        producer.commit_transaction()
+
+    with running_service(broker, handle, producer=TRANSACTIONAL):
+        assert check(broker) is None if is_safe else "transaction that is still open" in loss(broker)
+        assert broker.wait_for_records("invoices")[0].value == b"42"
+
+
+def test_a_share_group_gives_both_verdicts(broker):
+    with running_service(broker, waits, is_shared=True):
+        check(broker)
+    with running_service(broker, Service.write, is_shared=True):
+        assert "the record was acknowledged" in loss(broker)
+
+
+def exits(service, record):
+    service.is_over.set()
+
+
+def writes_and_exits(service, record):
+    service.write(record)
+    service.is_over.set()
+
+
+@pytest.mark.parametrize(
+    ("handle", "arguments", "message"),
+    [
+        (Service.commit, {}, "committed b'42' at offset 0 of orders-1, but wrote nothing to Kafka"),
+        (lambda *_: None, {"timeout": 2}, "wrote nothing to Kafka within 2 s"),
+        (waits_and_commits, {"topics": "audit"}, "wrote nothing to 'audit'.*Other output went to 'invoices'"),
+        (waits, {}, "hasn't committed b'42'.*never commits, or needs a hold_for of more than 0.3 s"),
+        (exits, {}, "is dead: it has disconnected, and wrote nothing"),
+        (writes_and_exits, {}, "is dead: it has disconnected, and never committed"),
+    ],
+)
+def test_it_never_passes_in_vain(monkeypatch, handle, arguments, message):
+    for name in ("DEAD_S", "LATE_OUTPUT_S", "HOLD_S") if handle is waits else ("DEAD_S", "LATE_OUTPUT_S"):
+        monkeypatch.setattr(f"walrusmq.testing.commit_check.{name}", SHORT_S)
+    with LocalBroker() as broker, running_service(with_topics(broker), handle):
+        broker.wait_until_reading("billing", timeout=PATIENCE_S)
+        topics = [arguments["topics"]] if "topics" in arguments else None
+        steps = broker.at_least_once("billing", topics, hold_for=SHORT_S, timeout=arguments.get("timeout", PATIENCE_S))
+        steps.begin()
+        broker.send("orders", b"42", partition=1)
+        with pytest.raises(AssertionError, match=f"nothing was checked: .*({message})"):
+            steps.finish()
+        steps.cancel()
+
+
+def test_it_fails_without_a_service_or_without_a_record(broker):
+    with pytest.raises(AssertionError, match=r"isn't reading after 0\.3 s: there is no group 'billing'"):
+        check(broker, timeout=SHORT_S)
+    with running_service(broker, waits_and_commits):
+        broker.wait_until_reading("billing")
+        failing = pytest.raises(AssertionError, match=r"got no record.* send one to 'orders'")
+        with failing, broker.assert_at_least_once("billing", timeout=2):
+            broker.send("audit", b"42")
+
+
+def test_an_error_in_the_block_comes_out_and_ends_the_hold(broker):
+    with running_service(broker, waits_and_commits):
+        failing = pytest.raises(AssertionError, match=r"(?s)'invoices' had 0 of 1.*holds back")
+        with failing, broker.assert_at_least_once("billing"):
+            broker.send("orders", b"42")
+            broker.wait_for_records("invoices", timeout=SHORT_S)
+        broker.wait_for_records("invoices")
+
+
+async def test_a_service_in_the_tests_event_loop_is_checked(broker):
+    async def serve():
+        servers = broker.bootstrap_servers
+        quick = {"auto_commit_interval_ms": 50, "heartbeat_interval_ms": 50}
+        consumer = client.Consumer(servers, "orders", group="billing", **quick)
+        async with client.Producer(servers) as producer, consumer:
+            async for record in consumer:
+                await producer.send("invoices", record.value)
+
+    async def check_for_long():
+        async with broker.assert_at_least_once("billing", hold_for=100):
+            broker.send("orders", b"43")
+
+    service = asyncio.create_task(serve())
+    with pytest.raises(AssertionError, match="async with"):
+        check(broker, timeout=SHORT_S)
+    async with broker.assert_at_least_once("billing", hold_for=SHORT_S):
+        broker.send("orders", b"42")
+    assert values(broker) == [b"42"]
+
+    checking = asyncio.create_task(check_for_long())
+    await broker.wait_for_records_async("orders", 2)
+    checking.cancel()
+    await broker.wait_for_records_async("invoices", 2)
+    service.cancel()
+    await asyncio.wait([service, checking])
+
+
+@pytest.mark.parametrize("wrong", [{"hold_for": 0}, {"hold_for": "6"}, {"timeout": float("nan")}, {"topics": []}])
+def test_a_wrong_argument_is_refused_at_once(walrus, wrong):
+    with pytest.raises(ValueError, match=next(iter(wrong))):
+        walrus.assert_at_least_once("billing", **wrong)

@@ -1,0 +1,98 @@
+"""Keeps a service's output from being stored, for ``assert_at_least_once``.
+
+A Produce request simply waits, so the service sees no error, whatever its settings for retries. A transaction's records
+are let through, because they count only once it commits. Its commit waits instead.
+
+Later requests of the same connection wait behind a held one. That would hold back other topics too. So if the test has
+chosen topics, their records get a retriable error instead.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection
+from typing import Any, NamedTuple
+
+from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.produce import copy_batches
+from walrusmq.broker.metadata.topics import is_internal
+from walrusmq.broker.server.handling import CLOSE_CONNECTION
+from walrusmq.protocol.errors import ErrorCode
+from walrusmq.runtime.clock import perf_counter
+from walrusmq.testing.aims import api_name, part_of, partitions_of, topic_name
+from walrusmq.testing.contents import OWN_CLIENT_ID
+from walrusmq.testing.faults import Handler, api_named
+from walrusmq.testing.refusals import refuse_part
+from walrusmq.testing.waits import POLL_S
+
+__tracebackhide__ = True
+
+
+class Output(NamedTuple):
+    """A batch that was held back."""
+
+    topic: str
+    batch: bytes
+    client_id: str
+    transactional_id: str | None
+    at_s: float
+
+
+class HeldOutput:
+    """A `Watcher` that holds back output, from the first record for the ``inputs`` until `release`.
+
+    Output is what goes to ``topics``, or with None to any topic but the inputs.
+    """
+
+    def __init__(self, inputs: Collection[str], topics: Collection[str] | None) -> None:
+        self.first: dict[str, Output] = {}
+        """The first batch that was held back for each topic."""
+        self.passed: set[str] = set()
+        """The other topics that were written meanwhile."""
+        self.inputs = inputs
+        self._topics = topics
+        self._transactions: set[str] = set()
+        self._has_input = self._is_released = False
+
+    def release(self) -> None:
+        """Let all output through."""
+        self._is_released = True
+
+    def __call__(self, serve: Handler, request: Any, context: Context) -> Any:
+        kind = "" if self._is_released else api_name(request)
+        if kind == "EndTxn" and request.committed and request.transactional_id in self._transactions:
+            return self._held(serve, request, context)
+        return self._produce(serve, request, context) if kind == "Produce" else serve(request, context)
+
+    def _produce(self, serve: Handler, request: Any, context: Context) -> Any:
+        written = {topic for topic, _ in partitions_of(request, context)}
+        if not self._has_input or context.client_id == OWN_CLIENT_ID:  # this can't be the output for the test's records
+            self._has_input |= not written.isdisjoint(self.inputs)
+            return serve(request, context)
+        self.passed |= {topic for topic in written if not self._is_output(topic) and topic not in self.inputs}
+        if (output := part_of(request, context, self._is_output)) is None:
+            return serve(request, context)
+        for topic in output.topic_data:
+            name, batch = topic_name(topic, context), bytes(topic.partition_data[0].records or b"")
+            held = Output(name, batch, context.client_id or "", request.transactional_id, perf_counter())
+            self.first.setdefault(name, held)
+        if request.transactional_id is not None:
+            self._transactions.add(request.transactional_id)
+            return serve(request, context)
+        if request.acks and (self._topics is not None or not all(map(self._is_output, written))):
+            error = ErrorCode.NOT_ENOUGH_REPLICAS
+            return refuse_part(serve, request, context, api_named("Produce"), error, self._is_output)
+        copy_batches(request)
+        return self._held(serve, request, context)
+
+    def _is_output(self, topic: str, _: int | None = None) -> bool:
+        if self._topics is not None:
+            return topic in self._topics
+        return bool(topic) and topic not in self.inputs and not is_internal(topic)
+
+    async def _held(self, serve: Handler, request: Any, context: Context) -> Any:
+        while not self._is_released:  # another thread sets this, for the nodes of a whole cluster
+            await asyncio.sleep(POLL_S)
+            if context.connection.is_closing:
+                return CLOSE_CONNECTION
+        return serve(request, context)
