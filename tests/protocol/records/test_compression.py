@@ -161,7 +161,7 @@ def test_the_error_for_a_missing_library_names_the_extra_to_install(monkeypatch,
     packed = compress(codec, b"data")
     monkeypatch.setattr(builtins, "__import__", without_cramjam)
     for call in (lambda: compress(codec, b"data"), lambda: decompress(codec, packed)):
-        with pytest.raises(CodecMissing, match=rf"{codec.name.lower()} needs .*walrusmq\[codecs\]") as error:
+        with pytest.raises(CodecMissing, match=rf"{codec.name.lower()} needs .*cramjam") as error:
             call()
         assert isinstance(error.value, KafkaError)
         assert error.value.code.name == "UNSUPPORTED_COMPRESSION_TYPE"
