@@ -311,10 +311,10 @@ DAMAGED_COPIES = Metric(
     "walrus_damaged_copies_total", Kind.COUNTER, "Copies of sealed segments that this node found missing or damaged."
 )
 STORE_UPLOADS = Metric(
-    "walrus_store_uploads_total", Kind.COUNTER, "Segments that this node has put into the object store, and verified."
+    "walrus_store_uploads_total", Kind.COUNTER, "Segments and tails that this node has uploaded and verified."
 )
 STORE_UPLOADED_BYTES = Metric(
-    "walrus_store_uploaded_bytes_total", Kind.COUNTER, "Bytes of segments that this node has uploaded."
+    "walrus_store_uploaded_bytes_total", Kind.COUNTER, "Bytes of segments and tails that this node has uploaded."
 )
 STORE_DOWNLOADED_BYTES = Metric(
     "walrus_store_downloaded_bytes_total",
@@ -342,7 +342,7 @@ STORE_UNSTORED_AGE = Metric(
 STORE_UNSTORED_LATE = Metric(
     "walrus_store_unstored_late",
     Kind.GAUGE,
-    "Whether a record still isn't uploaded after remote.storage.seal.ms plus 10 minutes (1 or 0).",
+    "Whether a restore would lose a record 10 minutes after it should have been stored (1 or 0).",
 )
 STORE_SNAPSHOT_AGE = Metric(
     "walrus_store_snapshot_age_seconds",

@@ -19,6 +19,7 @@ from walrusmq.broker.metadata.holders import wanted_holders
 from walrusmq.broker.metadata.image import StaleCompaction, StaleMove
 from walrusmq.broker.metadata.image_parts import Cleaned
 from walrusmq.broker.metadata.members import min_insync
+from walrusmq.broker.metadata.tails import held_from
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.repair.holder_changes import Answers, HolderChanges, refusals
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
@@ -141,8 +142,9 @@ class CompactionRounds:
         # The object store lacks the open segment, so a restore aborts the transactions that reach into it. Their
         # records must therefore not replace older values yet, even if they are committed.
         if partition.config.is_stored:
-            crossing = self._image.partition(partition.topic_id, partition.index).open.transactions
-            stable_offset = min([stable_offset, *(each.first_offset for each in crossing)])
+            known = self._image.partition(partition.topic_id, partition.index)
+            crossing = known.open.transactions
+            stable_offset = min([stable_offset, held_from(known.tails), *(each.first_offset for each in crossing)])
         sealed = self._readable(partition)
         del sealed[bisect_right(sealed, stable_offset, key=_end_of) :]
         clean = bisect_right(sealed, cleaned.offset, key=_end_of)

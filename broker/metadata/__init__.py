@@ -9,7 +9,8 @@ nodes that keep a sealed segment are its *holders*. Each registration of a node 
 - Commands: ``commands`` declares them, and ``command_encoding`` turns them into bytes. ``proposer`` sends them to the
   metadata log, and the controller validates ``forwarded_commands``.
 - Their effects: ``appliers``, ``segment_appliers`` and ``node_removal``, which use ``command_checks`` and raise
-  ``refusals``. ``transaction_facts`` handles transactions that span segments.
+  ``refusals``. ``transaction_facts`` handles transactions that span segments, and ``tails`` the uploaded pieces of
+  open segments.
 - Planning commands: ``topics``, ``topic_ids``, ``config_changes``, ``producer_ids``, ``feature_levels``, and ``floors``
   (after a restore).
 - Choosing nodes: ``placement`` (leaders), ``members``, ``holders``, and ``balance`` (which partitions move).

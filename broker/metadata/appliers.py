@@ -32,6 +32,7 @@ from walrusmq.broker.metadata.commands import (
     MarkLeaving,
     NamedValue,
     RaiseFloors,
+    RecordSnapshot,
     RegisterNode,
     RemoveNode,
     ResourceType,
@@ -319,6 +320,10 @@ def _claim_store(image: ImageState, index: int, command: ClaimStore) -> None:
     _change_claim(image, claimed(image.store, command))
 
 
+def _record_snapshot(image: ImageState, index: int, command: RecordSnapshot) -> None:
+    image.store = image.store._replace(snapshot_index=max(image.store.snapshot_index, min(command.index, index)))
+
+
 def _change_claim(image: ImageState, claim: StoreClaim) -> None:
     if claim.folder != image.store.folder and image.feature_level >= TURNS_LEVEL:
         image.store_lineage = image.store_lineage.after_leaving(image.store.folder)
@@ -365,6 +370,7 @@ APPLIERS: dict[type, Callable[[ImageState, int, Any], Any]] = {
     ClaimStore: _claim_store,
     BeginTurn: _begin_turn,
     MissFolder: _miss_folder,
+    RecordSnapshot: _record_snapshot,
     ChangeAcls: lambda image, _, command: change_acls(image.acls, command),
     SetQuotas: lambda image, _, command: set_quotas(image.quotas, command.quotas),
 }

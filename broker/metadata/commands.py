@@ -159,6 +159,34 @@ class CommandAbort:
 
 
 @declared_struct
+class CommandTail:
+    """A Tail. In a command, ``recorded_at`` is ignored."""
+
+    segment_id: int = field(Int32, "0+")
+    leader_epoch: int = field(Int32, "0+")
+    position: int = field(Int64, "0+")
+    size_bytes: int = field(Int64, "0+")
+    first_offset: int = field(Int64, "0+")
+    end_offset: int = field(Int64, "0+")
+    max_timestamp: int = field(Int64, "0+", default=-1)
+    max_timestamp_offset: int = field(Int64, "0+", default=-1)
+    abort_count: int = field(Int64, "0+")
+    crossing_aborts: list[CommandAbort] = field(Array(CommandAbort), "0+")
+    transactions: list[CommandTransaction] = field(Array(CommandTransaction), "0+")
+    stored_key: str = field(String, "0+")
+    recorded_at: int = field(Int64, "0+")
+
+
+@declared_struct
+class NewTail:
+    """A verified tail of a partition's open segment."""
+
+    topic_id: bytes = field(Uuid, "0+")
+    partition: int = field(Int32, "0+")
+    tail: CommandTail = field(CommandTail, "0+")
+
+
+@declared_struct
 class NamedValue:
     """A config's name and value; null removes it."""
 
@@ -407,6 +435,32 @@ class MarkCleaned:
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
+class RecordTails:
+    """The object store has these tails. Each replaces those of its segment that begin at or after its position.
+
+    A tail is ignored if its segment isn't open any more, if it doesn't fit the others, or if it may have been swept.
+    """
+
+    tails: list[NewTail] = field(Array(NewTail), "0+")
+
+
+@message(api_key=None, kind="data", versions="0", flexible="0+")
+class ForgetTails:
+    """The object of one of a partition's tails is lost. Without a key, the partition needs no tails any more."""
+
+    topic_id: bytes = field(Uuid, "0+")
+    partition: int = field(Int32, "0+")
+    lost_key: str = field(String, "0+")
+
+
+@message(api_key=None, kind="data", versions="0", flexible="0+")
+class RecordSnapshot:
+    """The object store has a snapshot with all tails that were recorded up to this index, or their successors."""
+
+    index: int = field(Int64, "0+")
+
+
+@message(api_key=None, kind="data", versions="0", flexible="0+")
 class AssignPartition:
     """A partition should have this many copies, on these nodes. An empty ``assigned`` keeps the current nodes."""
 
@@ -431,8 +485,9 @@ class RemoveNode:
     """Like `UnregisterNode`, but the node is also taken out of all assigned nodes and holders.
 
     Segments without another holder are dropped. An open segment without another registered member is lost: its
-    partition continues after a gap, on one of the ``heirs``. Other open segments stay as they are. The command is
-    refused if records may be lost, unless the node is dead and ``loses_records`` is set.
+    tails become sealed segments, and its partition continues after a gap, on one of the ``heirs``. Other open segments
+    stay as they are. The command is refused if records may be lost, unless the node is dead and ``loses_records`` is
+    set.
     """
 
     node_id: int = field(Int32, "0+")
@@ -448,7 +503,7 @@ class CommandBatch:
     commands: list[bytes] = field(Array(Bytes), "0+")
 
 
-BATCHED = (RolloverSegment, SetHolders, AssignPartition)
+BATCHED = (RolloverSegment, SetHolders, AssignPartition, ForgetTails)
 """The commands that a `CommandBatch` may hold."""
 
 Command = (
@@ -478,5 +533,8 @@ Command = (
     | ClaimStore
     | BeginTurn
     | MissFolder
+    | RecordTails
+    | ForgetTails
+    | RecordSnapshot
     | MarkCleaned
 )

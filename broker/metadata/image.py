@@ -115,6 +115,7 @@ class ClusterImage(ImageState):
         - CompactSegment, MoveSegment: the new segment, or None if compaction has emptied it.
         - AllocateProducerIds: the first id.
         - SetHolders: a HoldersChanged.
+        - RecordTails: whether a tail has replaced one that was lost, or was in another folder.
         - CommandBatch: the result or the KafkaError of each command.
         """
         return run_to_end(self._applying(index, command))

@@ -21,6 +21,7 @@ from walrusmq.broker.metadata.commands import (
     RolloverSegment,
     SetHolders,
 )
+from walrusmq.broker.metadata.tails import Tail, still_needed
 from walrusmq.broker.metadata.transaction_facts import image_aborts, image_transactions, pass_on_aborts
 from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.segments.log_config import FOREVER
@@ -112,6 +113,8 @@ class PartitionImage:
     Those members may have lost records. So a longer replica of that segment may contain acknowledged records.
     """
     cleaned: Cleaned = NOT_CLEANED
+    tails: tuple[Tail, ...] = ()
+    """The uploaded pieces of the open segment, and of sealed segments that have no object yet, oldest first."""
     _summary: ChainSummary | None = field(default=None, init=False, compare=False, repr=False)
 
     @property
@@ -150,8 +153,14 @@ class PartitionImage:
     def segments_changed(self) -> None:
         """Call after each change of the segments. It may have finished a reassignment."""
         self._summary = None
+        self.prune_tails()
         if not self.is_reassigning:
             self.former_assigned = ()
+
+    def prune_tails(self) -> None:
+        """Drop the tails whose segments are uploaded, rewritten or gone."""
+        if self.tails:
+            self.tails = still_needed(self.tails, self.sealed, self.open.id)
 
     def roll_over(
         self, command: RolloverSegment, members: tuple[int, ...], next_members: tuple[int, ...],
@@ -190,6 +199,7 @@ class PartitionImage:
         if command.end_offset > old.first_offset or stays:
             self.sealed.append(sealed)
         self.open, self._summary = opened, None
+        self.prune_tails()
         if self.former_assigned:
             self.segments_changed()
         elif command.next_assigned:
@@ -225,6 +235,7 @@ class PartitionImage:
         self._summary = None
         if not command.size_bytes:
             pass_on_aborts(self.sealed, place, self.sealed.pop(place), is_lost=False)
+            self.prune_tails()
             return None
         compacted = replace(with_log_of(self.sealed[place], command), stored_key="")
         self.sealed[place] = compacted

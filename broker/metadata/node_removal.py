@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterator
 from dataclasses import replace
-from itertools import cycle
+from itertools import cycle, takewhile
+from operator import attrgetter
 from typing import NamedTuple
 
 from walrusmq.broker.metadata.command_checks import check_incarnation, incarnations_of, node_set
@@ -12,6 +13,7 @@ from walrusmq.broker.metadata.commands import NEVER_REGISTERED, RemoveNode
 from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.refusals import NodeInUse, NodeNotRegistered
+from walrusmq.broker.metadata.tails import Tail, of_segment
 from walrusmq.broker.metadata.transaction_facts import pass_on_aborts
 from walrusmq.protocol.errors import PolicyViolation
 from walrusmq.runtime.time_slicer import Steps
@@ -47,7 +49,9 @@ def offsets_only_on(image: ImageState, partition: PartitionImage, gone: Containe
     if any(member in gone for member in opened.members):
         trusted = image.trusted_members(partition) if opened.is_replicated else ()
         if all(member in gone for member in trusted):
-            ranges.append(Offsets(max(opened.first_offset, partition.log_start_offset), None))
+            has_heir = any(member not in gone and member in image.nodes for member in opened.members)
+            stored = [] if has_heir else [each.end_offset for each in _stored_tails(partition)]
+            ranges.append(Offsets(max(opened.first_offset, partition.log_start_offset, *stored), None))
     merged: list[Offsets] = []
     for each in ranges:
         if merged and merged[-1].end == each.first:
@@ -55,6 +59,11 @@ def offsets_only_on(image: ImageState, partition: PartitionImage, gone: Containe
         else:
             merged.append(each)
     return merged
+
+
+def _stored_tails(partition: PartitionImage) -> list[Tail]:
+    """The open segment's tails, up to the first that is lost."""
+    return list(takewhile(attrgetter("stored_key"), of_segment(partition.tails, partition.open.id)))
 
 
 def check_registration(image: ImageState, node_id: int, incarnation: int) -> None:
@@ -94,6 +103,7 @@ def remove_node(image: ImageState, index: int, command: RemoveNode) -> Steps[Non
         partition.assigned, partition.sealed = changed.assigned, changed.sealed
         partition.segments_changed()
         partition.open, partition.member_incarnations = changed.open, changed.member_incarnations
+        partition.prune_tails()
     image.led_counts = +image.led_counts
     forget_node(image, node_id)
 
@@ -124,6 +134,7 @@ def _without(
         leader = next((each for each in assigned if image.is_live(each)), None)
         members = [next(heirs) if leader is None else leader]
         changed.open = _after_gap(image, topic, partition, members[0])
+        _keep_tails(partition, changed)
         changed.member_incarnations = incarnations_of(image, changed.open.members)
         assigned = list(dict.fromkeys([*members, *assigned]))
     changed.assigned = image.intern(assigned or members[:1])
@@ -141,3 +152,15 @@ def _after_gap(image: ImageState, topic: TopicImage, partition: PartitionImage, 
         members=image.intern([leader]),
         transactions=lost.transactions,
     )
+
+
+def _keep_tails(partition: PartitionImage, changed: PartitionImage) -> None:
+    """Put the tails of the lost open segment before its successor, as sealed segments."""
+    tails, opened = _stored_tails(partition), changed.open
+    kept = [each for each in tails if each.end_offset > partition.log_start_offset]
+    changed.sealed += [
+        replace(each.as_segment(), id=number, leader=partition.open.leader)
+        for number, each in enumerate(kept, opened.id)
+    ]
+    if tails:
+        changed.open = replace(opened, id=opened.id + len(kept) + 1, transactions=tails[-1].transactions)

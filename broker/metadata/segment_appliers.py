@@ -22,9 +22,12 @@ from walrusmq.broker.metadata.commands import (
     COPIES_LEVEL,
     DERIVED_EPOCH,
     CompactSegment,
+    ForgetTails,
     MarkCleaned,
     MoveLogStart,
     MoveSegment,
+    NewTail,
+    RecordTails,
     RolloverReason,
     RolloverSegment,
     SetHolders,
@@ -36,7 +39,8 @@ from walrusmq.broker.metadata.refusals import (
     StaleMove,
     StaleRollover,
 )
-from walrusmq.broker.metadata.store_claim import begun_at, is_in_folder
+from walrusmq.broker.metadata.store_claim import is_in_folder
+from walrusmq.broker.metadata.tails import image_tail, with_tail
 from walrusmq.broker.metadata.transaction_facts import pass_on_aborts
 from walrusmq.protocol.errors import (
     InvalidReplicaAssignment,
@@ -208,7 +212,7 @@ def _stored_key(image: ImageState, old: SealedSegment, command: SetHolders) -> s
         return old.stored_key if command.generation == old.generation else ""
     if not key and not command.holders:
         raise InvalidRequest(f"segment {old.id} can't leave the object store, since no node holds it")
-    if key and not (is_in_folder(key, image.store.folder) and begun_at(key) >= image.store.floor):
+    if key and not image.store.admits(key):
         raise InvalidRequest(f"the object {key} is in another folder, or may have been swept")
     return key
 
@@ -229,11 +233,36 @@ def _move_segment(image: ImageState, index: int, command: MoveSegment) -> Sealed
     return _changed_segment(image, partition, place, replace(partition.sealed[place], holders=moved))
 
 
+def _record_tails(image: ImageState, index: int, command: RecordTails) -> bool:
+    return True in [_record_tail(image, index, each) for each in command.tails]
+
+
+def _record_tail(image: ImageState, index: int, new: NewTail) -> bool:
+    """Returns whether the tail replaces one that can't be relied on."""
+    topic, tail = image.topics.get(new.topic_id), image_tail(new.tail)._replace(recorded_at=index)
+    if topic is None or not 0 <= new.partition < len(topic.partitions) or not image.store.admits(tail.stored_key):
+        return False
+    partition = topic.partitions[new.partition]
+    before, opened = partition.tails, partition.open
+    if tail.segment_id != opened.id or (tails := with_tail(before, tail, opened.first_offset)) is None:
+        return False
+    partition.tails = tails
+    return any(not is_in_folder(each.stored_key, image.store.folder) for each in before if each not in tails)
+
+
+def _forget_tails(image: ImageState, index: int, command: ForgetTails) -> None:
+    partition, key = image.partition(command.topic_id, command.partition), command.lost_key
+    kept = partition.tails if key else ()
+    partition.tails = tuple(each._replace(stored_key="") if each.stored_key == key else each for each in kept)
+
+
 SEGMENT_APPLIERS: dict[type, Callable[[ImageState, int, Any], Any]] = {
     RolloverSegment: _roll_over,
     MoveLogStart: _move_log_start,
     CompactSegment: _compact_segment,
     MoveSegment: _move_segment,
     SetHolders: _set_holders,
+    RecordTails: _record_tails,
+    ForgetTails: _forget_tails,
     MarkCleaned: _mark_cleaned,
 }

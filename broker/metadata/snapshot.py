@@ -21,6 +21,7 @@ from walrusmq.broker.metadata.commands import (
     EXPLICIT_EPOCHS_LEVEL,
     CommandAbort,
     CommandListener,
+    CommandTail,
     CommandTransaction,
     NamedValue,
 )
@@ -29,6 +30,7 @@ from walrusmq.broker.metadata.image_parts import NO_LOSSES, NOT_CLEANED, Cleaned
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.quotas import Quotas, SavedQuotas, loaded_quotas, saved_quotas
 from walrusmq.broker.metadata.store_claim import StoreClaim, StoreLineage
+from walrusmq.broker.metadata.tails import image_tail
 from walrusmq.broker.metadata.transaction_facts import image_aborts, image_transactions
 from walrusmq.broker.metadata.users import SavedUser, Users, loaded_users, saved_users
 from walrusmq.protocol.codec import codec
@@ -130,6 +132,7 @@ class SavedPartition:
     copies: int = field(Int16, "6+", default=1, ignorable=True)
     former_assigned: list[int] = field(Array(Int32), "6+", ignorable=True)
     former_copies: int = field(Int16, "6+", default=1, ignorable=True)
+    tails: list[CommandTail] = field(Array(CommandTail), "8+", ignorable=True)
     unwitnessed_id: int = field(Int32, "6+", tag=0, ignorable=True)
     cleaned: SavedCleaned = field(SavedCleaned, "8+", ignorable=True)
 
@@ -193,6 +196,7 @@ class SavedImage:
     store_floor: int = field(Int64, "7+", ignorable=True)
     blocks: list[bytes] = field(Array(Bytes), "8+")
     """Each is a SavedBlock, compressed with lz4."""
+    store_snapshot_index: int = field(Int64, "8+", ignorable=True)
     metrics_configs: list[SavedConfigs] = field(Array(SavedConfigs), "7+", tag=0)
     store_turn: int = field(Int64, "7+", tag=1)
     store_writer: str = field(String, "7+", tag=2)
@@ -258,6 +262,7 @@ def capture_image(image: ImageState) -> Steps[Steps[bytes]]:
         store_owner=image.store.owner,
         store_folder=image.store.folder,
         store_floor=image.store.floor,
+        store_snapshot_index=image.store.snapshot_index,
         store_turn=image.store_lineage.turn,
         store_writer=image.store_lineage.writer,
         store_missed_by=list(image.store_lineage.missed_by),
@@ -354,7 +359,7 @@ def decode_image(snapshot: bytes) -> Steps[DecodedImage]:
         deleted_topics=saved.deleted_topics,
         first_epochs=first_epochs,
         users=(yield from loaded_users(saved.users, saved.decoy_key)),
-        store=StoreClaim(saved.store_owner, saved.store_folder, saved.store_floor),
+        store=StoreClaim(saved.store_owner, saved.store_folder, saved.store_floor, saved.store_snapshot_index),
         store_lineage=StoreLineage(
             saved.store_turn,
             saved.store_writer,
@@ -461,7 +466,7 @@ def _topic(
             intern(each.assigned), each.log_start_offset, sealed, opened, incarnations, each.copies
         )
         partition.former_assigned, partition.former_copies = intern(each.former_assigned), each.former_copies
-        partition.unwitnessed_id = each.unwitnessed_id
+        partition.unwitnessed_id, partition.tails = each.unwitnessed_id, tuple(map(image_tail, each.tails))
         if each.cleaned.offset or each.cleaned.erased_index:
             partition.cleaned = Cleaned(each.cleaned.offset, each.cleaned.expiry_ms, each.cleaned.erased_index)
         partitions.append(partition)

@@ -12,6 +12,7 @@ from walrusmq.protocol.primitives import Int32, Int64, String
 from walrusmq.protocol.schema import field, message
 
 SEGMENTS = "segments"
+TAILS = "tails"
 KEY_PARTS = 4
 """How many parts a segment's key has, between slashes."""
 MAX_INDEX_DIGITS = 18
@@ -26,6 +27,12 @@ class StoreClaim(NamedTuple):
     """The only folder of the store in which the cluster writes and deletes."""
     floor: int = 0
     """Uploads that began before this index of the metadata log are refused: their objects may have been deleted."""
+    snapshot_index: int = 0
+    """A restore finds the tails that were recorded up to this index of the metadata log. See `RecordSnapshot`."""
+
+    def admits(self, key: str) -> bool:
+        """Whether the metadata may begin to refer to this object."""
+        return is_in_folder(key, self.folder) and begun_at(key) >= self.floor
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")
@@ -41,7 +48,7 @@ class ClaimStore:
 def claimed(claim: StoreClaim, command: ClaimStore) -> StoreClaim:
     """The claim after the command."""
     folder = command.folder if command.folder and command.replaced_folder == claim.folder else claim.folder
-    return StoreClaim(claim.owner or command.owner, folder, max(claim.floor, command.floor))
+    return claim._replace(owner=claim.owner or command.owner, folder=folder, floor=max(claim.floor, command.floor))
 
 
 class StoreLineage(NamedTuple):
@@ -83,6 +90,13 @@ def segment_key(
 ) -> str:
     """The key for an upload that begins at this index of the metadata log."""
     return f"{folder}/{SEGMENTS}/{topic_id.hex()}-{partition}/{segment_id:010}-{generation}-{index}-{chance}"
+
+
+def tail_key(
+    folder: str, topic_id: bytes, partition: int, segment_id: int, position: int, index: int, chance: str
+) -> str:
+    """Like `segment_key`, for the tail that begins at this byte of the segment."""
+    return f"{folder}/{TAILS}/{topic_id.hex()}-{partition}/{segment_id:010}-{position}-{index}-{chance}"
 
 
 def begun_at(key: str) -> int:

@@ -3,9 +3,12 @@
 ``assembly`` builds it all. ``bucket`` talks to the store, and ``objects`` is the format of a stored segment.
 
 - ``claim`` finds the folder in which this cluster may write, and ``turns`` keeps clones out. ``health`` tells what
-  fails, and ``backlog`` what isn't stored yet.
-- ``uploads`` stores segments, ``local_retention`` drops the nodes' copies, and the ``sweeper`` deletes objects.
-  ``stand_ins`` says when a node uploads in place of another. ``repairs`` handles missing and damaged objects.
+  fails. ``scans`` walks through the metadata's segments.
+- ``backlog`` tracks what isn't stored yet, and how long it has been ``waiting``. It has the new bytes of open segments
+  uploaded as ``tails``.
+- ``uploads`` stores segments, ``local_retention`` drops the nodes' copies, and the ``sweeper`` deletes objects
+  that its ``listings`` find unused. ``stand_ins`` says when a node uploads in place of another. ``repairs`` handles
+  missing and damaged objects.
 - ``downloads`` gets and verifies the parts of an object. ``reads`` serves consumers from the ``cache``.
 - ``snapshots`` stores the metadata for a restore, as ``snapshot_objects`` with their ``lineage``.
   ``old_folders`` says when the folder that was restored can go.

@@ -10,7 +10,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.metadata.acls import ChangeAcls
-from walrusmq.broker.metadata.commands import RemoveNode, RolloverSegment, SetConfigs, SetHolders
+from walrusmq.broker.metadata.commands import (
+    EndSession,
+    RecordTails,
+    RegisterNode,
+    RemoveNode,
+    ResourceType,
+    RolloverSegment,
+    SetConfigs,
+    SetHolders,
+)
 from walrusmq.broker.metadata.image import ImageReplaced
 from walrusmq.broker.metadata.store_claim import ClaimStore
 from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials
@@ -24,8 +33,10 @@ from walrusmq.broker.object_store.local_retention import LocalRetention
 from walrusmq.broker.object_store.old_folders import OldFolders
 from walrusmq.broker.object_store.reads import StoredReads
 from walrusmq.broker.object_store.repairs import RETRY_S, Repairs
+from walrusmq.broker.object_store.scans import Scans
 from walrusmq.broker.object_store.snapshots import Snapshots
 from walrusmq.broker.object_store.sweeper import Sweeper
+from walrusmq.broker.object_store.tails import Tails
 from walrusmq.broker.object_store.uploads import Uploads
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.protocol.errors import KafkaError
@@ -35,6 +46,7 @@ from walrusmq.runtime.tasks import Tasks
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.partition_services import PartitionServices
+    from walrusmq.segments.sealed.local_segments import LocalSegment
     from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.store")
@@ -48,6 +60,8 @@ SHORTEST_CHECK_S = 0.05
 ANSWER_S = 1.5
 LAST_SNAPSHOT_S = 2.0
 """At shutdown, the store must first answer within `ANSWER_S`. `LAST_SNAPSHOT_S` is reserved for the snapshot."""
+STORE_CONFIGS = "remote."
+"""Every config that decides whether a topic is stored has this in its name."""
 CACHE_FOLDER = "cache"
 WHAT = "be used"  # in reports, this follows "the object store can't"
 
@@ -81,9 +95,11 @@ class ObjectStore:
         self._retention = LocalRetention(parts, partitions, claim, downloads, health)
         self._repairs: Repairs = Repairs(parts, store.files, partitions.sealed.changes, claim, downloads, health)
         self._old_folders = OldFolders(parts, downloads)
-        self.backlog = Backlog(parts, partitions, health)
+        self._tails = Tails(parts, store.files, self._uploads, claim, health)
+        self.backlog = Backlog(parts, partitions, self._tails, health)
+        self._scans = Scans(parts, self._found)
         self.snapshots = Snapshots(parts, partitions, bucket, claim, health, self._old_folders)
-        self.sweeper = Sweeper(parts, self._repairs, bucket, claim, health, self.snapshots.protected)
+        self.sweeper = Sweeper(parts, self._repairs, bucket, claim, health, self.snapshots.unprotected)
         self._tasks = Tasks(logger)
         partitions.use_object_store(self._reads, downloads)
 
@@ -98,15 +114,15 @@ class ObjectStore:
         self._tasks.every(self.snapshots.check_s, self.snapshots.store_if_due, "storing a snapshot of the metadata")
         self._tasks.every(lambda: RETRY_S, self._repairs.retry, "repairing objects")
         self._tasks.every(self._repairs.scrub_pause_s, self._repairs.scrub, "scrubbing the object store")
-        self._tasks.every(lambda: self._parts.settings.monitor_check_ms / 1000, self.backlog.measure, "the backlog")
-        self._catch_up()
+        self._tasks.every(self.backlog.check_s, self.backlog.check, "checking the backlog")
+        self._scans.schedule()
 
-    def _catch_up(self) -> None:
-        self._uploads.catch_up()
-        self.backlog.catch_up()
+    def _found(self, found: LocalSegment) -> None:
+        self._uploads.found(found)
+        self.backlog.found(found)
 
     async def store_all(self) -> None:
-        """Before a clean shutdown, seal and upload this node's segments, and then a snapshot of the metadata."""
+        """Before a clean shutdown, upload this node's records, and then a snapshot of the metadata."""
         if not self._parts.settings.store_stop_s:
             return
         until_s = asyncio.get_running_loop().time() + self._parts.settings.store_stop_s
@@ -127,8 +143,8 @@ class ObjectStore:
         """Abandon all work."""
         self._parts.image.unsubscribe(self._follow)
         await self._tasks.end()
-        workers = self._uploads, self._retention, self._repairs, self._old_folders, self.backlog, self._reads
-        for part in (*workers, self._downloads, self.claim, self.cache):
+        workers = self._scans, self._tails, self._uploads, self._retention, self._repairs, self._old_folders
+        for part in (*workers, self.backlog, self._reads, self._downloads, self.claim, self.cache):
             await part.stop()
         await self.bucket.close()
 
@@ -139,16 +155,23 @@ class ObjectStore:
     def _follow(self, index: int, command: Any, result: Any) -> None:
         self._uploads.follow(command)
         self.backlog.follow(command)
-        if isinstance(command, SetHolders) and command.stored_key:
-            self.claim.record_created(command.stored_key)
-        elif isinstance(command, ImageReplaced | RemoveNode):
-            self._catch_up()
-        elif isinstance(command, SetConfigs):
-            self.backlog.catch_up()
-        elif isinstance(command, SetCredentials | DeleteCredential | ChangeAcls) or (
-            isinstance(command, ClaimStore) and command.folder
-        ):
-            self.snapshots.store_soon()
+        match command:
+            case SetHolders() if command.stored_key:
+                self.claim.record_created(command.stored_key)
+            case RecordTails():
+                for each in command.tails:
+                    self.claim.record_created(each.tail.stored_key)
+                if result:  # the newest snapshot names a tail that is lost
+                    self.snapshots.store_soon()
+            case ImageReplaced() | RemoveNode() | RegisterNode() | EndSession():
+                self._scans.schedule()
+            case SetConfigs() if any(STORE_CONFIGS in each.name for each in command.configs):
+                self._scans.schedule(command.name if command.resource_type == ResourceType.TOPIC else None)
+            case ClaimStore() if command.folder:
+                self._scans.schedule()
+                self.snapshots.store_soon()
+            case SetCredentials() | DeleteCredential() | ChangeAcls():
+                self.snapshots.store_soon()
         if isinstance(command, RolloverSegment) or (isinstance(command, SetHolders) and command.stored_key):
             self._retention.schedule_check((command.topic_id, command.partition))
 

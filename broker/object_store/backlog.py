@@ -1,84 +1,121 @@
-"""Tracks the *backlog*: the records that aren't in the object store yet, and that a restore would therefore lose."""
+"""Tracks the *backlog*: the records that aren't in the object store yet, and that a restore would therefore lose.
+
+It also keeps the backlog short. An open segment's new records go to the store as a tail, unless the segment is large
+enough to be sealed. If a record still isn't safe in time, whatever the reason, its segment is sealed. Any of its
+holders can then upload it, and a restore finds it even without a new snapshot.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import logging
+from math import inf
 from typing import TYPE_CHECKING, Any
+from zlib import crc32
 
-from walrusmq.broker.metadata.commands import RolloverSegment, SetHolders
+from walrusmq.broker.metadata.commands import AGEING_LEVEL, ForgetTails, RolloverSegment, SetHolders
+from walrusmq.broker.metadata.tails import of_segment
 from walrusmq.broker.metadata.topics import TRANSACTIONS_TOPIC
 from walrusmq.broker.object_store.bucket import StoreError
-from walrusmq.broker.object_store.claim import sealed_segments
 from walrusmq.broker.object_store.snapshot_objects import in_words
+from walrusmq.broker.object_store.tails import usable_tails
+from walrusmq.broker.object_store.waiting import Waiting
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
+from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.time_slicer import batches
 from walrusmq.runtime.work_queue import WorkQueue
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.health import Health
+    from walrusmq.broker.object_store.tails import Tails
     from walrusmq.broker.partition_services import PartitionServices
     from walrusmq.segments.leader.partition import Partition
     from walrusmq.segments.sealed.local_segments import LocalSegment
+    from walrusmq.segments.segment import PartitionKey
 
 logger = logging.getLogger("walrusmq.store")
 
+SEALED_BYTES = 16 << 20
+"""An open segment of this size is sealed when its upload is due. Larger tails would upload too much twice."""
+SPREAD = 0.25
+"""Each partition's tail is due earlier by up to this share of the interval, so that they aren't all due together."""
+GRACE_MS = 60_000
+"""The time for uploading a tail and a snapshot, on top of their intervals."""
 UPLOAD_MS = 600_000
 """A record is late if it isn't stored this long after its segment should have been sealed."""
+CHECKS_PER_TAIL = 4
+SHORTEST_CHECK_MS = 20
 SEALS_AT_ONCE = 50
 POLL_S = 0.02
 WHAT = "keep up"  # in reports, this follows "the object store can't"
 
 
 class Backlog:
-    """Measures the age of the backlog's oldest record, and has the backlog uploaded before a shutdown.
+    """Measures the age of the backlog's oldest record, and has open segments uploaded in time and before a shutdown.
 
-    It counts the cluster's sealed segments, and the open ones that this node leads.
+    It counts the cluster's sealed segments, and the open ones that this node leads. Times are monotonic seconds.
     """
 
-    def __init__(self, parts: NodeParts, partitions: PartitionServices, health: Health) -> None:
+    def __init__(self, parts: NodeParts, partitions: PartitionServices, tails: Tails, health: Health) -> None:
         self._parts = parts
         self._image = parts.image
         self._led = partitions.led
         self._rollovers = partitions.rollovers
+        self._tails = tails
         self._health = health
-        self._scans: WorkQueue[None] = WorkQueue(self._scan, 1, logger, "looking for unstored segments")
-        self._open_since_ms: dict[SegmentName, int] = {}
-        self._sealed_since_ms: dict[SegmentName, int] = {}
-        self._oldest_ms: int | None = None
+        self._unwanted = WorkQueue(self._forget_tails, SEALS_AT_ONCE, logger, "forgetting tails")
+        self._open: dict[PartitionKey, Waiting] = {}
+        self._sealed_since_s: dict[SegmentName, float] = {}
+        self._checked_s = parts.clock.monotonic()
+        self._oldest_s: float | None = None
         self.is_late = False
 
     async def stop(self) -> None:
-        await self._scans.stop()
+        await self._unwanted.stop()
 
     @property
     def age_s(self) -> float:
-        """The age of the oldest record that isn't uploaded yet, as of the last `measure`. 0 if there is none."""
-        return 0 if self._oldest_ms is None else max(0, self._parts.clock.now_ms() - self._oldest_ms) / 1000
+        """The age of the oldest record that a restore would lose, as of the last `check`. 0 if there is none."""
+        return 0 if self._oldest_s is None else self._parts.clock.monotonic() - self._oldest_s
 
-    def catch_up(self) -> None:
-        """Schedule a scan of all segments."""
-        self._scans.add(None)
+    @property
+    def _tails_ms(self) -> int:
+        return self._parts.settings.store_tails_ms if self._image.feature_level >= AGEING_LEVEL else 0
+
+    @property
+    def _seal_ms(self) -> int:
+        """A segment is sealed once a restore would lose a record of this age. 0 means never."""
+        settings = self._parts.settings
+        if not self._tails_ms:
+            return settings.remote_storage_seal_ms
+        return self._tails_ms + settings.remote_snapshot_interval_ms + GRACE_MS
+
+    def check_s(self) -> float:
+        monitor_ms = self._parts.settings.monitor_check_ms
+        return min(monitor_ms, max(self._tails_ms / CHECKS_PER_TAIL or monitor_ms, SHORTEST_CHECK_MS)) / 1000
 
     def follow(self, command: Any) -> None:
         if isinstance(command, RolloverSegment | SetHolders):
             name = SegmentName(command.topic_id, command.partition, command.segment_id)
             if self._waits(find_sealed(self._image, name)):
-                self._sealed_since_ms.setdefault(name, self._open_since_ms.get(name, self._parts.clock.now_ms()))
+                waiting = self._open.get((command.topic_id, command.partition))
+                since_s = waiting.oldest_s if waiting and waiting.segment_id == name.segment_id else None
+                self._sealed_since_s.setdefault(name, self._parts.clock.monotonic() if since_s is None else since_s)
 
-    async def _scan(self, _: None) -> None:
-        """Find the sealed segments that aren't uploaded. Their age is estimated from their newest timestamp.
+    def found(self, found: LocalSegment) -> None:
+        """Count a sealed segment if it isn't uploaded. Its age is estimated from its newest timestamp.
 
         A compacted segment's age counts from now, since its records may have been uploaded before the compaction.
         """
-        now_ms = self._parts.clock.now_ms()
-        async for each in self._parts.slicer.each(sealed_segments(self._image)):
-            if each is not None and self._waits(each):
-                is_dated = 0 <= each.segment.max_timestamp < now_ms and not each.segment.generation
-                self._sealed_since_ms.setdefault(name_of(each), each.segment.max_timestamp if is_dated else now_ms)
+        if self._waits(found):
+            written_ms = -1 if found.segment.generation else found.segment.max_timestamp
+            self._sealed_since_s.setdefault(name_of(found), self._as_monotonic(written_ms))
+
+    def _as_monotonic(self, time_ms: int) -> float:
+        """A time that is unknown, or lies ahead, counts as now."""
+        clock = self._parts.clock
+        return clock.monotonic() - (max(0, clock.now_ms() - time_ms) / 1000 if time_ms >= 0 else 0)
 
     def _waits(self, current: LocalSegment | None) -> bool:
         if current is None or current.segment.stored_key or not current.segment.size_bytes:
@@ -86,37 +123,107 @@ class Backlog:
         topic = self._image.topics.get(current.topic_id)
         return topic is not None and bool(self._led.log_config(topic).is_stored)
 
-    def _with_open_records(self) -> Iterator[Partition | None]:
-        for each in self._led:
-            yield each if each.config.is_stored and each.log.position and each.topic != TRANSACTIONS_TOPIC else None
+    def _is_stored(self, partition: Partition) -> bool:
+        """Open segments of internal topics don't count: each snapshot seals them, so its age covers them."""
+        return partition.config.relies_on_store and not partition.is_gone and partition.topic_id in self._image.topics
 
-    async def measure(self) -> None:
-        """Update `age_s`. Open segments of internal topics don't count, because the snapshot's age covers them."""
-        slicer, sealed = self._parts.slicer, self._sealed_since_ms
-        self._open_since_ms = {
-            SegmentName(each.topic_id, each.index, each.log.segment.id): each.log.started_ms
-            async for each in slicer.each(self._with_open_records())
-            if each is not None and not each.config.is_reserved and each.log.started_ms >= 0
-        }
+    async def check(self) -> None:
+        """Start the uploads and seals that are due, and update `age_s`. Call this every `check_s`."""
+        slicer, sealed, now_s = self._parts.slicer, self._sealed_since_s, self._parts.clock.monotonic()
+        followed, oldest_s = {}, inf
+        async for partition in slicer.each(self._led):
+            key = partition.topic_id, partition.index
+            if self._is_stored(partition) and partition.log.position:
+                followed[key] = waiting = self._follow_open(partition, now_s)
+                if waiting.oldest_s is not None:
+                    oldest_s = min(oldest_s, waiting.oldest_s)
+            elif partition.config.is_stored is False and not partition.is_gone and self._has_tails(key):
+                self._unwanted.add(key)
+        self._open, self._checked_s = followed, now_s
         async for name in slicer.each(list(sealed)):
-            if not self._waits(find_sealed(self._image, name)):
+            if self._waits(find_sealed(self._image, name)):
+                oldest_s = min(oldest_s, sealed[name])
+            else:
                 del sealed[name]
-        self._oldest_ms = min([*self._open_since_ms.values(), *sealed.values()], default=None)
-        seal_ms = self._parts.settings.remote_storage_seal_ms
-        self.is_late = bool(seal_ms) and self.age_s * 1000 > seal_ms + UPLOAD_MS
+        self._oldest_s = None if oldest_s == inf else oldest_s
+        self.is_late = bool(self._seal_ms) and self.age_s * 1000 > self._seal_ms + UPLOAD_MS
         if self.is_late:
             age = in_words(int(self.age_s * 1000))
             self._health.failed(WHAT, StoreError(f"a restore would lose records that are {age} old"))
         else:
             self._health.worked(WHAT)
 
+    def _follow_open(self, partition: Partition, now_s: float) -> Waiting:
+        log, key, tails_s = partition.log, (partition.topic_id, partition.index), self._tails_ms / 1000
+        tails, recorded = usable_tails(self._image, partition), self._image.partition(*key).tails
+        waiting, since_s = self._open.get(key), self._checked_s
+        if waiting is None or waiting.segment_id != log.segment.id:
+            # After a restart, the age of the records behind the tails is unknown. Their upload counts as due.
+            is_resumed = bool(recorded) and recorded[-1].segment_id == log.segment.id
+            waiting = Waiting(log.segment.id)
+            since_s = now_s - tails_s if is_resumed else self._as_monotonic(log.started_ms)
+        waiting.update(partition.high_position, tails, self._image.store.snapshot_index, since_s)
+        if not partition.is_open:
+            return waiting
+        if tails and tails[-1].end_position > log.position:
+            logger.error("%s has lost records that are in the object store, so its segment is sealed", partition)
+            partition.mark_open_log_suspect()
+        elif waiting.oldest_s is not None and 0 < self._seal_ms <= (now_s - waiting.oldest_s) * 1000:
+            self._rollovers.begin(partition, "age")
+        elif tails_s and waiting.fresh_s is not None:
+            is_broken = len(of_segment(recorded, log.segment.id)) > len(tails)
+            if is_broken or now_s - waiting.fresh_s >= tails_s * (1 - SPREAD * _lot_of(key)):
+                waiting.asked(now_s)
+                self._store_open(partition)
+        return waiting
+
+    def _store_open(self, partition: Partition) -> None:
+        if partition.log.position >= SEALED_BYTES:
+            self._rollovers.begin(partition, "age")
+        else:
+            self._tails.store_soon(partition)
+
+    def _has_tails(self, key: PartitionKey) -> bool:
+        return key[0] in self._image.topics and bool(self._image.partition(*key).tails)
+
+    async def _forget_tails(self, key: PartitionKey) -> None:
+        try:
+            await self._parts.proposer.propose_batched(ForgetTails(topic_id=key[0], partition=key[1]))
+        except KafkaError as error:
+            logger.info("the tails of a topic that isn't stored any more are dropped later: %s", error)
+
+    def _lacks_tail(self, partition: Partition) -> bool:
+        if not (self._is_stored(partition) and partition.is_open):
+            return False
+        tails = usable_tails(self._image, partition)
+        return partition.high_position > (tails[-1].end_position if tails else 0)
+
     async def store_all(self) -> None:
-        """Seal this node's open segments, and wait until all its segments are uploaded. The caller limits the time."""
+        """Upload all records that this node has, and wait for that. The caller limits the time."""
         slicer, me = self._parts.slicer, self._parts.me.node_id
-        unsealed = [each async for each in slicer.each(self._with_open_records()) if each is not None]
+        unsealed = [each async for each in slicer.each(self._led) if self._needs_seal(each)]
+        small = [each async for each in slicer.each(self._led) if self._lacks_tail(each) and not self._needs_seal(each)]
+        async for partition in slicer.each(small):
+            self._tails.store_soon(partition)
         for some in batches(unsealed, SEALS_AT_ONCE):
             if seals := [self._rollovers.begin(each, "age") for each in some if each.is_open and not each.is_gone]:
                 await asyncio.wait(seals)
-        async for name in slicer.each(list(self._sealed_since_ms)):
+        async for partition in slicer.each(small):
+            while self._lacks_tail(partition):
+                self._tails.store_soon(partition)
+                await asyncio.sleep(POLL_S)
+        async for name in slicer.each(list(self._sealed_since_s)):
             while (held := find_sealed(self._image, name)) and self._waits(held) and me in held.segment.holders:  # noqa: ASYNC110
                 await asyncio.sleep(POLL_S)
+
+    def _needs_seal(self, partition: Partition) -> bool:
+        """Whether a shutdown seals the open segment, instead of uploading a tail."""
+        config, position = partition.config, partition.log.position
+        if not (config.is_stored and position) or partition.topic == TRANSACTIONS_TOPIC:
+            return False
+        return config.is_reserved or not self._tails_ms or position >= SEALED_BYTES
+
+
+def _lot_of(key: PartitionKey) -> float:
+    """A number between 0 and 1 that is always the same for a partition."""
+    return crc32(key[0] + key[1].to_bytes(4)) / 2**32

@@ -9,22 +9,20 @@ from __future__ import annotations
 
 import logging
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import STORE_LEVEL, TURNS_LEVEL
 from walrusmq.broker.metadata.store_claim import SEGMENTS, ClaimStore, MissFolder, is_in_folder
 from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, Refused, StoreError
+from walrusmq.broker.object_store.scans import sealed_segments, segment_at
 from walrusmq.broker.object_store.turns import OtherWriter, Turns, random_name
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.tasks import SharedWork
-from walrusmq.segments.sealed.local_segments import LocalSegment
 
 if TYPE_CHECKING:
-    from walrusmq.broker.metadata.image import ClusterImage
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.health import Health
-    from walrusmq.runtime.time_slicer import Steps
 
 logger = logging.getLogger("walrusmq.store")
 
@@ -38,28 +36,6 @@ Turns can't shut a clone out of such a store, so a node deletes only the objects
 """
 MAX_FAILED_DELETES = 20
 """After this many failed deletions in a row, the store counts as down. Permission errors aren't counted."""
-
-
-def sealed_segments(image: ClusterImage) -> Iterator[LocalSegment | None]:
-    """Yield all sealed segments, and None after each partition so the caller can pause.
-
-    The image may change meanwhile.
-    """
-    for topic in list(image.topics.values()):
-        for index, partition in enumerate(topic.partitions):
-            for segment in partition.sealed[:]:
-                yield LocalSegment(topic.name, topic.id, index, segment)
-            yield None
-
-
-def named_objects(image: ClusterImage, folder: str) -> Steps[dict[str, LocalSegment]]:
-    """The segments that are stored in a folder, by key."""
-    named = {}
-    for each in sealed_segments(image):
-        if each is not None and is_in_folder(each.segment.stored_key, folder):
-            named[each.segment.stored_key] = each
-        yield
-    return named
 
 
 class Claim:
@@ -200,11 +176,14 @@ class Claim:
     async def _mark_again(self, folder: str) -> None:
         """Write the folder's missing marker again, unless the URL seems to lead to the wrong store."""
         image, url = self._image, self._parts.settings.remote_storage_url
-        named, has_objects = await self._parts.slicer.run(named_objects(image, folder)), False
+        slicer, has_objects, is_all_held = self._parts.slicer, False, True
         async for some in self._bucket.list(f"{folder}/{SEGMENTS}"):
-            has_objects |= any(each.key in named for each in some)
+            for each in () if has_objects else some:
+                has_objects = has_objects or await slicer.run(segment_at(image, each.key)) is not None
         if not has_objects:
-            is_all_held = all([each.segment.holders async for each in self._parts.slicer.each(named.values())])
+            async for held in slicer.each(sealed_segments(image)):
+                if held is not None and is_in_folder(held.segment.stored_key, folder) and not held.segment.holders:
+                    is_all_held = False
             if not (is_all_held and await self._do_all_miss_it()):
                 raise StoreError(
                     f"{url} lacks {folder}/{MARKER}, so it isn't where this cluster has stored its segments. All nodes "

@@ -124,7 +124,9 @@ def table_head(data: Buffer) -> tuple[int, int] | None:
 class LogBlocks:
     """Cuts a local log into blocks, verifies each batch, and builds the table. Called on a thread."""
 
-    def __init__(self, files: Files, path: str, segment: SealedSegment) -> None:
+    def __init__(self, files: Files, path: str, segment: SealedSegment, start: int = 0) -> None:
+        """For a tail, ``segment`` describes only the part of the file that begins at the byte ``start``."""
+        self._start = start
         self._files = files
         self._path = path
         self._segment = segment
@@ -138,6 +140,12 @@ class LogBlocks:
     def is_done(self) -> bool:
         return self._position == self._segment.size_bytes
 
+    def encode_table(self) -> bytes:
+        return self.table.encode(self._segment)
+
+    def _read(self, fd: int, size: int, position: int) -> bytes:
+        return read_exactly(self._files, fd, size, self._start + position)
+
     def next_block(self) -> bytes:
         """Raises DamagedLog, OSError."""
         files, table = self._files, self.table
@@ -145,7 +153,7 @@ class LogBlocks:
         fd = files.open(self._path)
         try:
             self._place = self._place or LogPlace.of_sealed(self._segment, load_gaps(files, self._path, self._segment))
-            read, first_offset = partial(read_exactly, files, fd), self._next_offset
+            read, first_offset = partial(self._read, fd), self._next_offset
             block = self._scan(read, self._place)
             data = read(block.size_bytes, block.position)
             # Verify the exact bytes that are uploaded, because the object may become the only copy.

@@ -6,14 +6,14 @@ The restored cluster copies the old segments into its own folder. In doubt, the 
 from __future__ import annotations
 
 import logging
-from collections.abc import Collection
+from collections.abc import AsyncIterator, Collection, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.store_claim import SEGMENTS, begun_at, is_in_folder
-from walrusmq.broker.object_store.bucket import Bucket, StoreError
-from walrusmq.broker.object_store.claim import sealed_segments
+from walrusmq.broker.metadata.store_claim import SEGMENTS, TAILS, begun_at, is_in_folder
+from walrusmq.broker.object_store.bucket import Bucket, Listed, StoreError
 from walrusmq.broker.object_store.lineage import Origin, decode_origins
+from walrusmq.broker.object_store.scans import sealed_segments
 from walrusmq.broker.object_store.snapshot_objects import read_snapshot, snapshots_by_folder
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.runtime.work_queue import WorkQueue
@@ -28,9 +28,16 @@ if TYPE_CHECKING:
 logger = logging.getLogger("walrusmq.store")
 
 
+async def list_objects(bucket: Bucket, folder: str, partition: str = "") -> AsyncIterator[Sequence[Listed]]:
+    """The segments and tails in a cluster's folder, or only those of one partition. Raises StoreError."""
+    for kind in (SEGMENTS, TAILS):
+        async for some in bucket.list(f"{folder}/{kind}/{partition}".rstrip("/")):
+            yield some
+
+
 async def last_upload_in(bucket: Bucket, folder: str) -> int:
     """The index of the metadata log at which the folder's newest upload began, or -1. Raises StoreError."""
-    listing = bucket.list(f"{folder}/{SEGMENTS}")
+    listing = list_objects(bucket, folder)
     return max([max((begun_at(each.key) for each in some), default=-1) async for some in listing], default=-1)
 
 
@@ -45,9 +52,9 @@ async def why_needed(origin: Origin, downloads: Downloads, slicer: TimeSlicer) -
     if await last_upload_in(bucket, origin.folder) > origin.last_upload:
         return "it has segments that were stored after the restore"
     for folder, others in by_folder.items():
-        keys = await slicer.run((await read_snapshot(bucket, others[-1])).keys())
-        if any([is_in_folder(key, origin.folder) async for key in slicer.each(keys)]):
-            return f"the newest snapshot in {folder} needs objects in it"
+        async for keys in slicer.each((await read_snapshot(bucket, others[-1])).keys()):
+            if any(is_in_folder(key, origin.folder) for key in keys):
+                return f"the newest snapshot in {folder} needs objects in it"
     return None
 
 
@@ -116,9 +123,10 @@ async def original_of(image: ClusterImage, segment: SealedSegment, downloads: Do
     if not (origins := decode_origins(image.store_lineage.origins)):
         return None
     url, (*_, partition, name) = origins[-1].other_url, segment.stored_key.split("/")
-    bucket, start = downloads.bucket_at(url), f"{origins[-1].folder}/{SEGMENTS}/{partition}"
-    alike = f"{start}/{name.rsplit('-', 2)[0]}-"
-    for key in [each.key async for some in bucket.list(start) for each in some if each.key.startswith(alike)]:
+    bucket, folder = downloads.bucket_at(url), origins[-1].folder
+    alike = f"{folder}/{SEGMENTS}/{partition}/{name.rsplit('-', 2)[0]}-", f"{folder}/{TAILS}/"
+    listing = list_objects(bucket, folder, partition)
+    for key in [each.key async for some in listing for each in some if each.key.startswith(alike)]:
         original = replace(segment, stored_key=f"{url}/{key}" if url else key)
         if original == segment or not await downloads.is_intact(original):
             continue

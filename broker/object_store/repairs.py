@@ -3,7 +3,7 @@
 If a node has the segment, the object's key is removed from the metadata, which causes a new upload. The data may also
 come from a local file that awaits deletion, or from the folder that the cluster was restored from. Without any such
 source, a missing object is left alone, since it may come back. From a damaged object, the intact batches are salvaged
-after every node has been asked for a replica.
+after every node has been asked for a replica. A bad tail is marked as lost, and its leader uploads it again.
 """
 
 from __future__ import annotations
@@ -15,15 +15,14 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.commands import Confirmation
+from walrusmq.broker.metadata.commands import Confirmation, ForgetTails
 from walrusmq.broker.metadata.holders import live_holders
-from walrusmq.broker.metadata.store_claim import segment_in
 from walrusmq.broker.object_store.bucket import ObjectMissing, StoreError
-from walrusmq.broker.object_store.claim import sealed_segments
 from walrusmq.broker.object_store.objects import DamagedObject
 from walrusmq.broker.object_store.old_folders import original_of
+from walrusmq.broker.object_store.scans import pages_of, partition_at, partitions_of, segment_at
 from walrusmq.broker.repair.holder_changes import refusals
-from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
+from walrusmq.broker.repair.transfers import find_sealed, name_of
 from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
 from walrusmq.runtime.tasks import SharedWork
 from walrusmq.runtime.throttle import Throttle
@@ -32,6 +31,7 @@ from walrusmq.segments.log.abort_files import write_aborts
 from walrusmq.segments.log.partition_folder import ABORTS
 from walrusmq.segments.sealed.compacted_files import salvage
 from walrusmq.segments.sealed.copied_files import LogCopy
+from walrusmq.segments.sealed.local_segments import LocalSegment
 
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
@@ -40,7 +40,6 @@ if TYPE_CHECKING:
     from walrusmq.broker.object_store.health import Health
     from walrusmq.broker.repair.holder_changes import HolderChanges
     from walrusmq.runtime.files import Files
-    from walrusmq.segments.sealed.local_segments import LocalSegment
 
 logger = logging.getLogger("walrusmq.store")
 
@@ -106,18 +105,27 @@ class Repairs:
             await self._work.outcome(key, partial(self._repair, key))
         except (KafkaError, OSError) as error:
             self._tried[key] = True
-            if self._segment_at(key) is not None:
+            if await self._object_at(key) is not None:
                 self._health.failed(WHAT, StoreError(f"{key}: {error}"))
         else:
             self._health.worked(WHAT)
 
-    def _segment_at(self, key: str) -> LocalSegment | None:
-        current = find_sealed(self._image, SegmentName(*segment_in(key)))
-        return current if current is not None and current.segment.stored_key == key else None
+    async def _segment_at(self, key: str) -> LocalSegment | None:
+        return await self._parts.slicer.run(segment_at(self._image, key))
+
+    def _tail_at(self, key: str) -> LocalSegment | None:
+        if (found := partition_at(self._image, key)) is None:
+            return None
+        topic, index, _ = found
+        tails = (each for each in topic.partitions[index].tails if each.stored_key == key)
+        return next((LocalSegment(topic.name, topic.id, index, each.as_segment()) for each in tails), None)
+
+    async def _object_at(self, key: str) -> LocalSegment | None:
+        return self._tail_at(key) or await self._segment_at(key)
 
     async def _fault_of(self, key: str) -> ObjectMissing | DamagedObject | None:
         try:
-            if (current := self._segment_at(key)) is not None:
+            if (current := await self._object_at(key)) is not None:
                 await self._downloads.verify(current.segment)
         except (ObjectMissing, DamagedObject) as error:
             await self._claim.check()  # the whole store may be gone
@@ -125,10 +133,14 @@ class Repairs:
         return None
 
     async def _repair(self, key: str) -> None:
-        fault, current = await self._fault_of(key), self._segment_at(key)
+        fault, current = await self._fault_of(key), await self._segment_at(key)
         if isinstance(fault, DamagedObject) and current is not None and not current.segment.holders:
             await asyncio.sleep(LASTING_S)
-            fault, current = await self._fault_of(key), self._segment_at(key)
+            fault, current = await self._fault_of(key), await self._segment_at(key)
+        if fault is not None and (tail := self._tail_at(key)) is not None:
+            forget = ForgetTails(topic_id=tail.topic_id, partition=tail.index, lost_key=key)
+            await self._parts.proposer.propose_batched(forget)
+            _report(tail, fault)
         if fault is None or current is None:
             return
         if current.segment.holders:
@@ -218,25 +230,30 @@ class Repairs:
         return max(delay_s * (DELAYS_PER_SCRUB if self._has_scrubbed else 1), SHORTEST_PAUSE_S)
 
     async def scrub(self) -> None:
-        """Slowly verify the objects whose first holder is this node.
+        """Slowly verify the objects whose first holder is this node, and the tails of the partitions that it leads.
 
         The aim is to find damage while a holder can still upload the segment again.
         """
-        self._has_scrubbed, me = True, self._parts.me
-        keys = [
-            each.segment.stored_key
-            async for each in self._parts.slicer.each(sealed_segments(self._image))
-            if each is not None and each.segment.stored_key and each.segment.holders[:1] == (me.node_id,)
-        ]
-        first = me.incarnation * SPREAD % len(keys) if keys else 0
-        for key in keys[first:] + keys[:first]:
-            await self._throttle.spend(MIN_READ_BYTES)
-            if (current := self._segment_at(key)) is not None:
-                # `Downloads` has already reported a bad object to `suspect`, and outages are reported elsewhere.
-                with suppress(StoreError):
-                    async with aclosing(self._downloads.parts(current.segment)) as parts:
-                        async for part in parts:
-                            await self._throttle.spend(len(part))
+        self._has_scrubbed, me, slicer = True, self._parts.me, self._parts.slicer
+        partitions = [each async for _, _, each in slicer.each(partitions_of(self._image.topics.values()))]
+        first = me.incarnation * SPREAD % len(partitions) if partitions else 0
+        async for partition in slicer.each(partitions[first:] + partitions[:first]):
+            keys = [each.stored_key for each in partition.tails if partition.open.leader == me.node_id]
+            async for page in slicer.each(pages_of(partition)):
+                keys += [each.stored_key for each in page if each.holders[:1] == (me.node_id,)]
+            start = me.incarnation * SPREAD % len(keys) if keys else 0
+            async for key in slicer.each(keys[start:] + keys[:start]):
+                if key:
+                    await self._scrub(key)
+
+    async def _scrub(self, key: str) -> None:
+        await self._throttle.spend(MIN_READ_BYTES)
+        if (current := await self._object_at(key)) is not None:
+            # `Downloads` has already reported a bad object to `suspect`, and outages are reported elsewhere.
+            with suppress(StoreError):
+                async with aclosing(self._downloads.parts(current.segment)) as parts:
+                    async for part in parts:
+                        await self._throttle.spend(len(part))
 
 
 def _report(current: LocalSegment, fault: StoreError) -> None:

@@ -10,7 +10,7 @@ Later formats must begin in the same way, so that every version can tell which o
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from struct import Struct
 from typing import NamedTuple
 
@@ -63,15 +63,12 @@ class SnapshotContent(NamedTuple):
             raise UnreadableSnapshot(f"it has format {self.version}, and this version reads up to {FORMAT_VERSION}")
         return bytes(self.rest)
 
-    def keys(self) -> Steps[list[str]]:
-        """The object keys of the segments that the snapshot refers to."""
-        found: list[str] = []
+    def keys(self) -> Iterator[list[str]]:
+        """The keys of the segments and tails that the snapshot refers to, some at a time."""
         begun = b""
         for at in range(0, len(self.key_lines), STEP_BYTES):
             *lines, begun = (begun + self.key_lines[at : at + STEP_BYTES]).split(b"\n")
-            found += [line.decode(errors="replace") for line in lines]
-            yield
-        return found
+            yield [line.decode(errors="replace") for line in lines]
 
 
 def encode_snapshot(keys: Iterable[str], image: bytes, description: Description | None = None) -> Steps[bytes]:

@@ -13,20 +13,24 @@ from __future__ import annotations
 import asyncio
 import copy
 import logging
-import sys
-from collections.abc import Collection, Iterable, Iterator
+from array import array
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
+from operator import attrgetter
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.commands import RolloverReason
+from walrusmq.broker.metadata.commands import RecordSnapshot, RolloverReason
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.snapshot import UnreadableSnapshot
 from walrusmq.broker.metadata.store_claim import is_in_folder
+from walrusmq.broker.metadata.tails import of_segment
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC, SCHEMAS_TOPIC
 from walrusmq.broker.object_store.bucket import Bucket, ObjectArchived, ObjectMissing, StoreError
 from walrusmq.broker.object_store.lineage import Description, decode_origins
 from walrusmq.broker.object_store.objects import DamagedObject
+from walrusmq.broker.object_store.scans import objects_of
 from walrusmq.broker.object_store.snapshot_objects import (
     SnapshotName,
     encode_snapshot,
@@ -41,6 +45,7 @@ from walrusmq.runtime.time_slicer import Steps, batches
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import PartitionImage
+    from walrusmq.broker.metadata.tails import Tail
     from walrusmq.broker.node_parts import NodeParts
     from walrusmq.broker.object_store.claim import Claim
     from walrusmq.broker.object_store.health import Health
@@ -57,6 +62,8 @@ UPLOADS_WAIT_S = 60.0
 """How long a snapshot waits for the segments of compacted partitions, unless its interval is shorter."""
 EARLY_MS = 2_000
 """The delay before a snapshot that `store_soon` has requested."""
+RECORD_S = 1.0
+"""How long a node waits for the metadata log after a snapshot. At a shutdown, the controller may be gone."""
 POLL_S = 0.05
 SEALS_AT_ONCE = 50
 KEYS_PER_STEP = 2_000
@@ -70,8 +77,8 @@ WHAT = "keep a recent snapshot of the metadata"  # in reports, this follows "the
 class Snapshots:
     """Takes the snapshots that a restore begins with, and deletes the expired ones.
 
-    An old snapshot is deleted only after a new snapshot was read back. `protected` keeps the sweeper from deleting the
-    segments of any snapshot, including a snapshot in progress.
+    An old snapshot is deleted only after a new snapshot was read back. `unprotected` keeps the sweeper from deleting
+    the segments of any snapshot, including a snapshot in progress.
     """
 
     def __init__(
@@ -92,8 +99,8 @@ class Snapshots:
         """When the segments with committed offsets were sealed, for a snapshot that isn't stored yet."""
         self._chains: dict[PartitionKey, PartitionImage] = {}
         """The partitions of the snapshot that is being taken."""
-        self._named: dict[SnapshotName, list[str]] = {}
-        """For each known snapshot, the keys in this cluster's folder that it refers to."""
+        self._named: dict[SnapshotName, array[int]] = {}
+        """The hashes of each known snapshot's keys in this cluster's folder. A collision only keeps an object."""
         self._old_folders = old_folders
         self._wanted_index = 0
         """A snapshot is taken early unless the newest snapshot includes this index of the metadata log."""
@@ -187,8 +194,10 @@ class Snapshots:
         slicer = self._parts.slicer
         try:
             await self._copy_compacted(kept, wait_s)
+            copied_at = self._image.applied_index
             image = await slicer.run(self._copy_image())
-            keys = [key async for key in slicer.each(_keys_of(each for _, _, each in image.partitions())) if key]
+            keys = [key async for some in slicer.each(_keys_of(self._chains.values())) for key in some]
+            named_index = await slicer.run(self._named_index(copied_at))
             folder, lineage = await self._claim.confirm(image.applied_index), self._image.store_lineage
             if folder != image.store.folder or (kept and kept[-1].folder != folder):
                 raise StoreError("the cluster's folder has changed meanwhile")
@@ -209,8 +218,26 @@ class Snapshots:
                 raise
         finally:
             self._chains = {}
+        if named_index > self._image.store.snapshot_index:
+            await self._record(named_index)
         await self._old_folders.follow(folder, keys, is_first=not kept)
         return name
+
+    def _named_index(self, copied_at: int) -> Steps[int]:
+        """The index for `RecordSnapshot`: that of the newest tail in the copy, but none beyond the copy's beginning."""
+        newest = 0
+        for chain in self._chains.values():
+            newest = max([newest, *(each.recorded_at for each in chain.tails)])
+            yield
+        return min(newest, copied_at)
+
+    async def _record(self, named_index: int) -> None:
+        """Tell the leaders that their tails count now. If that fails, the next snapshot does it."""
+        try:
+            async with asyncio.timeout(RECORD_S):
+                await self._parts.proposer.propose(RecordSnapshot(index=named_index))
+        except (TimeoutError, KafkaError) as error:
+            logger.info("the snapshot is stored, but the nodes may not know yet: %s", str(error) or "no answer")
 
     async def _seal_offsets(self) -> None:
         for name in (OFFSETS_TOPIC, SCHEMAS_TOPIC):
@@ -241,6 +268,7 @@ class Snapshots:
             if topic is not None and before is not None and index < len(before.partitions):
                 chain = self._chain(topic_id, index, topic.partitions[index])
                 chain.sealed = with_earlier(chain, before.partitions[index].sealed)
+                chain.tails = earlier_tails(chain, before.partitions[index])
 
     async def _last_image(self, kept: list[SnapshotName]) -> ClusterImage:
         """The image in the newest readable snapshot, or an empty image if there is none."""
@@ -282,32 +310,41 @@ class Snapshots:
         for topic in list(image.topics.values()):
             partitions = []
             for index, partition in enumerate(topic.partitions):
-                partitions.append(self._chain(topic.id, index, partition))
+                partitions.append(chain := self._chain(topic.id, index, partition))
+                if chain.open.id == partition.open.id:  # a compacted partition may have been copied a while ago
+                    closed = [each for each in chain.tails if each.segment_id != chain.open.id]
+                    chain.tails = (*closed, *of_segment(partition.tails, chain.open.id))
                 yield
             image.topics[topic.id] = replace(topic, partitions=partitions)
         # Use the latest index: the copied segments may refer to entries that were applied during the copy.
         image.applied_index = self._image.applied_index
         return image
 
-    async def protected(self) -> Collection[str]:
-        """The keys that any snapshot refers to, including the snapshots of other clusters. Raises StoreError."""
+    async def unprotected(self, keys: list[str]) -> list[str]:
+        """Those keys that no snapshot refers to, not even one of another cluster. Raises StoreError."""
+        if not keys:
+            return []
         slicer, folder = self._parts.slicer, self._image.store.folder
+        left = {hash(key): key async for key in slicer.each(keys)}
         # Read `_chains` before listing the store. A snapshot that finishes in between is then seen at least once.
-        keys = {key async for key in slicer.each(_keys_of(list(self._chains.values())))}
+        async for some in slicer.each(_keys_of(list(self._chains.values()))):
+            for key in some:
+                left.pop(hash(key), None)
         names = [name for some in (await snapshots_by_folder(self._bucket)).values() for name in some]
         self._named = {name: self._named[name] for name in names if name in self._named}
         for name in names:
             if name not in self._named and (found := await self._keys_in(name, folder)) is not None:
                 self._named[name] = found
-            async for some in slicer.each(batches(self._named.get(name, []), KEYS_PER_STEP)):
-                keys.update(some)
-        return keys
+            async for hashes in slicer.each(batches(self._named.get(name, ()), KEYS_PER_STEP)):
+                for each in left.keys() & hashes:
+                    del left[each]
+        return list(left.values())
 
-    async def _keys_in(self, name: SnapshotName, folder: str) -> list[str] | None:
-        """A snapshot's keys in ``folder``. None if the snapshot is unreadable, in which case the next sweep retries."""
-        slicer = self._parts.slicer
+    async def _keys_in(self, name: SnapshotName, folder: str) -> array[int] | None:
+        """The hashes of a snapshot's keys in ``folder``. None if it is unreadable, and then the next sweep retries."""
+        slicer, hashes = self._parts.slicer, array("q")
         try:
-            keys = await slicer.run((await read_snapshot(self._bucket, name)).keys())
+            content = await read_snapshot(self._bucket, name)
         except ObjectArchived:
             raise
         except ObjectMissing:  # it has just expired
@@ -315,7 +352,9 @@ class Snapshots:
         except DamagedObject as error:
             logger.error("%s. Nothing can be restored from it", error)
             return None
-        return [sys.intern(key) async for key in slicer.each(keys) if is_in_folder(key, folder)]
+        async for keys in slicer.each(content.keys()):
+            hashes.extend(hash(key) for key in keys if is_in_folder(key, folder))
+        return hashes
 
 
 def expired_among(names: list[SnapshotName], count: int, interval_ms: int) -> list[SnapshotName]:
@@ -343,8 +382,23 @@ def with_earlier(partition: PartitionImage, earlier: list[SealedSegment]) -> lis
     return [by_id[each] for each in sorted(by_id)]
 
 
-def _keys_of(partitions: Iterable[PartitionImage]) -> Iterator[str]:
-    return (segment.stored_key for partition in partitions for segment in partition.sealed)
+def earlier_tails(partition: PartitionImage, earlier: PartitionImage) -> tuple[Tail, ...]:
+    """The tails for such a chain. They stand for the segments that were compacted since, and have no object now."""
+    sealed, own = partition.sealed, {each.segment_id for each in partition.tails}
+
+    def is_needed(tail: Tail) -> bool:
+        place = bisect_right(sealed, tail.first_offset, key=attrgetter("end_offset"))
+        now = sealed[place] if place < len(sealed) else None
+        if now is not None and now.first_offset <= tail.first_offset:
+            return not now.stored_key and tail.end_offset <= now.end_offset
+        return tail.end_offset <= (now or partition.open).first_offset
+
+    kept = [each for each in earlier.tails if each.segment_id not in own and is_needed(each)]
+    return tuple(sorted([*kept, *partition.tails], key=attrgetter("segment_id", "position")))
+
+
+def _keys_of(partitions: Iterable[PartitionImage]) -> Iterator[list[str]]:
+    return ([each.stored_key for each in page] for partition in partitions for page in objects_of(partition))
 
 
 def _copy_attribute(owner: object, name: str) -> object:

@@ -9,15 +9,18 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.store_claim import SEGMENTS, ClaimStore, begun_at
+from walrusmq.broker.metadata.store_claim import ClaimStore, begun_at
 from walrusmq.broker.object_store.bucket import Bucket, ObjectMissing, StoreError
-from walrusmq.broker.object_store.claim import Claim, named_objects
+from walrusmq.broker.object_store.claim import Claim
+from walrusmq.broker.object_store.listings import Listings, unnamed_among
+from walrusmq.broker.object_store.old_folders import list_objects
+from walrusmq.broker.object_store.scans import partitions_of
 from walrusmq.broker.repair.transfers import find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
-from walrusmq.runtime.time_slicer import batches
+from walrusmq.runtime.time_slicer import Steps, batches
 
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
@@ -30,13 +33,15 @@ logger = logging.getLogger("walrusmq.store")
 SHORTEST_INTERVAL_S = 0.2
 LONGEST_INTERVAL_S = 900.0
 REPAIRS_AT_ONCE = 16
+DELETED_AT_ONCE = 20_000
+"""How many keys are compared with the metadata and the snapshots together."""
 WHAT = "be swept"  # in reports, this follows "the object store can't"
 
 
 class Sweeper:
     """Compares the cluster's folder with the metadata. It deletes unused objects, and has missing objects repaired.
 
-    It never deletes an object that the metadata refers to, or whose key ``protected_keys`` returns. If that function
+    It never deletes an object that the metadata refers to, or whose key ``unprotected`` leaves out. If that function
     raises, nothing is deleted.
     """
 
@@ -47,7 +52,7 @@ class Sweeper:
         bucket: Bucket,
         claim: Claim,
         health: Health,
-        protected_keys: Callable[[], Awaitable[Collection[str]]],
+        unprotected: Callable[[list[str]], Awaitable[list[str]]],
     ) -> None:
         self._parts = parts
         self._image = parts.image
@@ -55,8 +60,9 @@ class Sweeper:
         self._bucket = bucket
         self._claim = claim
         self._health = health
-        self._unnamed_since_s: dict[str, float] = {}
-        self._protected_keys = protected_keys
+        self._unnamed_since_s: dict[str, dict[str, float]] = {}
+        """By partition and key, so that no single table gets large."""
+        self._unprotected = unprotected
 
     def interval_s(self) -> float:
         return min(max(self._delay_s / 4, SHORTEST_INTERVAL_S), LONGEST_INTERVAL_S)
@@ -83,21 +89,18 @@ class Sweeper:
             self._health.worked(WHAT)
 
     async def _sweep(self, folder: str) -> None:
-        slicer, image = self._parts.slicer, self._image
-        unlisted, unnamed = await slicer.run(named_objects(image, folder)), {}
-        async for some in self._bucket.list(f"{folder}/{SEGMENTS}"):
-            now_s = self._parts.clock.monotonic()
-            for key, size_bytes, _ in some:
-                if key in unlisted and size_bytes <= unlisted[key].segment.size_bytes:
-                    continue  # the object is truncated, so it counts as missing
-                if unlisted.pop(key, None) is None and 0 <= begun_at(key) <= image.applied_index:
-                    unnamed[key] = self._unnamed_since_s.get(key, now_s)
-        self._unnamed_since_s = unnamed
-        until_s = self._parts.clock.monotonic() - self._delay_s
-        is_controller = self._parts.proposer.log.leader == self._parts.me.node_id
-        due = [key async for key, since_s in slicer.each(unnamed.items()) if since_s <= until_s and is_controller]
-        lost = await self._repair(unlisted.values())
-        await self._delete(folder, [key async for key in slicer.each(due) if self._claim.may_delete(key)])
+        slicer, image, listings, missing = self._parts.slicer, self._image, Listings(self._image), []
+        listed_at = image.applied_index
+        async for some in list_objects(self._bucket, folder):
+            await slicer.run(listings.add(some))
+        async for topic, index, partition in slicer.each(partitions_of(image.topics.values())):
+            absent = await slicer.run(listings.compare(topic, index, partition, folder))
+            missing += [each for each in absent if begun_at(each.segment.stored_key) <= listed_at]
+        due = await slicer.run(self._due_among(listings))
+        lost = await self._repair(missing)
+        if self._parts.proposer.log.leader == self._parts.me.node_id:
+            for keys in batches(due, DELETED_AT_ONCE):
+                await self._delete([key async for key in slicer.each(keys) if self._claim.may_delete(key)])
         if lost:
             first = lost[0]
             raise ObjectMissing(
@@ -105,26 +108,37 @@ class Sweeper:
                 f"{first.segment.first_offset} to {first.segment.end_offset - 1} of {first.topic}-{first.index}"
             )
 
-    async def _delete(self, folder: str, due: list[str]) -> None:
+    def _due_among(self, listings: Listings) -> Steps[list[str]]:
+        """Note since when each object has been unreferenced. Returns those whose delay is over."""
+        now_s, before, due = self._parts.clock.monotonic(), self._unnamed_since_s, []
+        self._unnamed_since_s = {}
+        for prefix, keys in listings.unnamed():
+            known, unnamed = before.pop(prefix, {}), self._unnamed_since_s.setdefault(prefix, {})
+            for key in keys:
+                if 0 <= begun_at(key) <= self._image.applied_index:
+                    unnamed[key] = known.get(key, now_s)
+                    due += [key] if unnamed[key] <= now_s - self._delay_s else []
+                yield
+        while before:
+            before.popitem()
+            yield
+        return due
+
+    async def _delete(self, due: list[str]) -> None:
         slicer, image = self._parts.slicer, self._image
         if due := await self._unprotected(due):
             floor = max([begun_at(key) async for key in slicer.each(due)]) + 1
             await self._parts.proposer.propose(ClaimStore(floor=floor))
-            named = await slicer.run(named_objects(image, folder))
-            due = await self._unprotected([key async for key in slicer.each(due) if key not in named])
+            due = await self._unprotected(await slicer.run(unnamed_among(image, due)))
             await self._claim.delete(due, image.applied_index, self._count_deleted)
 
     def _count_deleted(self) -> None:
         self._parts.metrics.store_deleted_objects += 1
 
-    async def _unprotected(self, keys: list[str]) -> list[str]:
-        protected = await self._protected_keys() if keys else ()
-        return [key async for key in self._parts.slicer.each(keys) if key not in protected]
-
-    async def _repair(self, unlisted: Collection[LocalSegment]) -> list[LocalSegment]:
+    async def _repair(self, unlisted: list[LocalSegment]) -> list[LocalSegment]:
         """Repair missing objects. Returns the segments that are still neither in the store nor on any node."""
         lost = []
-        for some in batches(list(unlisted), REPAIRS_AT_ONCE):
+        for some in batches(unlisted, REPAIRS_AT_ONCE):
             await asyncio.gather(*(self._repairs.repair(each.segment.stored_key) for each in some))
             for each in some:
                 if find_sealed(self._image, name_of(each)) == each and not each.segment.holders:

@@ -16,18 +16,15 @@ from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.metadata.commands import (
     CompactSegment,
-    EndSession,
     MoveSegment,
-    RegisterNode,
     RolloverSegment,
-    SetConfigs,
     SetHolders,
 )
 from walrusmq.broker.metadata.holders import live_holders
 from walrusmq.broker.metadata.image import StaleMove
-from walrusmq.broker.metadata.store_claim import ClaimStore, is_in_folder, segment_key
+from walrusmq.broker.metadata.store_claim import is_in_folder, segment_key
 from walrusmq.broker.object_store.bucket import PART_BYTES, Bucket, StoreError
-from walrusmq.broker.object_store.claim import Claim, sealed_segments
+from walrusmq.broker.object_store.claim import Claim
 from walrusmq.broker.object_store.objects import LogBlocks
 from walrusmq.broker.object_store.stand_ins import StandIns, Turn
 from walrusmq.broker.object_store.turns import random_name
@@ -45,6 +42,7 @@ if TYPE_CHECKING:
     from walrusmq.broker.partition_services import PartitionServices
     from walrusmq.runtime.files import Buffer, Files
     from walrusmq.segments.sealed.local_segments import LocalSegment
+    from walrusmq.segments.segment import SealedSegment
 
 logger = logging.getLogger("walrusmq.store")
 
@@ -80,7 +78,6 @@ class Uploads:
         self._downloads = downloads
         self._health = health
         self._thread = Background("walrus-uploads")
-        self._scans: WorkQueue[None] = WorkQueue(self._scan, 1, logger, "looking for segments to store")
         self._queues = [
             WorkQueue(self._store, at_once, logger, "storing a segment") for at_once in (SMALL_AT_ONCE, LARGE_AT_ONCE)
         ]
@@ -89,24 +86,14 @@ class Uploads:
 
     async def stop(self) -> None:
         """Abandon the uploads. The next start repeats them."""
-        await self._scans.stop()
         for queue in self._queues:
             await queue.stop()
         await self._thread.stop()
 
-    def catch_up(self) -> None:
-        """Schedule a scan of all segments."""
-        self._scans.add(None)
-
     def follow(self, command: Any) -> None:
         """Check the segments that an applied command may have affected."""
-        match command:
-            case RolloverSegment() | SetHolders() | CompactSegment() | MoveSegment():
-                self._consider(SegmentName(command.topic_id, command.partition, command.segment_id), NEW)
-            case SetConfigs() | RegisterNode() | EndSession():
-                self.catch_up()
-            case ClaimStore() if command.folder:
-                self.catch_up()
+        if isinstance(command, RolloverSegment | SetHolders | CompactSegment | MoveSegment):
+            self._consider(SegmentName(command.topic_id, command.partition, command.segment_id), NEW)
 
     async def stand_in(self) -> None:
         """Upload the segments that other holders have failed to upload in time, if this node can reach the store."""
@@ -128,10 +115,10 @@ class Uploads:
                 stand_ins.take_over(name)
                 self._consider(name, NEW)
 
-    async def _scan(self, _: None) -> None:
-        async for each in self._parts.slicer.each(sealed_segments(self._image)):
-            if each is not None and self._is_wanted(each):
-                self._consider(name_of(each), NEW)
+    def found(self, found: LocalSegment) -> None:
+        """Check a segment that a scan has found."""
+        if self._is_wanted(found):
+            self._consider(name_of(found), NEW)
 
     def _consider(self, name: SegmentName, rank: int) -> None:
         if (current := self._mine(name)) is not None:
@@ -199,25 +186,32 @@ class Uploads:
         """Returns the key of a verified object. Raises StoreError, OSError, DamagedLog."""
         segment, folder = current.segment, await self._claim.folder()
         key = segment_key(folder, *current.key, self._image.applied_index, random_name())
-        self._claim.record_created(key)
-        is_here = self._parts.me.node_id in segment.holders
-        async with aclosing(self._parts_of(current) if is_here else self._downloads.parts(segment)) as parts:
-            if segment.size_bytes > PART_BYTES:
-                await self._bucket.put_parts(key, parts)
-            else:
-                await self._bucket.put(key, b"".join([part async for part in parts]))
-        await self._downloads.verify(replace(segment, stored_key=key))
+        if self._parts.me.node_id in segment.holders:
+            path = self._changes.transfers.folder_of(current).log_of(segment)
+            parts = self.parts_of(LogBlocks(self._files, path, segment))
+        else:
+            parts = self._downloads.parts(segment)
+        await self.put(replace(segment, stored_key=key), parts)
         # If a network folder was unmounted, the upload has gone to the local disk without an error.
         await self._claim.check()
-        self._parts.metrics.store_uploads += 1
-        self._parts.metrics.store_uploaded_bytes += segment.size_bytes
         return key
 
-    async def _parts_of(self, held: LocalSegment) -> AsyncGenerator[Buffer]:
-        blocks = LogBlocks(self._files, self._changes.transfers.folder_of(held).log_of(held.segment), held.segment)
+    async def put(self, segment: SealedSegment, parts: AsyncGenerator[Buffer]) -> None:
+        """Store a segment or a tail under its key, and read it back. Raises StoreError, OSError, DamagedLog."""
+        self._claim.record_created(segment.stored_key)
+        async with aclosing(parts):
+            if segment.size_bytes > PART_BYTES:
+                await self._bucket.put_parts(segment.stored_key, parts)
+            else:
+                await self._bucket.put(segment.stored_key, b"".join([part async for part in parts]))
+        await self._downloads.verify(segment)
+        self._parts.metrics.store_uploads += 1
+        self._parts.metrics.store_uploaded_bytes += segment.size_bytes
+
+    async def parts_of(self, blocks: LogBlocks) -> AsyncGenerator[Buffer]:
         while not blocks.is_done:
             yield await self._thread.run(blocks.next_block)
-        yield blocks.table.encode(held.segment)
+        yield blocks.encode_table()
 
     async def _record(self, uploaded: LocalSegment, key: str) -> None:
         """Record the key in the metadata, and retry if the holders change meanwhile. Raises KafkaError."""

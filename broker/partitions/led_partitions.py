@@ -535,10 +535,10 @@ class LedPartitions:
         configs = configs_in_effect(topic.name, topic.configs, self._settings)
         if topic.name == SCHEMAS_TOPIC and self.is_reserved(topic.name):
             configs = {**configs, "cleanup.policy": "compact"}  # retention would delete schemas
-            if self._settings.remote_storage_url and self._settings.remote_storage_seal_ms:
+            if self._settings.store_within_ms:
                 # Seal segments by age, so that new schemas reach the object store. The controller, which stores the
                 # metadata snapshots, doesn't request that seal unless it runs the registry too.
-                configs = {"segment.ms": str(self._settings.remote_storage_seal_ms), **configs}
+                configs = {"segment.ms": str(self._settings.store_within_ms), **configs}
         own = self.is_reserved(topic.name), frozenset(configs.items())
         config = self._configs.get(own)
         if config is None:

@@ -190,7 +190,7 @@ def _report(plan: _Plan, survey: Survey, identity: NodeIdentity, now_ms: int) ->
     name, missing = survey.source.name, survey.missing
     logger.warning("restored cluster %s as %s, from %s", name.cluster_id, identity.cluster_id, survey.summary(now_ms))
     logger.warning(
-        "what wasn't sealed and stored is lost. Committed offsets that were lowered to their partition's end: %d. Open "
+        "what wasn't stored is lost. Committed offsets that were lowered to their partition's end: %d. Open "
         "transactions that were aborted: %d",
         plan.lowered_offsets,
         len({each.producer_id for _, _, partition in plan.image.partitions() for each in partition.open.transactions}),

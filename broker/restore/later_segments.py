@@ -1,7 +1,7 @@
 """Lets a restore recover the segments that were uploaded after the metadata snapshot. `Survey` uses this.
 
-Only sealed segments are ever uploaded. An object's key identifies its partition and its segment, and the rest of the
-segment's metadata can be derived from its batches. So the snapshot only has to know the topic.
+Only sealed segments count here, not tails. An object's key identifies its partition and its segment, and the rest of
+the segment's metadata can be derived from its batches. So the snapshot only has to know the topic.
 """
 
 from __future__ import annotations

@@ -18,6 +18,7 @@ from walrusmq.broker.object_store.old_folders import last_upload_in
 from walrusmq.broker.object_store.snapshot_objects import in_words
 from walrusmq.broker.restore import later_segments, new_image
 from walrusmq.broker.restore.first_batches import StoredGroups
+from walrusmq.broker.restore.from_tails import use_tails
 from walrusmq.broker.restore.source import Source, Sources, utc
 from walrusmq.segments.segment import place_of
 
@@ -36,7 +37,7 @@ MAX_NAMED = 10
 
 
 class Missing(NamedTuple):
-    """Records that the old cluster had sealed, but that can't be restored."""
+    """Records that the old cluster had sealed or uploaded, but that can't be restored."""
 
     what: str
     why: str
@@ -81,6 +82,8 @@ class Survey:
         named = [(topic, each) for topic, _, chain in image.partitions() for each in chain.sealed if each.stored_key]
         faults = await self._faults_among(named)
         await self._add_later({each.stored_key for _, each in named}, faults, sources)
+        tails = [(topic, each) for topic, _, chain in image.partitions() for each in use_tails(chain, faults)]
+        faults |= await self._faults_among((topic, each) for topic, each in tails if each.stored_key)
         async for topic, index, partition in self._slicer.each(image.partitions()):
             self._record_missing(topic, index, partition, faults)
             new_image.keep_stored(partition, faults)

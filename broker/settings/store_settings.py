@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from ipaddress import ip_address
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
 from walrusmq.broker.settings.sources import ours, section
@@ -16,6 +16,8 @@ STORE_URL = UrlText(
     r"(s3|gs|az)://[A-Za-z0-9][A-Za-z0-9_.-]*(/(?!\.\.?(/|\Z))[\w.=-]+)*/?|file://(/[^/?#\0]+)+/?",
 )
 
+SEAL, UPLOAD = "remote.storage.seal.ms", "remote.storage.upload.ms"
+SNAPSHOT_MS = 300_000
 MAX_SNAPSHOTS = 1_000
 STORE_STOP_S = 6.0
 """The extra time that a shutdown may take to upload the last records. Docker kills a container after 10 s."""
@@ -81,6 +83,10 @@ class StoreSettings:
 
     __slots__ = ()
 
+    if TYPE_CHECKING:
+
+        def is_given(self, name: str) -> bool: ...
+
     remote_storage_url: str | None = ours(
         STORE_URL,
         None,
@@ -119,16 +125,24 @@ class StoreSettings:
         "How long an object stays after its segment was removed or compacted, or its upload was abandoned.",
         is_changeable=True,
     )
+    remote_storage_upload_ms: int = ours(
+        Integer(0, MAX_INT64),
+        240_000,
+        "The longest time until a record is uploaded, without sealing a small segment. A restore gets the record once "
+        "the next snapshot is stored. 0: upload only sealed segments.",
+        is_changeable=True,
+    )
     remote_storage_seal_ms: int = ours(
         Integer(0, MAX_INT64),
         600_000,
-        "The longest time from a segment's first record until it is sealed and uploaded. Segments are also uploaded "
-        "when their node stops. 0: only segment.ms and the size limits seal a segment.",
+        "The longest time from a segment's first record until it is sealed and uploaded. If you set it, it replaces "
+        "remote.storage.upload.ms, unless you set both. Otherwise it applies only while open segments aren't uploaded. "
+        "0: only segment.ms and the size limits seal a segment.",
         is_changeable=True,
     )
     remote_snapshot_interval_ms: int = ours(
         Integer(0, MAX_INT64),
-        300_000,
+        SNAPSHOT_MS,
         "How often the metadata and the committed offsets go to the object store, for a restore. 0: never.",
         is_changeable=True,
     )
@@ -158,4 +172,22 @@ class StoreSettings:
     @property
     def store_stop_s(self) -> float:
         """The extra time that a shutdown may take to upload the last records."""
-        return STORE_STOP_S if self.remote_storage_url and self.remote_storage_seal_ms else 0.0
+        return STORE_STOP_S if self.store_within_ms else 0.0
+
+    @property
+    def store_tails_ms(self) -> int:
+        """How soon a record is uploaded as part of a tail. 0 if the settings rule tails out.
+
+        Only a snapshot makes a tail count, so tails are of no use if snapshots are rare.
+        """
+        upload_ms, snapshot_ms = self.remote_storage_upload_ms, self.remote_snapshot_interval_ms
+        is_replaced = self.is_given(SEAL) and not self.is_given(UPLOAD)
+        return 0 if is_replaced or not 0 < snapshot_ms <= max(upload_ms, SNAPSHOT_MS) else upload_ms
+
+    @property
+    def store_within_ms(self) -> int:
+        """How soon a record is uploaded, in a tail or in a sealed segment. 0 if there is no such limit."""
+        tails_ms, seal_ms = self.store_tails_ms, self.remote_storage_seal_ms
+        if not self.remote_storage_url:
+            return 0
+        return min(tails_ms, seal_ms) if tails_ms and seal_ms and self.is_given(SEAL) else tails_ms or seal_ms

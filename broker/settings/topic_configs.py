@@ -12,6 +12,7 @@ from typing import Any
 from walrusmq.broker.settings.config_rows import ConfigRow, ConfigSource, Synonym, node_synonyms
 from walrusmq.broker.settings.node_settings import SETTINGS, Settings, find_setting
 from walrusmq.broker.settings.sources import TopicConfig
+from walrusmq.broker.settings.store_settings import SEAL
 from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
 from walrusmq.broker.settings.typed_values import MAX_QUANTITY_CHARACTERS, WrongValue, plain_text, unit_of
 from walrusmq.broker.settings.value_types import CODECS, COMPRESSION_TYPE, Integer, invalid_value, missing_codec
@@ -115,7 +116,7 @@ def log_config(configs: Mapping[str, str], settings: Settings, *, is_reserved: b
     if is_stored and not is_reserved and values["local.retention.bytes"] >= 0:
         segment_bytes = min(segment_bytes, max(values["local.retention.bytes"], SMALLEST_STORED_BYTES))
     segment_ms = _segment_ms(values["segment.ms"], retention_ms, compaction)
-    if is_stored and not is_reserved and settings.remote_storage_seal_ms:
+    if is_stored and not is_reserved and settings.remote_storage_seal_ms and settings.is_given(SEAL):
         segment_ms = min(segment_ms, max(settings.remote_storage_seal_ms, SHORTEST_SEGMENT_MS))
     return LogConfig(
         max_segment_entries=values["walrus.segment.entries"],

@@ -41,7 +41,7 @@ def check_partition(partition: PartitionImage, image: ImageState, name: str, off
         )
     for segment in partition.sealed:
         assert segment.first_offset <= segment.end_offset, f"{name}: segment {segment.id} has a negative count"
-        assert segment.holders, f"{name}: nobody holds segment {segment.id}"
+        assert segment.holders or segment.stored_key, f"{name}: nobody holds segment {segment.id}"
         assert set(segment.holders) <= image.nodes.keys(), f"{name}: a removed node holds segment {segment.id}"
     for before, after in zip(partition.sealed, chain[1:], strict=True):
         where = f"{name}: segment {after.id}"

@@ -177,7 +177,7 @@ groups:
       severity: warning
     annotations:
       summary: A restore from the object store would lose records that are {{ humanizeDuration $value }} old.
-      description: Their segments aren't sealed or uploaded. `walrusmq doctor` says why.
+      description: Uploads or snapshots fail, or are too slow. `walrusmq doctor` says why.
   - alert: WalrusSnapshotTooOld
     expr: walrus_store_snapshot_age_seconds{job=~"walrusmq(-cluster)?"} and walrus_store_snapshot_late{job=~"walrusmq(-cluster)?"} == 1
     for: 5m

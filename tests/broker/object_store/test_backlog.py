@@ -26,7 +26,7 @@ async def test_an_old_unstored_record_is_reported(tmp_path, monkeypatch):
     async with old_node(tmp_path, monitor_check_ms=20) as node:
         await until(lambda: node.services.unstored_age_ms() > 0)
         assert not warnings(node)
-        monkeypatch.setattr(backlog, "UPLOAD_MS", -node.settings.remote_storage_seal_ms)
+        monkeypatch.setattr(backlog, "UPLOAD_MS", -600_000)
         await until(lambda: "a restore would lose records that are" in warnings(node))
         assert node.object_store.backlog.is_late
 

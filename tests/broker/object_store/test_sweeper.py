@@ -36,17 +36,17 @@ async def test_only_what_nothing_has_named_for_the_delay_is_swept(tmp_path: Path
             await sweeper.sweep()
         assert set(lasting_objects(bucket)) == before
 
-        async def failing() -> list[str]:
+        async def failing(keys) -> list[str]:
             raise StoreError("a snapshot can't be read")
 
-        async def protecting() -> list[str]:
-            return [protected]
+        async def protecting(keys) -> list[str]:
+            return [key for key in keys if key != protected]
 
         node.settings.remote_storage_delete_delay_ms = 0
-        sweeper._protected_keys = failing
+        sweeper._unprotected = failing
         await sweeper.sweep()
         assert set(lasting_objects(bucket)) == before
-        sweeper._protected_keys = protecting
+        sweeper._unprotected = protecting
         await sweeper.sweep()
         assert before - set(lasting_objects(bucket)) == {removed}
         del bucket.objects[named]

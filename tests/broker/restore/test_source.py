@@ -7,6 +7,7 @@ import json
 import logging
 import shutil
 import subprocess
+from itertools import chain
 
 import pytest
 from support.broker_process import installed_command
@@ -38,7 +39,7 @@ async def refusal(folder, name, **given):
 def as_an_earlier_release_wrote_them(folder):
     for path in folder.glob("bucket/*/snapshots/*[0-9][0-9][0-9]"):
         content = decode_snapshot(path.read_bytes(), "")
-        path.write_bytes(run_to_end(encode_snapshot(run_to_end(content.keys()), content.image())))
+        path.write_bytes(run_to_end(encode_snapshot(chain(*content.keys()), content.image())))
 
 
 async def test_a_practice_that_outlives_its_original_is_not_taken_for_it(tmp_path):

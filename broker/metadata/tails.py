@@ -1,0 +1,128 @@
+"""*Tails* are the pieces of an open segment that are in the object store. No I/O.
+
+A segment's tails follow each other from its first byte. They stay in the metadata until the whole segment is uploaded.
+Only a restore reads them, or a cluster that has lost all copies of the segment.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from walrusmq.broker.metadata.commands import CommandTail
+from walrusmq.broker.metadata.transaction_facts import (
+    command_aborts,
+    command_transactions,
+    image_aborts,
+    image_transactions,
+)
+from walrusmq.segments.segment import Abort, OpenTransaction, SealedSegment, place_of
+
+MAX_TAILS = 32
+"""The limit for one segment. `begin_of_next` keeps a segment of 16 MB below 20."""
+
+
+class Tail(NamedTuple):
+    """Whole batches of a segment, from the byte ``position`` on. Most fields are as in a `SealedSegment`."""
+
+    segment_id: int
+    leader_epoch: int
+    position: int
+    size_bytes: int
+    first_offset: int
+    end_offset: int
+    max_timestamp: int
+    max_timestamp_offset: int
+    abort_count: int
+    crossing_aborts: tuple[Abort, ...]
+    """The aborted transactions that end in this tail, but began before it."""
+    transactions: tuple[OpenTransaction, ...]
+    """The transactions that are open at its end."""
+    stored_key: str = ""
+    """Empty if the object was lost."""
+    recorded_at: int = 0
+    """The index of the metadata log at which it was recorded."""
+
+    @property
+    def end_position(self) -> int:
+        return self.position + self.size_bytes
+
+    def as_segment(self) -> SealedSegment:
+        """The tail as a segment that only the object store has."""
+        return SealedSegment(
+            self.segment_id, -1, self.leader_epoch, self.first_offset, self.end_offset, self.size_bytes,
+            self.max_timestamp, self.max_timestamp_offset, (), abort_count=self.abort_count,
+            crossing_aborts=self.crossing_aborts, stored_key=self.stored_key,
+        )  # fmt: skip
+
+
+def command_tail(tail: Tail) -> CommandTail:
+    """Convert a tail for a command."""
+    aborts, transactions = command_aborts(tail.crossing_aborts), command_transactions(tail.transactions)
+    return CommandTail(**{**tail._asdict(), "crossing_aborts": aborts, "transactions": transactions})
+
+
+def image_tail(saved: CommandTail) -> Tail:
+    """Convert a tail in a command or a snapshot for the image."""
+    return Tail(*(getattr(saved, name) for name in Tail._fields))._replace(
+        crossing_aborts=image_aborts(saved.crossing_aborts), transactions=image_transactions(saved.transactions)
+    )
+
+
+def of_segment(tails: Iterable[Tail], segment_id: int) -> list[Tail]:
+    return [each for each in tails if each.segment_id == segment_id]
+
+
+def begin_of_next(tails: Sequence[Tail], end_position: int) -> int:
+    """How many of a segment's tails stay when the bytes up to ``end_position`` are uploaded. It replaces the others.
+
+    The new tail takes in each tail that isn't of a higher power of two in size, like the carry of a binary counter. So
+    a segment has few tails, and a byte is uploaded again only when its tail has doubled.
+    """
+    for count in range(len(tails), 0, -1):
+        last = tails[count - 1]
+        if last.size_bytes.bit_length() > (end_position - last.end_position).bit_length():
+            return count
+    return 0
+
+
+def with_tail(tails: tuple[Tail, ...], new: Tail, first_offset: int) -> tuple[Tail, ...] | None:
+    """A partition's tails after ``new``, whose segment begins at ``first_offset``. None if it doesn't fit.
+
+    A late command must not take back what a later one has recorded, so the tails never get shorter.
+    """
+    own = of_segment(tails, new.segment_id)
+    before = [each for each in own if each.position < new.position]
+    begin = (before[-1].end_position, before[-1].end_offset) if before else (0, first_offset)
+    if (new.position, new.first_offset) != begin or len(before) >= MAX_TAILS:
+        return None
+    if new.size_bytes <= 0 or new.end_offset <= new.first_offset or (own and new.end_position < own[-1].end_position):
+        return None
+    return (*(each for each in tails if each.segment_id != new.segment_id), *before, new)
+
+
+def still_needed(tails: tuple[Tail, ...], sealed: Sequence[SealedSegment], open_id: int) -> tuple[Tail, ...]:
+    """The tails that are part of the open segment, or of a sealed segment that has no object yet.
+
+    A tail never stands in for a compacted segment, since that would revive keys. Nor does it reach past the end of its
+    segment, which may have lost records in a crash.
+    """
+
+    def is_needed(tail: Tail) -> bool:
+        if (place := place_of(sealed, tail.segment_id)) is None:
+            return tail.segment_id == open_id
+        segment = sealed[place]
+        is_within = tail.end_offset <= segment.end_offset and tail.end_position <= segment.size_bytes
+        return is_within and not segment.stored_key and not segment.generation
+
+    return tuple(filter(is_needed, tails))
+
+
+def held_from(tails: Iterable[Tail]) -> int:
+    """The offset from which compaction must leave a partition alone, because a restore may have only its tails.
+
+    A restore aborts the transactions that are open where the tails end, so their records must not replace others yet.
+    """
+    offsets = (min([tail.first_offset, *(each.first_offset for each in tail.transactions)]) for tail in tails)
+    return min(offsets, default=sys.maxsize)

@@ -1,0 +1,79 @@
+"""Compares a listing of the cluster's folder with the metadata, one partition at a time. No I/O."""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Iterable, Iterator
+from itertools import groupby
+from typing import TYPE_CHECKING
+
+from walrusmq.broker.metadata.store_claim import is_in_folder
+from walrusmq.broker.object_store.scans import objects_of, partition_at
+from walrusmq.segments.sealed.local_segments import LocalSegment
+from walrusmq.segments.segment import place_of
+
+if TYPE_CHECKING:
+    from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
+    from walrusmq.broker.object_store.bucket import Listed
+    from walrusmq.runtime.time_slicer import Steps
+
+
+class Listings:
+    """The objects that a listing has shown. For a segment's intact object, only the segment's id is kept."""
+
+    def __init__(self, image: ClusterImage) -> None:
+        self._image = image
+        self._ids: dict[str, array[int]] = {}
+        self._others: dict[str, dict[str, int]] = {}
+        """The sizes of the other objects. Both are by the partition's name in the keys."""
+
+    def add(self, listed: Iterable[Listed]) -> Steps[None]:
+        for key, size_bytes, _ in listed:
+            segment = None
+            if found := partition_at(self._image, key):
+                topic, index, segment_id = found
+                sealed = topic.partitions[index].sealed
+                segment = None if (place := place_of(sealed, segment_id)) is None else sealed[place]
+            if segment is not None and segment.stored_key == key and size_bytes > segment.size_bytes:
+                self._ids.setdefault(_partition_in(key), array("i")).append(segment.id)
+            else:
+                self._others.setdefault(_partition_in(key), {})[key] = size_bytes
+            yield
+
+    def compare(
+        self, topic: TopicImage, index: int, partition: PartitionImage, folder: str
+    ) -> Steps[list[LocalSegment]]:
+        """Returns the partition's segments and tails whose objects are missing or truncated."""
+        name, missing = f"{topic.id.hex()}-{index}", []
+        ids, others = set(self._ids.pop(name, ())), self._others.get(name, {})
+        for page in objects_of(partition):
+            for each in page:
+                is_listed = others.pop(each.stored_key, 0) > each.size_bytes or each.id in ids
+                if not is_listed and is_in_folder(each.stored_key, folder):
+                    missing.append(LocalSegment(topic.name, topic.id, index, each))
+            yield
+        return missing
+
+    def unnamed(self) -> Iterator[tuple[str, Iterable[str]]]:
+        """After all partitions were compared: the keys that the metadata didn't refer to, by partition."""
+        while self._others:
+            yield self._others.popitem()
+
+
+def unnamed_among(image: ClusterImage, keys: Iterable[str]) -> Steps[list[str]]:
+    """The keys that the metadata doesn't refer to. Those of one partition should come together."""
+    unnamed: list[str] = []
+    for _, own in groupby(keys, _partition_in):
+        left = dict.fromkeys(own)
+        found = next(filter(None, (partition_at(image, key) for key in left)), None)
+        for page in objects_of(found[0].partitions[found[1]]) if found else ():
+            for each in page:
+                left.pop(each.stored_key, None)
+            yield
+        unnamed += left
+        yield
+    return unnamed
+
+
+def _partition_in(key: str) -> str:
+    return key.split("/")[-2]

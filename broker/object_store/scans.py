@@ -1,0 +1,110 @@
+"""Walks through the segments and tails that the metadata has, a few at a time. The image may change meanwhile."""
+
+from __future__ import annotations
+
+import logging
+from bisect import bisect_right
+from collections.abc import Callable, Iterable, Iterator
+from operator import attrgetter
+from typing import TYPE_CHECKING
+
+from walrusmq.broker.metadata.store_claim import segment_in
+from walrusmq.runtime.work_queue import WorkQueue
+from walrusmq.segments.sealed.local_segments import LocalSegment
+from walrusmq.segments.segment import place_of
+
+if TYPE_CHECKING:
+    from walrusmq.broker.metadata.image import ClusterImage, PartitionImage, TopicImage
+    from walrusmq.broker.node_parts import NodeParts
+    from walrusmq.runtime.time_slicer import Steps
+    from walrusmq.segments.segment import SealedSegment
+
+logger = logging.getLogger("walrusmq.store")
+
+SEGMENTS_PER_STEP = 500
+
+
+def pages_of(partition: PartitionImage) -> Iterator[list[SealedSegment]]:
+    """Yield a partition's sealed segments in short lists. The last list is empty, so that the caller can pause."""
+    page = partition.sealed[:SEGMENTS_PER_STEP]
+    while page:
+        yield page
+        place = bisect_right(partition.sealed, page[-1].id, key=attrgetter("id"))
+        page = partition.sealed[place : place + SEGMENTS_PER_STEP]
+    yield page
+
+
+def objects_of(partition: PartitionImage) -> Iterator[list[SealedSegment]]:
+    """Like `pages_of`, but only what has an object. The tails come first, because they may become sealed segments."""
+    yield [each.as_segment() for each in partition.tails if each.stored_key]
+    for page in pages_of(partition):
+        yield [each for each in page if each.stored_key]
+
+
+def partitions_of(topics: Iterable[TopicImage]) -> Iterator[tuple[TopicImage, int, PartitionImage]]:
+    return ((topic, index, each) for topic in list(topics) for index, each in enumerate(topic.partitions))
+
+
+def sealed_segments(image: ClusterImage) -> Iterator[LocalSegment | None]:
+    """Yield all sealed segments, and now and then None so the caller can pause."""
+    for topic, index, partition in partitions_of(image.topics.values()):
+        for page in pages_of(partition):
+            yield from (LocalSegment(topic.name, topic.id, index, each) for each in page)
+            yield None
+
+
+def partition_at(image: ClusterImage, key: str) -> tuple[TopicImage, int, int] | None:
+    """The topic, the partition's index and the segment id in an object's key. None if there is no such partition."""
+    try:
+        topic_id, index, segment_id = segment_in(key)
+    except ValueError:  # somebody else's file
+        return None
+    topic = image.topics.get(topic_id)
+    return (topic, index, segment_id) if topic is not None and 0 <= index < len(topic.partitions) else None
+
+
+def segment_at(image: ClusterImage, key: str) -> Steps[LocalSegment | None]:
+    """The sealed segment that has this object."""
+    if (found := partition_at(image, key)) is None:
+        return None
+    topic, index, segment_id = found
+    partition = topic.partitions[index]
+    place = place_of(partition.sealed, segment_id)
+    if place is None or partition.sealed[place].stored_key != key:
+        # A tail that has become a segment has another id than its key says, and so may the segments after it.
+        for page in pages_of(partition):
+            if moved := [each for each in page if each.stored_key == key]:
+                return LocalSegment(topic.name, topic.id, index, moved[0])
+            yield
+        return None
+    return LocalSegment(topic.name, topic.id, index, partition.sealed[place])
+
+
+class Scans:
+    """Looks in the background for sealed segments that have no object in the cluster's folder, and reports each."""
+
+    def __init__(self, parts: NodeParts, on_found: Callable[[LocalSegment], None]) -> None:
+        self._parts = parts
+        self._on_found = on_found
+        self._queue: WorkQueue[str | None] = WorkQueue(self._scan, 1, logger, "looking for segments to store")
+
+    async def stop(self) -> None:
+        await self._queue.stop()
+
+    def schedule(self, topic_name: str | None = None) -> None:
+        """Scan one topic, or else all."""
+        self._queue.add(topic_name)
+
+    async def _scan(self, topic_name: str | None) -> None:
+        await self._parts.slicer.run(self._steps(topic_name))
+
+    def _steps(self, topic_name: str | None) -> Steps[None]:
+        image = self._parts.image
+        topics = image.topics.values() if topic_name is None else filter(None, [image.topic(topic_name)])
+        for topic, index, partition in partitions_of(topics):
+            for page in pages_of(partition):
+                own = f"{image.store.folder}/"
+                for segment in [each for each in page if each.size_bytes and not each.stored_key.startswith(own)]:
+                    self._on_found(LocalSegment(topic.name, topic.id, index, segment))
+                    yield
+                yield

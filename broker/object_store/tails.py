@@ -1,0 +1,191 @@
+"""Uploads the new bytes of open segments as *tails*, so that a quiet partition needs no seal to be safe.
+
+A tail is an object like a segment's. It has only verified batches that are acknowledged, and can't be lost in a crash.
+One command records the tails of many partitions. ``backlog`` decides when a tail is due, and seals a segment instead if
+that doesn't work.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Iterator, Sequence
+from contextlib import nullcontext
+from functools import partial
+from itertools import islice, takewhile
+from typing import TYPE_CHECKING
+
+from walrusmq.broker.metadata.commands import MAX_BATCHED, NewTail, RecordTails
+from walrusmq.broker.metadata.store_claim import is_in_folder, tail_key
+from walrusmq.broker.metadata.tails import Tail, begin_of_next, command_tail, of_segment
+from walrusmq.broker.object_store.bucket import StoreError
+from walrusmq.broker.object_store.objects import LogBlocks
+from walrusmq.broker.object_store.turns import random_name
+from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.runtime.background import Background, Pace
+from walrusmq.runtime.whole_files import read_exactly
+from walrusmq.runtime.work_queue import WorkQueue
+from walrusmq.segments.log.scanner import LogPlace, scan_log
+from walrusmq.segments.log.transactions import Transactions, marker_at
+from walrusmq.segments.segment import NO_TIMESTAMP
+
+if TYPE_CHECKING:
+    from walrusmq.broker.metadata.image import ClusterImage
+    from walrusmq.broker.node_parts import NodeParts
+    from walrusmq.broker.object_store.claim import Claim
+    from walrusmq.broker.object_store.health import Health
+    from walrusmq.broker.object_store.uploads import Uploads
+    from walrusmq.runtime.files import Files
+    from walrusmq.segments.leader.partition import Partition
+    from walrusmq.segments.log.open_log import OpenLog
+
+logger = logging.getLogger("walrusmq.store")
+
+AT_ONCE = 16
+LARGE_AT_ONCE = 2
+LARGE_BYTES = 1 << 20
+"""The limits on parallel uploads, which keep their memory below 50 MB."""
+MAX_LISTED = 20_000
+"""How many transactions and aborts one command lists. An entry of the metadata log may have 1 MB."""
+WHAT = "take the newest records"  # in reports, this follows "the object store can't"
+
+
+def usable_tails(image: ClusterImage, partition: Partition) -> list[Tail]:
+    """The open segment's tails, up to the first that is lost, or is in another cluster's folder."""
+    tails = of_segment(image.partition(partition.topic_id, partition.index).tails, partition.log.segment.id)
+    return list(takewhile(lambda each: is_in_folder(each.stored_key, image.store.folder), tails))
+
+
+def describe_tail(files: Files, log: OpenLog, place: LogPlace, before: Tail | None) -> Tail:
+    """Scan the log from the end of the tail ``before`` to the end of ``place``. Raises DamagedLog, OSError."""
+    segment, pace = log.segment, Pace()
+    position, first_offset = (before.end_position, before.end_offset) if before else (0, segment.first_offset)
+    transactions = Transactions(first_offset, before.transactions if before else segment.transactions)
+    end_offset, max_timestamp, max_timestamp_offset = first_offset, NO_TIMESTAMP, NO_TIMESTAMP
+    fd = files.open(log.file.path)
+    try:
+        read = partial(read_exactly, files, fd)
+        for at, header in scan_log(read, position, place.size_bytes, first_offset, place):
+            transactions.observe(header, marker_at(read, at, header))
+            if header.max_timestamp > max_timestamp:
+                max_timestamp, max_timestamp_offset = header.max_timestamp, header.base_offset
+            end_offset = header.last_offset + 1
+            pace.step()
+    finally:
+        files.close(fd)
+    return Tail(
+        segment.id, segment.leader_epoch, position, place.size_bytes - position, first_offset, end_offset,
+        max_timestamp, max_timestamp_offset, transactions.abort_count, tuple(transactions.crossing),
+        transactions.still_open(),
+    )  # fmt: skip
+
+
+class Tails:
+    """Uploads and records tails for the partitions that it is given. It doesn't retry: the caller asks again."""
+
+    def __init__(self, parts: NodeParts, files: Files, uploads: Uploads, claim: Claim, health: Health) -> None:
+        self._parts = parts
+        self._image = parts.image
+        self._files = files
+        self._uploads = uploads
+        self._claim = claim
+        self._health = health
+        self._thread = Background("walrus-tails")
+        self._due: dict[Partition, None] = {}
+        """The partitions whose tails are queued or under way."""
+        self._rounds: WorkQueue[None] = WorkQueue(self._store_due, 1, logger, "storing tails")
+        self._slots = asyncio.Semaphore(AT_ONCE)
+        self._large_slots = asyncio.Semaphore(LARGE_AT_ONCE)
+
+    async def stop(self) -> None:
+        await self._rounds.stop()
+        await self._thread.stop()
+
+    def store_soon(self, partition: Partition) -> None:
+        if partition not in self._due:
+            self._due[partition] = None
+            self._rounds.add(None)
+
+    async def _store_due(self, _: None) -> None:
+        while some := list(islice(self._due, MAX_BATCHED)):
+            try:
+                await self._store(some)
+            except StoreError as error:
+                self._health.failed(WHAT, error)
+            except KafkaError as error:
+                logger.info("tails are stored later: %s", error)
+            else:
+                self._health.worked(WHAT)
+            finally:
+                for partition in some:
+                    del self._due[partition]
+
+    async def _store(self, partitions: Sequence[Partition]) -> None:
+        """One partition's failure doesn't hold up the others. The first is raised at the end, as a KafkaError."""
+        folder = await self._claim.folder()
+        outcomes = await asyncio.gather(*(self._upload(each, folder) for each in partitions), return_exceptions=True)
+        if uploaded := [each for each in outcomes if isinstance(each, NewTail)]:
+            # If a network folder was unmounted, the uploads have gone to the local disk without an error.
+            await self._claim.check()
+            for command in _commands(uploaded):
+                await self._parts.proposer.propose(command)
+        for outcome in outcomes:
+            if isinstance(outcome, BaseException):
+                raise outcome
+
+    async def _upload(self, partition: Partition, folder: str) -> NewTail | None:
+        """Returns None if the partition needs no tail any more. Raises KafkaError."""
+        async with self._slots:
+            log = partition.log
+            place = LogPlace.of_open(log.segment, partition.high_watermark, partition.high_position)
+            if not log.segment.is_replicated and log.synced_position < place.size_bytes:
+                await _sync(partition)  # or a crash could put other records at these offsets
+            try:
+                if self._is_open(partition, log):
+                    return await self._put(partition, log, place, folder)
+            except (OSError, DamagedLog) as error:
+                if self._is_open(partition, log):
+                    log.is_damaged |= isinstance(error, DamagedLog)
+                    partition.mark_open_log_suspect()
+                    raise StoreError(f"this node's copy of {partition} can't be read: {error}") from error
+            return None
+
+    def _is_open(self, partition: Partition, log: OpenLog) -> bool:
+        return partition.is_open and partition.log is log and partition.topic_id in self._image.topics
+
+    async def _put(self, partition: Partition, log: OpenLog, place: LogPlace, folder: str) -> NewTail | None:
+        tails = usable_tails(self._image, partition)
+        if tails and tails[-1].end_position >= place.size_bytes:
+            return None
+        staying = tails[: begin_of_next(tails, place.size_bytes)]
+        tail = await self._thread.run(partial(describe_tail, self._files, log, place, staying[-1] if staying else None))
+        index, name = self._image.applied_index, (partition.topic_id, partition.index, tail.segment_id)
+        tail = tail._replace(stored_key=tail_key(folder, *name, tail.position, index, random_name()))
+        segment = tail.as_segment()
+        parts = self._uploads.parts_of(LogBlocks(self._files, log.file.path, segment, tail.position))
+        async with self._large_slots if tail.size_bytes > LARGE_BYTES else nullcontext():
+            await self._uploads.put(segment, parts)
+        return NewTail(topic_id=partition.topic_id, partition=partition.index, tail=command_tail(tail))
+
+
+async def _sync(partition: Partition) -> None:
+    """Raises KafkaError."""
+    synced: asyncio.Future[KafkaError | None] = asyncio.get_running_loop().create_future()
+    partition.sync_soon()
+    partition.when_synced(partition.high_watermark, lambda error: None if synced.done() else synced.set_result(error))
+    if (error := await synced) is not None:
+        raise error
+
+
+def _commands(tails: Sequence[NewTail]) -> Iterator[RecordTails]:
+    some: list[NewTail] = []
+    listed = 0
+    for each in tails:
+        count = len(each.tail.transactions) + len(each.tail.crossing_aborts)
+        if some and listed + count > MAX_LISTED:
+            yield RecordTails(tails=some)
+            some, listed = [], 0
+        some.append(each)
+        listed += count
+    yield RecordTails(tails=some)

@@ -1,0 +1,82 @@
+"""Lets a restore use the tails that its snapshot names, wherever no whole segment can be read. No I/O.
+
+Each tail becomes a sealed segment, so nothing has to be downloaded. `Survey` then checks it like any other.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Container, Iterator, Sequence
+from dataclasses import replace
+from itertools import groupby, takewhile
+from operator import attrgetter
+from typing import TYPE_CHECKING
+
+from walrusmq.segments.segment import NO_TIMESTAMP, Abort, SealedSegment
+
+if TYPE_CHECKING:
+    from walrusmq.broker.metadata.image import PartitionImage
+    from walrusmq.broker.metadata.tails import Tail
+
+_END = attrgetter("end_offset")
+
+
+def use_tails(partition: PartitionImage, unreadable: Container[str]) -> list[SealedSegment]:
+    """Put the tails into the chain, and return the segments that they have become.
+
+    Call this last: it changes the ids of segments, which then no longer match the keys of their objects.
+    """
+    tails, partition.tails = partition.tails, ()
+    if not tails:
+        return []
+    readable = [each for each in partition.sealed if each.stored_key and each.stored_key not in unreadable]
+
+    def is_free(tail: Tail) -> bool:
+        place = bisect_right(readable, tail.first_offset, key=_END)
+        return place == len(readable) or readable[place].first_offset >= tail.end_offset
+
+    used = []
+    for _, own in groupby(tails, attrgetter("segment_id")):
+        if free := [each for each in takewhile(is_free, own) if each.end_offset > partition.log_start_offset]:
+            used += _insert(partition, free)
+    partition.sealed = list(_renumbered(partition.sealed))
+    if partition.sealed:
+        partition.open = replace(partition.open, id=max(partition.open.id, partition.sealed[-1].id + 1))
+    return used
+
+
+def _insert(partition: PartitionImage, tails: Sequence[Tail]) -> list[SealedSegment]:
+    """Put consecutive tails in the place of what the chain has at their offsets. What it has around them stays lost."""
+    sealed, first, last = partition.sealed, tails[0], tails[-1]
+    begin = bisect_right(sealed, first.first_offset, key=_END)
+    replaced = list(takewhile(lambda each: each.first_offset < last.end_offset, sealed[begin:]))
+    new = [each.as_segment() for each in tails]
+    chain = list(new)
+    if replaced and replaced[0].first_offset < first.first_offset > partition.log_start_offset:
+        earlier = tuple(each for each in replaced[0].crossing_aborts if each.marker_offset < first.first_offset)
+        chain.insert(0, _lost(replaced[0], replaced[0].first_offset, first.first_offset, earlier))
+    # What follows doesn't continue the tails, so the outcome of the transactions that are open at their end is unknown.
+    aborts = tuple(Abort(each.producer_id, each.first_offset, last.end_offset) for each in last.transactions)
+    if partition.open.id == last.segment_id:
+        partition.open = replace(partition.open, first_offset=last.end_offset, transactions=last.transactions)
+    elif replaced and replaced[-1].end_offset > last.end_offset:
+        chain.append(_lost(replaced[-1], last.end_offset, replaced[-1].end_offset, aborts))
+    else:
+        chain[-1] = replace(chain[-1], crossing_aborts=(*last.crossing_aborts, *aborts))
+    sealed[begin : begin + len(replaced)] = chain
+    return new
+
+
+def _lost(segment: SealedSegment, first_offset: int, end_offset: int, aborts: tuple[Abort, ...]) -> SealedSegment:
+    """The part of an unreadable segment that no tail has. It keeps the key, so it is reported for the same reason."""
+    return replace(
+        segment, first_offset=first_offset, end_offset=end_offset, max_timestamp=NO_TIMESTAMP, crossing_aborts=aborts
+    )
+
+
+def _renumbered(sealed: Sequence[SealedSegment]) -> Iterator[SealedSegment]:
+    """Raise ids just enough that each is higher than the one before."""
+    last_id = 0
+    for each in sealed:
+        last_id = max(each.id, last_id + 1)
+        yield each if each.id == last_id else replace(each, id=last_id)

@@ -1,0 +1,227 @@
+"""The object store gets an open segment's records without a seal, and a restore brings them back."""
+
+from __future__ import annotations
+
+from contextlib import asynccontextmanager
+
+import pytest
+from support.buckets import MemoryBucket
+from support.embedded import Wire, create_topic, running_node
+from support.embedded_clusters import put, roll
+from support.restores import QUICK, commit, committed, next_snapshot, url_of, values
+from support.sealed_copies import sealed
+from support.tiered import configure, in_memory, stored
+from support.transactional_producer import TransactionalProducer
+from support.waiting import until
+
+from walrusmq.broker.metadata.commands import RecordTails
+from walrusmq.broker.object_store import backlog
+from walrusmq.broker.object_store.bucket import StoreError
+from walrusmq.broker.settings import Settings
+from walrusmq.client import Consumer
+
+
+@pytest.fixture
+def bucket():
+    return MemoryBucket()
+
+
+@asynccontextmanager
+async def tailing(folder, bucket, partitions=1, **given):
+    settings = {**QUICK, "remote_storage_upload_ms": 20, "monitor_check_ms": 20, **given}
+    async with running_node(folder / "old", **in_memory(bucket, **settings)) as node:
+        async with await Wire.to(node) as wire:
+            await create_topic(wire, "t", partitions=partitions, retention_ms="-1")
+        yield node
+        await node.kill()
+
+
+def restored(folder, bucket, snapshot_key=""):
+    (folder / "bucket").mkdir()  # a restore checks that a file:// URL exists
+    given = {"remote_storage_url": url_of(folder), "restore": f"{url_of(folder)}/{snapshot_key}"}
+    return running_node(folder / "new", **in_memory(bucket, **QUICK, **given))
+
+
+def tails(node, index=0):
+    return node.image.topics_by_name["t"].partitions[index].tails
+
+
+async def in_tails(node):
+    """Wait until the tails have all records."""
+    partition = node.led.get("t", 0)
+    await until(lambda: tails(node) and tails(node)[-1].end_offset == partition.log_end_offset)
+
+
+async def store(node, *records):
+    for each in records:
+        await put([node], "t", each)
+        await in_tails(node)
+
+
+def refuse(monkeypatch, bucket, part):
+    """Make uploads fail whose keys have this part."""
+    put_object = bucket.put
+
+    async def failing(key, data):
+        if part in key:
+            raise StoreError("refused")
+        await put_object(key, data)
+
+    monkeypatch.setattr(bucket, "put", failing)
+
+
+async def committed_values(node):
+    await put([node], "t", b"end")
+    found = []
+    async with Consumer(node.bootstrap_servers, "t", isolation_level="read_committed") as consumer:
+        async for record in consumer:
+            if record.value == b"end":
+                return found
+            found.append(record.value)
+
+
+async def test_a_restore_has_the_records_of_a_segment_that_stayed_open(tmp_path, bucket):
+    records = [b"%d" % number for number in range(7)]
+    async with tailing(tmp_path, bucket) as old:
+        await store(old, *records)
+        await commit(old, "g", 7)
+        assert (sealed(old), len(tails(old))) == ([], 3)
+        await next_snapshot(old)
+        await until(lambda: not old.object_store.backlog.age_s)
+    async with restored(tmp_path, bucket) as new:
+        assert await put([new], "t", b"new") == 7
+        assert await values(new) == [*records, b"new"]
+        assert await committed(new, "g") == 7
+        await until(lambda: all(each.stored_key.startswith(new.cluster_id) for each in sealed(new)))
+
+
+async def test_a_record_counts_as_unstored_until_a_snapshot_names_its_tail(tmp_path, bucket):
+    async with tailing(tmp_path, bucket) as node:
+        async with node.object_store.snapshots._taking:
+            await store(node, b"a")
+            await node.object_store.backlog.check()
+            assert node.object_store.backlog.age_s
+        await until(lambda: not node.object_store.backlog.age_s)
+
+
+async def test_an_older_snapshot_keeps_the_tails_that_were_replaced_since(tmp_path, bucket):
+    async with tailing(tmp_path, bucket, remote_snapshot_count=1000) as old:
+        await store(old, b"a")
+        chosen, first = await next_snapshot(old), tails(old)[0].stored_key
+        async with old.object_store.snapshots._taking:
+            await store(old, b"b" * 100)
+            unnamed = tails(old)[0].stored_key
+            await store(old, b"c" * 500)
+            old.settings.remote_storage_delete_delay_ms = 0
+            await old.object_store.sweeper.sweep()
+            assert [key in bucket.objects for key in (first, unnamed)] == [True, False]
+            await old.kill()
+    async with restored(tmp_path, bucket, chosen.key) as new:
+        assert await values(new) == [b"a"]
+
+
+@pytest.mark.parametrize("is_continued", [False, True], ids=["at the end", "before a later segment"])
+async def test_transactions_that_are_open_where_the_tails_end_are_aborted(tmp_path, bucket, is_continued):
+    async with tailing(tmp_path, bucket) as old, await Wire.to(old) as wire:
+        done, aborted, running = [await TransactionalProducer.started(wire, name) for name in "xyz"]
+        for producer in (done, aborted, running):
+            assert await producer.write("t", producer.name.encode() * 1000) == 0
+        await in_tails(old)
+        assert [await done.commit(), await aborted.abort()] == [0, 0]
+        await until(lambda: len(old.led.get("t", 0).log.transactions.open) == 1)
+        await in_tails(old)
+        assert len(tails(old)) > 1
+        await next_snapshot(old)
+        await old.object_store.snapshots._taking.acquire()
+        if is_continued:
+            await roll([old], "t", old.node_id)
+            assert await running.abort() == 0
+            await put([old], "t", b"later")
+            await roll([old], "t", old.node_id)
+            await stored([old])
+            await old.kill()
+            del bucket.objects[sealed(old)[0].stored_key]
+    async with restored(tmp_path, bucket) as new:
+        assert await committed_values(new) == [b"x" * 1000, *[b"later"] * is_continued]
+
+
+async def test_a_lost_tail_is_uploaded_again(tmp_path, bucket):
+    async with tailing(tmp_path, bucket) as old:
+        await store(old, b"a" * 500, b"b")
+        lost = tails(old)[0].stored_key
+        del bucket.objects[lost]
+        await old.object_store.sweeper.sweep()
+        await until(lambda: all(each.stored_key in bucket.objects for each in tails(old)))
+        await next_snapshot(old)
+    async with restored(tmp_path, bucket) as new:
+        assert await values(new) == [b"a" * 500, b"b"]
+
+
+@pytest.mark.parametrize("part", ["/tails/", "/snapshots/"])
+async def test_a_segment_is_sealed_if_its_tail_or_the_snapshot_is_overdue(tmp_path, bucket, monkeypatch, part):
+    async with tailing(tmp_path, bucket) as old:
+        await next_snapshot(old)
+        refuse(monkeypatch, bucket, part)
+        monkeypatch.setattr(backlog, "GRACE_MS", 0)
+        await put([old], "t", b"a")
+        await until(lambda: sealed(old) and sealed(old)[0].stored_key and not tails(old))
+    async with restored(tmp_path, bucket) as new:
+        assert await values(new) == [b"a"]
+
+
+async def test_a_large_segment_is_sealed_instead(tmp_path, bucket, monkeypatch):
+    monkeypatch.setattr(backlog, "SEALED_BYTES", 1000)
+    async with tailing(tmp_path, bucket) as node:
+        await store(node, b"a")
+        await put([node], "t", b"b" * 1000)
+        await until(lambda: sealed(node) and sealed(node)[0].stored_key and not tails(node))
+
+
+async def test_a_tail_has_no_record_that_a_power_loss_could_take(tmp_path, bucket):
+    async with tailing(tmp_path, bucket, fsync="never") as node:
+        await store(node, b"a")
+        assert node.led.get("t", 0).log.synced_offset == 1
+
+
+async def test_many_partitions_share_a_command(tmp_path, bucket):
+    async with tailing(tmp_path, bucket, 20, remote_storage_upload_ms=10**6) as node:
+        commands = []
+        node.image.subscribe(lambda index, command, result: commands.append(type(command)))
+        for index in range(20):
+            await put([node], "t", b"a", partition=index)
+        await node.object_store.backlog.store_all()
+        assert all(tails(node, index) for index in range(20))
+        assert commands.count(RecordTails) == 1
+
+
+async def test_a_topic_that_leaves_the_store_drops_its_tails(tmp_path, bucket):
+    async with tailing(tmp_path, bucket) as node:
+        await store(node, b"a")
+        await configure(node, remote_storage_enable="false")
+        await until(lambda: not tails(node))
+
+
+async def test_below_its_feature_level_a_cluster_seals(tmp_path, bucket):
+    async with tailing(tmp_path, bucket, feature_level_max=5) as node:
+        node.settings.remote_storage_seal_ms = 50  # as if it were the default
+        await put([node], "t", b"a")
+        await until(lambda: sealed(node) and sealed(node)[0].stored_key)
+        assert not any("/tails/" in key for key in bucket.objects)
+
+
+@pytest.mark.parametrize(
+    ("given", "tails_ms", "within_ms"),
+    [
+        ({}, 240_000, 240_000),
+        ({"remote.storage.seal.ms": 600_000}, 0, 600_000),
+        ({"remote.storage.seal.ms": 0}, 0, 0),
+        ({"remote.storage.seal.ms": 5_000, "remote.storage.upload.ms": 1_000}, 1_000, 1_000),
+        ({"remote.storage.upload.ms": 0}, 0, 600_000),
+        ({"remote.snapshot.interval.ms": 0}, 0, 600_000),
+        ({"remote.snapshot.interval.ms": 3_600_000}, 0, 600_000),
+        ({"remote.snapshot.interval.ms": 3_600_000, "remote.storage.upload.ms": 3_600_000}, 3_600_000, 3_600_000),
+    ],
+)
+def test_the_settings_decide_between_tails_and_seals(given, tails_ms, within_ms):
+    settings = Settings.load({"remote.storage.url": "file:///store", **given})
+    assert (settings.store_tails_ms, settings.store_within_ms) == (tails_ms, within_ms)
