@@ -56,6 +56,7 @@ class Machine:
         self._events = world.events
         self._booted_s = chance.randrange(MAX_BEGIN_S)
         self._wall_ms = FIRST_DAY_MS + chance.randint(-200, 200)
+        self.clock_off_ms = 0
         self._doom: tuple[int, Callable[[], None]] | None = None
 
     def __repr__(self) -> str:
@@ -72,6 +73,12 @@ class Machine:
 
     def now_ms(self) -> int:
         return self._wall_ms + self._events.now_us // US_PER_MS
+
+    def set_clock_off(self, by_ms: int) -> None:
+        """Make the wall clock jump, so that it is wrong by this much. 0 corrects it."""
+        self.note(f"its clock is off by {by_ms} ms")
+        self._wall_ms += by_ms - self.clock_off_ms
+        self.clock_off_ms = by_ms
 
     @property
     def is_serving(self) -> bool:

@@ -9,10 +9,11 @@ from __future__ import annotations
 import asyncio
 import copy
 import re
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Callable, Coroutine, Iterable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass, field
-from itertools import count
+from functools import partial
+from itertools import chain, count
 from typing import Any, NamedTuple
 from unittest.mock import patch
 
@@ -29,17 +30,26 @@ from simulation.violations import Violation
 from support.buckets import MemoryBucket
 
 from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.object_store import assembly, repairs, snapshots
+from walrusmq.broker.metadata.tails import Tail
+from walrusmq.broker.object_store import assembly, backlog, repairs, snapshots
+from walrusmq.broker.object_store.bucket import StoreError
+from walrusmq.broker.object_store.snapshot_objects import decode_snapshot
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
+from walrusmq.protocol.messages.end_txn import EndTxnRequest
 from walrusmq.protocol.messages.fetch import FetchPartition, FetchRequest, FetchTopic
+from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
+from walrusmq.protocol.messages.init_producer_id import InitProducerIdRequest
 from walrusmq.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
-from walrusmq.protocol.records.batch import Record, decode_batches, encode_batch
+from walrusmq.protocol.records.batch import Producer, Record, RecordBatch, decode_batches, encode_batch
+from walrusmq.protocol.records.header import TRANSACTIONAL
 from walrusmq.segments.segment import SealedSegment
 
 KEPT = "no record is lost while an intact copy exists"
 OWN = "a cluster serves no record of another cluster"
+COMMITTED = "only committed transactions are served"
+IN_TIME = "a record reaches the store in time"
 HEALED = "once the faults end, every segment has an intact object and its copies"
 
 URL = "file:///simulated"
@@ -47,8 +57,16 @@ MARK = re.compile(rb"<record \d+>")
 MAX_CLUSTERS = 3
 UNREAD_US = US_PER_S
 """An object isn't damaged for this long after a read: a node that has just verified it may remove its own copy."""
+SNAPSHOT_MS = 2_000
+GRACE_MS = 1_500
+STORED_S = 8
+"""Enough for a tail and a snapshot, or else for a seal and its upload."""
+TRANSACTION_MS = 3_000
+HOUR_MS = 3_600_000
 QUICKER = (
     (assembly, "CHECK_S", 0.5),
+    (backlog, "GRACE_MS", GRACE_MS),
+    (backlog, "SEALED_BYTES", 2_000),
     (snapshots, "EARLY_MS", 300),
     (repairs, "DELAYS_PER_SCRUB", 1),
     (repairs, "LASTING_S", 0.5),
@@ -63,6 +81,10 @@ class Plot(NamedTuple):
     nodes: int = 1
     local_retention_bytes: int | None = 0
     file_delete_delay_ms: int = 0
+    upload_ms: int = 0
+    """The interval of tails. With 0 there are none, and every second record seals a segment."""
+    segment_entries: int = 2
+    fsync: str = "batch"
 
 
 @dataclass(eq=False)
@@ -74,7 +96,10 @@ class Cluster:
     owed: set[bytes] = field(default_factory=set)
     """The records of its topic that it must serve."""
     known: set[bytes] = field(default_factory=set)
-    """All records that were sent to this cluster, or that it may have inherited."""
+    """All records that were sent to this cluster, or that it may have inherited.
+
+    A transaction's records count only once the cluster was asked to commit it.
+    """
     given: dict[str, object] = field(default_factory=dict)
     instead: dict[str, object] = field(default_factory=dict)
     """The settings that replace `given` if the node refuses to restore with them."""
@@ -87,6 +112,10 @@ class Cluster:
         topic = self.image.topics_by_name.get(self.topic)
         return [each for each in topic.partitions[0].sealed if each.size_bytes] if topic else []
 
+    def tails(self) -> tuple[Tail, ...]:
+        topic = self.image.topics_by_name.get(self.topic)
+        return topic.partitions[0].tails if topic else ()
+
     def on_disks(self) -> set[bytes]:
         files = (file for each in self.machines for path, file in each.disk.files(TOPICS) if path.endswith(".log"))
         return {mark for file in files for mark in MARK.findall(file.cached)}
@@ -97,6 +126,13 @@ class _Bucket(MemoryBucket):
         super().__init__(world.random("bucket"))
         self._events = world.events
         self.used_us: dict[str, int] = {}
+        self.refused = ""
+        """If set, uploads fail whose keys have this part."""
+
+    async def put(self, key: str, data: Any) -> None:
+        if self.refused and self.refused in key:
+            raise StoreError("the store refuses")
+        await super().put(key, data)
 
     async def _object(self, key: str) -> bytes:
         found = await super()._object(key)
@@ -149,7 +185,7 @@ class _User(Client):
         if cluster.topic:
             await self.ask_any(DeleteTopicsRequest(topic_names=[cluster.topic], timeout_ms=2_000), 4)
         cluster.topic, cluster.owed = f"topic-{next(self.world.numbers)}", set()
-        configs = [CreatableTopicConfig(name="walrus.segment.entries", value="2")]
+        configs = [CreatableTopicConfig(name="walrus.segment.entries", value=str(self.world.plot.segment_entries))]
         topic = CreatableTopic(name=cluster.topic, num_partitions=1, replication_factor=-1, configs=configs)
         while (await self.ask_any(CreateTopicsRequest(topics=[topic]), 7)).topics[0].error_code not in (
             ErrorCode.NONE,
@@ -169,20 +205,72 @@ class _User(Client):
             self._line.owed.add(mark)
             self.world.statistics.acknowledged += 1
 
+    async def transact(self) -> None:
+        """Write a slow transaction, so that tails and segments end within it. It may be left open."""
+        world, name = self.world, self.name
+        request = InitProducerIdRequest(transactional_id=name, transaction_timeout_ms=TRANSACTION_MS)
+        while (me := await self._ask_coordinator(request, 4)) is None or me.error_code:
+            await self.back_off()
+        marks = [b"<record %d>" % next(world.numbers) for _ in range(self.chance.randint(1, 4))]
+        world.transactional.update(marks)
+        for sequence, mark in enumerate(marks):
+            await asyncio.sleep(self.chance.uniform(0, 0.5))
+            sender = Producer(me.producer_id, me.producer_epoch, sequence)
+            data = encode_batch([Record(0, world.clients.now_ms(), None, mark)], producer=sender, flags=TRANSACTIONAL)
+            partitions = [PartitionProduceData(index=0, records=data)]
+            topics = [TopicProduceData(name=self._line.topic, partition_data=partitions)]
+            produce = ProduceRequest(transactional_id=name, acks=-1, timeout_ms=2_000, topic_data=topics)
+            try:
+                answer = await self.ask((await self.leader((self._line.topic, 0)))[1], produce, 12)
+            except Unanswered:
+                return
+            if answer.responses[0].partition_responses[0].error_code:
+                return
+        await asyncio.sleep(self.chance.uniform(0, 0.5))
+        if (commits := self.chance.choice([True, True, False, None])) is None:
+            return
+        self._line.known.update(marks if commits else ())
+        who = {"producer_id": me.producer_id, "producer_epoch": me.producer_epoch}
+        ended = await self._ask_coordinator(EndTxnRequest(transactional_id=name, committed=commits, **who), 5)
+        if commits and ended is not None and not ended.error_code:
+            self._line.owed.update(marks)
+            world.statistics.transactions += 1
+
+    async def _ask_coordinator(self, request: Any, version: int) -> Any:
+        found = await self.ask_any(FindCoordinatorRequest(key=self.name, key_type=1), 3)
+        try:
+            return None if found.error_code else await self.ask(found.host, request, version)
+        except Unanswered:
+            return None
+
     async def read(self, found: set[bytes]) -> None:
+        """Read as a read_committed consumer does, until no transaction is open."""
         offset, end = 0, 1
         while offset < end:
             wanted = FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=1 << 16)
             topics = [FetchTopic(topic=self._line.topic, partitions=[wanted])]
-            request = FetchRequest(max_wait_ms=500, min_bytes=1, topics=topics)
+            request = FetchRequest(max_wait_ms=500, min_bytes=1, isolation_level=1, topics=topics)
             part = await self._ask_leader(request, 11, lambda answer: answer.responses[0].partitions[0])
             end = part.high_watermark
             try:
-                for batch in decode_batches(bytes(part.records or b"")):
+                for batch, is_shown in committed_batches(part):
                     offset = max(offset, batch.header.last_offset + 1)
-                    found.update(each.value for each in batch.records)
+                    found.update(each.value for each in batch.records if is_shown)
             except KafkaError:  # a damaged file is served until it is salvaged
                 await self.back_off()
+
+
+def committed_batches(part: Any) -> Iterator[tuple[RecordBatch, bool]]:
+    """Each batch of a fetched partition, and whether a read_committed consumer hands out its records."""
+    coming = sorted((each.first_offset, each.producer_id) for each in part.aborted_transactions or ())
+    aborting: set[int] = set()
+    for batch in decode_batches(bytes(part.records or b"")):
+        header = batch.header
+        while coming and coming[0][0] <= header.last_offset:
+            aborting.add(coming.pop(0)[1])
+        if header.is_control and batch.records[0].key == bytes(4):
+            aborting.discard(header.producer_id)
+        yield batch, not (header.is_control or (header.is_transactional and header.producer_id in aborting))
 
 
 class StoreWorld(BrokerWorld):
@@ -196,11 +284,16 @@ class StoreWorld(BrokerWorld):
         self._chance = chance = self.random("plot")
         nodes = chance.choice([1, 1, 1, 3])
         actions = [*ACTIONS, *(("outage",) * 3 if nodes > 1 else ("clone",) * 2)]
+        upload_ms = chance.choice([0, 300, 300, 1_000])
+        actions += TAIL_ACTIONS if upload_ms else ()
         self.plot = plot or Plot(
             tuple(chance.choices(actions, k=chance.randint(3, 6) + 30 * (minutes or 0))),
             nodes,
             chance.choice([None, 0, 0, 300]),
             chance.choice([0, 3_000]),
+            upload_ms,
+            chance.choice([5, 12, 1_000]) if upload_ms else 2,
+            chance.choice(["batch", "batch", "never"]) if upload_ms and nodes == 1 else "batch",
         )
         self.bucket = _Bucket(self)
         self.bucket.delay_s = 0.005
@@ -208,6 +301,7 @@ class StoreWorld(BrokerWorld):
         self.numbers = count()
         self.clusters: list[Cluster] = []
         self.cluster_of: dict[Machine, Cluster] = {}
+        self.transactional: set[bytes] = set()
         self._harmed: set[str] = set()
 
     def settings(self, machine: Machine) -> dict[str, object]:
@@ -223,8 +317,11 @@ class StoreWorld(BrokerWorld):
             "scrub.bytes.per.second": 1 << 24,
             "remote.storage.url": URL,
             "remote.storage.delete.delay.ms": 4_000,
-            "remote.snapshot.interval.ms": 2_000,
+            "remote.snapshot.interval.ms": SNAPSHOT_MS,
             "remote.snapshot.count": 2,
+            "remote.storage.upload.ms": self.plot.upload_ms,
+            "transaction.state.log.num.partitions": 1,
+            "fsync": self.plot.fsync,
         }
         if self.plot.local_retention_bytes is not None:
             given["log.local.retention.bytes"] = self.plot.local_retention_bytes
@@ -285,10 +382,15 @@ class StoreWorld(BrokerWorld):
         if lost := cluster.owed - found:
             raise Violation(KEPT, f"{cluster.machines} has lost {sorted(lost)}")
         if strange := found - cluster.known:
-            raise Violation(OWN, f"{cluster.machines} serves {sorted(strange)}")
+            raise Violation(
+                COMMITTED if strange <= self.transactional else OWN, f"{cluster.machines} serves {sorted(strange)}"
+            )
 
     def _is_intact(self, key: str) -> bool:
         return key in self.bucket.objects and key not in self._harmed
+
+    def _marks_in(self, keys: Iterable[str]) -> set[bytes]:
+        return {mark for key in keys if self._is_intact(key) for mark in MARK.findall(self.bucket.objects[key])}
 
     def _unhealed(self) -> Iterator[str]:
         for cluster in self.clusters:
@@ -297,6 +399,9 @@ class StoreWorld(BrokerWorld):
                 is_stored = self._is_intact(each.stored_key) and each.stored_key.startswith(cluster.image.store.folder)
                 if not is_stored or len(each.holders) < copies:
                     yield f"{cluster.machines} has {each}"
+            for tail in cluster.tails():
+                if not (self._is_intact(tail.stored_key) and tail.stored_key.startswith(cluster.image.store.folder)):
+                    yield f"{cluster.machines} has {tail}"
 
     def _snapshots(self, cluster: Cluster) -> list[str]:
         return sorted(key for key in self.bucket.objects if key.startswith(f"{cluster.image.store.folder}/snapshots/"))
@@ -317,6 +422,43 @@ class StoreWorld(BrokerWorld):
 
     def write(self, cluster: Cluster) -> None:
         self._do(_User(self, cluster).write(self._chance.randint(2, 6)))
+
+    def trickle(self, cluster: Cluster) -> None:
+        """Write so slowly that each record gets a tail of its own."""
+        for _ in range(self._chance.randint(2, 7)):
+            self._do(_User(self, cluster).write(1))
+            self._pause(self.plot.upload_ms / 1000)
+
+    def transact(self, cluster: Cluster) -> None:
+        async def together() -> None:
+            await asyncio.gather(*(_User(self, cluster).transact() for _ in range(3)))
+
+        if self.plot.fsync == "batch":  # otherwise a crash may leave a transaction open for ever
+            self._do(together())
+
+    def crash(self, cluster: Cluster) -> None:
+        """All machines lose power in the middle of their work. Without syncs, only what was uploaded is safe."""
+        self._chance.choice([self.write, self.trickle, self.transact])(cluster)
+        self._pause(self._chance.uniform(0, self.plot.upload_ms / 1000))
+        if self.plot.fsync == "never":
+            cluster.owed &= self._marks_in(each.stored_key for each in (*cluster.segments(), *cluster.tails()))
+        for machine in cluster.machines:
+            machine.lose_power()
+            self.events.after(self._chance.randint(1, US_PER_S), machine.start)
+        self._pause(1)
+        self.run_until(self._not_serving, STARTS)
+        self.write(cluster)
+
+    def wrong_clock(self, cluster: Cluster) -> None:
+        """The clocks are hours off for a while, during which a segment begins and a snapshot is taken."""
+        by_ms = self._chance.choice([8, 8, -8]) * HOUR_MS
+        for machine in cluster.machines:
+            machine.set_clock_off(by_ms)
+            self.events.after(4 * US_PER_S, partial(machine.set_clock_off, 0))
+        self._pause(0.2)
+        self.new_topic(cluster)
+        self.run_until(lambda: any(each.clock_off_ms for each in cluster.machines), STARTS)
+        self.trickle(cluster)
 
     def new_topic(self, cluster: Cluster) -> None:
         """Replace the topic. The old topic's objects are then deleted, unless another cluster needs them."""
@@ -350,8 +492,8 @@ class StoreWorld(BrokerWorld):
         self.write(cluster)
         self._pause(1.7)
         used_us, until_us = self.bucket.used_us, self.events.now_us - UNREAD_US
-        keys = [each.stored_key for each in cluster.segments() if self._is_intact(each.stored_key)]
-        keys = [key for key in keys if used_us.get(key, 0) <= until_us]
+        keys = [each.stored_key for each in (*cluster.segments(), *cluster.tails()) if self._is_intact(each.stored_key)]
+        keys = [key for key in keys if MARK.search(self.bucket.objects[key]) and used_us.get(key, 0) <= until_us]
         return self._chance.choice([*keys[-3:], keys[-1]]) if keys else None
 
     def _harm(self, key: str, marks: set[bytes], content: bytes | None) -> None:
@@ -380,8 +522,8 @@ class StoreWorld(BrokerWorld):
             self.events.after(2 * US_PER_S, lambda: self.bucket.objects.setdefault(key, b""))
 
     def lose_small_objects(self, _: Cluster) -> None:
-        """Delete all objects but segments and snapshots, as a lifecycle rule might. This removes ownership markers."""
-        for key in [key for key in self.bucket.objects if not re.search("/(segments|snapshots)/", key)]:
+        """Delete all objects but records and snapshots, as a lifecycle rule might. This removes ownership markers."""
+        for key in [key for key in self.bucket.objects if not re.search("/(segments|tails|snapshots)/", key)]:
             segments = [each for cluster in self.clusters for each in cluster.segments() if not each.holders]
             if all(self._is_intact(each.stored_key) for each in segments):
                 del self.bucket.objects[key]
@@ -421,26 +563,59 @@ class StoreWorld(BrokerWorld):
 
     def restore(self, cluster: Cluster) -> None:
         """All disks are lost, soon after the last uploads."""
-        self.write(cluster)
+        self._chance.choice([self.write, self.trickle, self.transact] if self.plot.upload_ms else [self.write])(cluster)
         self._pause(self._chance.choice([0.1, 0.7]))
         self._restore(cluster, is_lost=True)
 
-    def _restore(self, cluster: Cluster, *, is_lost: bool) -> None:
+    def restore_later(self, cluster: Cluster) -> None:
+        """All disks are lost after a quiet while. Everything comes back, even if tails or snapshots were refused."""
+        self._await_snapshots()
+        self.bucket.refused = self._chance.choice(["", "", f"{cluster.image.store.folder}/tails/", "/snapshots/"])
+        self.trickle(cluster)
+        self._pause(STORED_S + TRANSACTION_MS / 1000)
+        if late := [each for each in cluster.machines if each.node.object_store.backlog.age_s]:
+            raise Violation(IN_TIME, f"{late} would lose records")
+        self._restore(cluster, is_lost=True, owed=set() if self._harmed else cluster.owed)
+
+    def restore_older(self, cluster: Cluster) -> None:
+        """Practise with a snapshot whose tails have been replaced since."""
+        self.trickle(cluster)
+        if len(self.clusters) < MAX_CLUSTERS:
+            self._await_snapshots()
+            chosen, owed = self._snapshots(cluster)[-1], self._stored(cluster)
+            owed &= self._marks_in(chain(*decode_snapshot(self.bucket.objects[chosen], chosen).keys()))
+            self.write(cluster)
+            self._pause(self.plot.upload_ms / 1000)
+            if chosen in self.bucket.objects:
+                given = {"restore": f"{URL}/{chosen}", "restore.ignore": self._folders()}
+                self._start(Cluster([], cluster.topic, owed, set(cluster.known), given, given))
+
+    def _stored(self, cluster: Cluster) -> set[bytes]:
+        """The records that a restore must bring back. A transaction's marker may be missing."""
+        tails = (each for each in cluster.tails() if each.recorded_at <= cluster.image.store.snapshot_index)
+        marks = self._marks_in(each.stored_key for each in (*cluster.segments(), *tails))
+        return (cluster.owed & marks) - self.transactional
+
+    def _folders(self) -> str:
+        return ",".join(sorted({key.partition("/")[0] for key in self.bucket.objects if "/" in key}))
+
+    def _restore(self, cluster: Cluster, *, is_lost: bool, owed: Iterable[bytes] = ()) -> None:
         """Restore from the bucket's URL. If the node refuses that, name the cluster's newest snapshot."""
-        keys = [each.stored_key for each in cluster.segments() if self._is_intact(each.stored_key)]
-        stored = {mark for key in keys for mark in MARK.findall(self.bucket.objects[key])}
-        new = Cluster([], cluster.topic, cluster.owed & stored, set(cluster.known))
+        new = Cluster([], cluster.topic, {*owed, *self._stored(cluster)}, set(cluster.known))
+        self.bucket.refused = ""
         # in a folder that was shared, only a snapshot tells which cluster owns an object. A trial restore names one too
         if self.statistics.faults["clone"] or not is_lost:
             self._await_snapshots()
-        folders = ",".join(sorted({key.partition("/")[0] for key in self.bucket.objects if "/" in key}))
-        new.instead = {"restore": f"{URL}/{self._snapshots(cluster)[-1]}", "restore.ignore": folders}
+        new.instead = {"restore": f"{URL}/{self._snapshots(cluster)[-1]}", "restore.ignore": self._folders()}
         new.given = {"restore": URL} if is_lost else new.instead
         if is_lost:
             self.clusters.remove(cluster)
             for machine in cluster.machines:
                 machine.is_retired = True
                 machine.kill("is lost with its disk")
+        self._start(new)
+
+    def _start(self, new: Cluster) -> None:
         self._add_machine(new).start()
         self.run_until(self._not_serving, STARTS)
         self.clusters.append(new)
@@ -452,6 +627,10 @@ class StoreWorld(BrokerWorld):
 ACTIONS = (
     "write", "new_topic", "stumble", "outage", "damage_object", "damage_object", "lose_object", "lose_small_objects",
     "lose_bucket", "practise", "restore", "restore",
+)  # fmt: skip
+TAIL_ACTIONS = (
+    "trickle", "transact", "transact", "crash", "crash", "wrong_clock", "restore_later", "restore_later",
+    "restore_older",
 )  # fmt: skip
 
 

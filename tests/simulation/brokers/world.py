@@ -171,6 +171,7 @@ class BrokerWorld:
         if plan.local_retention_bytes is not None:
             given |= {"remote.storage.url": "file:///simulated", "remote.storage.delete.delay.ms": 2_000}
             given |= {"remote.snapshot.interval.ms": 3_000, "remote.snapshot.count": 1}
+            given["remote.storage.upload.ms"] = 500
             given["log.local.retention.bytes"] = plan.local_retention_bytes
         if plan.has_registry:
             given |= {"schema.registry": True, "schema.registry.listen": f"{machine.host}:{registry.PORT}"}
