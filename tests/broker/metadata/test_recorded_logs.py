@@ -42,7 +42,7 @@ def facts_of(image: ClusterImage) -> dict[str, Any]:
             for node in image.nodes.values()
         }
     if image.feature_level >= SECURITY_LEVEL:
-        facts |= {"acls": list(image.acls.rules), "decoy_key": image.users.decoy_key, "store": image.store}
+        facts |= {"acls": list(image.acls.rules), "decoy_key": image.users.decoy_key, "store": image.store[:3]}
         facts |= {f"quotas {json.dumps(entity)}": limits for entity, limits in image.quotas.items()}
         facts |= {f"group {name}": configs for name, configs in image.group_configs.items()}
         for name, credentials in image.users.by_name.items():
@@ -52,6 +52,8 @@ def facts_of(image: ClusterImage) -> dict[str, Any]:
             )
     if image.feature_level >= TURNS_LEVEL:
         facts["store_line"] = image.store_lineage
+    if image.store.snapshot_index:
+        facts["store_snapshot_index"] = image.store.snapshot_index
     for topic in image.topics.values():
         facts[topic.name] = [topic.id.hex(), topic.configs]
         facts |= {
