@@ -76,8 +76,9 @@ async def committed_values(node):
     async with Consumer(node.bootstrap_servers, "t", isolation_level="read_committed") as consumer:
         async for record in consumer:
             if record.value == b"end":
-                return found
+                break
             found.append(record.value)
+    return found
 
 
 async def test_a_restore_has_the_records_of_a_segment_that_stayed_open(tmp_path, bucket):
