@@ -45,7 +45,8 @@ export class Card {
       strips.push(new Strip(topic, strips.length))
       this.partitions.append(strips.at(-1).row)
     }
-    for (const strip of strips) strip.draw()
+    const scale = topic.greatestFullness
+    for (const strip of strips) strip.draw(scale)
     this.rest.hidden = shown === topic.chains.length
     fill(this.rest, `Show all ${topic.chains.length} partitions`)
     fill(this.troubles, ...troubles(topic).map(({ className, text }) => make("span", { className: `number ${className}` }, text)))

@@ -126,6 +126,13 @@ class Topic {
       sum(older.map(row => row[2])) + sum(sealed.map(row => row[4])) + open[4]))
   }
 
+  /** How full a segment is, from 0 to 1. */
+  fullness([, , first, end, bytes]) { return Math.min(1, Math.max((end - first) / this.full[0], bytes / this.full[1])) }
+
+  get greatestFullness() {
+    return Math.max(0, ...this.chains.map(({ sealed, open }) => Math.max(...[...sealed, open].map(segment => this.fullness(segment)))))
+  }
+
   segmentsThatAre(kind) { return sum(this.chains.map(chain => shortages(chain)[kind])) }
 
   get entries() { return sum(this.chains.map(chain => recordsFrom(chain.start, chain))) }
@@ -197,21 +204,21 @@ export function takeChange(change) {
   }
 }
 
-/** By node id: how many partitions it leads, and its copies of segments with their bytes. */
+/** By node id: how many partitions it leads, its copies of segments, and their bytes. Of internal topics, only the bytes count. */
 export function holdings() {
   const held = new Map([...cluster.nodes, { id: STORE }].map(node => [node.id, { led: 0, segments: 0, bytes: 0 }]))
-  const add = (ids, segments, bytes, led = 0) => {
-    for (const id of ids) {
-      const node = held.get(id)
-      if (node) { node.segments += segments; node.bytes += bytes; node.led += led }
-    }
-  }
   for (const topic of cluster.topics.values()) {
+    const add = (ids, segments, bytes, led = 0) => {
+      for (const node of ids.map(id => held.get(id)).filter(Boolean)) {
+        node.bytes += bytes
+        if (!topic.internal) { node.segments += segments; node.led += led }
+      }
+    }
     for (const { older, sealed, open } of topic.chains) {
       for (const row of older) add(...row)
       for (const segment of sealed) add(segment[5], 1, segment[4])
       add(open[5], 1, open[4])
-      add([open[1]], 0, 0, topic.internal ? 0 : 1)
+      add([open[1]], 0, 0, 1)
     }
   }
   return held

@@ -31,7 +31,7 @@ export function drawHealth() {
   const totals = { "records/s": known(short(records)), received: known(`${size(cluster.received.rate())}/s`), sent: known(`${size(cluster.sent.rate())}/s`),
     stored: size(sum([...topics.values()].map(topic => topic.stored))) }
   const inStore = holdings().get(STORE)
-  if (inStore.segments) totals["in the object store"] = size(inStore.bytes)
+  if (inStore.bytes) totals["in the object store"] = size(inStore.bytes)
   if (cluster.unstored) totals["oldest unstored record"] = cluster.unstored
   if (cluster.repairs.size) totals.repair = `${size(cluster.repaired.rate())}/s`
   $("totals").replaceChildren(...Object.entries(totals).map(([name, value]) => make("div", {}, make("dt", {}, name), make("dd", {}, value))))

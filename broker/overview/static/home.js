@@ -7,7 +7,7 @@ import { arrange, exact, fill, make, section } from "/elements.js"
 import { GroupsInBrief } from "/groups.js"
 import { drawLegend, Nodes } from "/nodes.js"
 import { url } from "/routes.js"
-import { facts } from "/strip.js"
+import { drawFacts, facts } from "/strip.js"
 import { allTopics, topicTable } from "/topics.js"
 
 const FEW_TOPICS = 6        // these all get a card
@@ -40,6 +40,7 @@ export class Home {
     arrange(this.grid, [...this.cards.values()].map(card => card.element))
     for (const card of this.cards.values()) card.draw()
     drawLegend(this.legend)
+    drawFacts(this.facts)
 
     this.others.hidden = topics.length <= FEW_TOPICS
     fill(this.all, `All ${exact(topics.length + cluster.topicsLeftOut)} topics`)

@@ -19,7 +19,7 @@ export class Nodes {
     { head: "node", cell: ({ id }) => make("span", { className: `dot ${colour(id)}` }, `node ${id}`) },
     { head: "state", cell: node => [node.state, node.isCatchingUp && "catching up", node.controller && "controller"].filter(Boolean).join(", ") },
     { head: "leads", kind: "figure", cell: node => exact(node.led) },
-    { head: "copies", kind: "figure wide", cell: node => exact(node.segments) },
+    { head: "segments", kind: "figure wide", cell: node => exact(node.segments) },
     { head: "holds", kind: "figure wide", cell: node => size(node.bytes) },
     { head: "free disk", kind: "figure", cell: ({ disk }) => disk?.[1] ? `${size(disk[0])} of ${size(disk[1])}` : "–" },
     { head: "connections", kind: "figure wide", cell: node => node.connections ?? "–" },

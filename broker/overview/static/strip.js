@@ -1,16 +1,25 @@
 // One row of the segment map: a partition's segments, and the copies of each.
 
-import { cluster, isLive, openShortage, repairsOf, shortage, STORE, sum } from "/cluster.js"
-import { $, colour, make, plural, short, size } from "/elements.js"
+import { cluster, holdings, isLive, openShortage, repairsOf, shortage, STORE, sum } from "/cluster.js"
+import { $, colour, fill, make, plural, short, size } from "/elements.js"
 
 const listed = new Intl.ListFormat("en-GB")
 const nodes = ids => `node${ids.length > 1 ? "s" : ""} ${listed.format(ids.map(String))}`
 
-const INTRODUCTION = "A block is a segment, in the colour of the node that wrote it. The marks under it are its copies, " +
-  "hollow if missing or down. Grey is the object store. A thin line is a group's position."
+/** How to read the strips. It explains only what this cluster can show. */
+const introduction = () => [
+  "A block is a segment, in the colour of the node that wrote it. The last one fills up, on the scale of the topic's largest.",
+  cluster.nodes.length > 1 && "The marks under a block are its copies, hollow if missing or down.",
+  holdings().get(STORE).bytes && "Grey is the object store.",
+  "A thin line is a group's position.",
+].filter(Boolean).join(" ")
 
 /** The line above the strips of a view. It describes the segment that is chosen. */
-export const facts = () => make("p", { id: "facts" }, INTRODUCTION)
+export const facts = () => make("p", { id: "facts" })
+
+export function drawFacts(line) {
+  if (!document.querySelector(".segment.chosen")) fill(line, introduction())
+}
 
 /** Each copy that a segment has or should have: its node if it has one, and "live", "away", "stored", "copying" or "missing". */
 function copiesOf(chain, [id, , , , bytes, holders], repairs) {
@@ -36,11 +45,14 @@ export class Strip {
     this.isNew = true
   }
 
-  draw() {
+  /** An open segment is drawn as full if it is `scale` full. On a fixed scale, a young topic would be all empty bars. */
+  draw(scale) {
     const chain = this.topic.chains[this.index]
     const repairs = repairsOf(this.topic.name, this.index)
     if (chain !== this.drawn || repairs.length || this.repairs.length) this.#drawChain(chain, repairs)
-    this.#drawReaders(chain)
+    const filled = scale && this.topic.fullness(chain.open) / scale, bar = this.blocks.get(chain.open[0]).firstChild
+    requestAnimationFrame(() => { bar.style.width = `${filled * 100}%` })
+    this.#drawReaders(chain, filled)
   }
 
   #drawChain(chain, repairs) {
@@ -50,27 +62,22 @@ export class Strip {
     const present = new Set([...sealed.map(segment => segment[0]), open[0]])
     for (const [id, block] of this.blocks) if (!present.has(id)) { block.remove(); this.blocks.delete(id) }
     for (const segment of sealed) {
-      const [id, holder, first, end, bytes, holders] = segment, block = this.#block(id, holder)
+      const [id, holder, , , bytes, holders] = segment, block = this.#block(id, holder)
       this.#drawCopies(block, copiesOf(chain, segment, repairs), shortage(chain, holders, bytes))
       block.classList.remove("open", "unused")
-      block.classList.toggle("short", this.#share(end - first, bytes) < .5)
+      block.classList.toggle("short", this.topic.fullness(segment) < .5)
     }
     const last = this.#block(open[0], open[1])
     this.#drawCopies(last, copiesOf(chain, open, []), openShortage(chain))
     last.classList.add("open")
     last.classList.toggle("unused", open[3] === open[2])
-    const share = this.#share(open[3] - open[2], open[4])
-    requestAnimationFrame(() => {
-      last.classList.remove("coming")
-      last.firstChild.style.width = `${share * 100}%`
-    })
     const count = sum(older.map(row => row[1]))
     this.older.textContent = count ? `${short(count)} older` : ""
     this.older.hidden = !count
     const ofOlder = older.map(([holders, , bytes]) => shortage(chain, holders, bytes))
     this.older.dataset.shortage = ["lost", "lacking"].find(kind => ofOlder.includes(kind)) ?? ""
     this.element.setAttribute("aria-label", `Partition ${this.index}: ${plural(count + present.size, "segment")}. ` +
-      `${chain.hasLeader ? `Node ${open[1]}` : "No node"} leads the open one, which is ${Math.round(share * 100)}% full. Use the arrow keys to move between segments.`)
+      `${chain.hasLeader ? `Node ${open[1]}` : "No node"} leads the open one, which is ${Math.round(this.topic.fullness(open) * 100)}% full. Use the arrow keys to move between segments.`)
     this.drawn = chain
     this.isNew = false
     if (this.chosen) this.choose(this.chosen)
@@ -90,7 +97,7 @@ export class Strip {
   }
 
   /** Where groups are, as lines in the blocks. */
-  #drawReaders({ sealed, open }) {
+  #drawReaders({ sealed, open }, filled) {
     const present = new Set()
     for (const [name, group] of this.topic.readers) {
       const [indexes, offsets] = group.committed.get(this.topic.name)
@@ -102,15 +109,10 @@ export class Strip {
       const line = this.readers.get(name), block = this.blocks.get(id)
       if (line.parentNode !== block) block.append(line)
       const share = Math.min(1, (offset - first) / Math.max(end - first, 1))
-      line.style.left = `${100 * share * (id === open[0] ? this.#share(end - first, open[4]) : 1)}%`
+      line.style.left = `min(${100 * share * (id === open[0] ? filled : 1)}%, 100% - 2px)`
       present.add(name)
     }
     for (const [name, line] of this.readers) if (!present.has(name)) { line.remove(); this.readers.delete(name) }
-  }
-
-  /** How full a segment is, from 0 to 1. */
-  #share(entries, bytes) {
-    return Math.min(1, Math.max(entries / this.topic.full[0], bytes / this.topic.full[1]))
   }
 
   #block(id, holder) {
@@ -151,7 +153,7 @@ export class Strip {
     this.blocks.get(id)?.classList.add("chosen")
     if (!$("facts")) return  // its view has just been left
     $("facts").style.minHeight = id === null ? "" : `${$("facts").offsetHeight}px`  // or the strip would move away under the pointer
-    $("facts").textContent = id === null ? INTRODUCTION : this.#describe(id)
+    $("facts").textContent = id === null ? introduction() : this.#describe(id)
   }
 
   #describe(id) {

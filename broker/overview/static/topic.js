@@ -7,7 +7,7 @@ import { fill, make, plural, quiet, section } from "/elements.js"
 import { drawLegend } from "/nodes.js"
 import { Records } from "/records.js"
 import { Schemas } from "/schemas.js"
-import { facts } from "/strip.js"
+import { drawFacts, facts } from "/strip.js"
 
 const PARTITIONS_SHOWN = 8
 
@@ -47,6 +47,7 @@ export class Topic {
       fill(this.place, make("p", { className: "empty" }, cluster.topicsLeftOut ? "The page has no segments of this topic." : "There is no such topic, or you may not see it."))
     }
     drawLegend(this.legend)
+    drawFacts(this.facts)
     this.records.draw()
     if (topic || cluster.topicsLeftOut) this.schemas.draw()
   }

@@ -154,6 +154,25 @@ def test_no_name_breaks_the_page_and_a_failure_to_draw_is_shown(tmp_path):
         assert page.locator("#health .good").count() == 0
 
 
+def test_a_young_topic_on_one_node_shows_its_records_and_where_its_groups_are(tmp_path):
+    with cluster(tmp_path, 1) as nodes, Admin(nodes.bootstrap) as admin, browser_page() as page:
+        with Producer(nodes.bootstrap) as producer:
+            producer.send("orders", "tea")
+        admin.reset_group("done", "latest", "orders")
+        admin.reset_group("new", "earliest", "orders")
+        page.goto(f"http://{nodes.nodes[1].http}/")
+
+        def end_of(selector):
+            strip, part = page.locator(".strip").bounding_box(), page.locator(selector).bounding_box()
+            return round((part["x"] + part["width"] - strip["x"]) / strip["width"], 1)
+
+        eventually(lambda: [end_of(each) for each in (".segment i", "u[title=done]", "u[title=new]")] == [1, 1, 0])
+        assert not re.search("object store|copies", page.inner_text("#facts"))
+        assert "1 partition." in page.inner_text("#health")
+        row = zip(*(page.locator(f"#nodes {cell}").all_inner_texts() for cell in ("th", "td")), strict=True)
+        assert {("leads", "1"), ("segments", "1")} <= set(row)
+
+
 def test_the_page_shows_stored_segments_and_why_the_store_fails(tmp_path: Path) -> None:
     settings = {"remote.storage.url": f"file://{tmp_path}/bucket", "max.segment.entries": 1, "monitor.check.ms": 50}
     with cluster(tmp_path, 1, settings={**settings, "log.local.retention.bytes": 1}) as nodes, browser_page() as page:
@@ -164,6 +183,7 @@ def test_the_page_shows_stored_segments_and_why_the_store_fails(tmp_path: Path) 
             page.goto(f"http://{nodes.nodes[1].http}/")
             page.locator("#totals", has_text="in the object store").wait_for()
             producer.send("orders", "new")
+        page.locator("#facts", has_text="Grey is the object store.").wait_for()
         page.locator(".segment.store").first.hover()
         page.locator("#facts", has_text="segment 1: sealed, in the object store.").wait_for()
         assert not page.locator(".segment[data-shortage=lost]").count()
