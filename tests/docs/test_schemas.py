@@ -14,10 +14,10 @@ FIRST, CHANGED = snippets(PAGE, "json")
 
 def test_the_test_on_the_page_passes(tmp_path):
     (tmp_path / "orders.avsc").write_text(FIRST)
-    (tmp_path / "test_orders.py").write_text(*snippets(PAGE, "python"))
+    (tmp_path / "test_orders.py").write_text("\n".join(snippets(PAGE, "python")))
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=LIMIT_S, check=False)
-    assert "1 passed" in done.stdout, done.stdout + done.stderr
+    assert "2 passed" in done.stdout, done.stdout + done.stderr
 
 
 def test_the_change_on_the_page_is_refused_until_it_has_a_default(walrus, tmp_path, monkeypatch, capsys):

@@ -17,8 +17,10 @@ from walrusmq.client.registry_http import NOT_FOUND, RegistryUnavailable
 from walrusmq.client.registry_imports import Imports, NotRegistered, parsed
 from walrusmq.client.schema_files import SchemaFile, schema_from
 from walrusmq.runtime.clock import perf_counter
+from walrusmq.schemas.building import Builder
 from walrusmq.schemas.formats import require
 from walrusmq.schemas.framing import frame, unframe
+from walrusmq.schemas.objects import has_fields
 from walrusmq.schemas.schema import DoesNotFit, InvalidSchema, Schema
 
 MAX_LOADED_SCHEMAS = 10_000
@@ -50,6 +52,8 @@ async def _parsed(registry: SchemaRegistry, text: SchemaText, count_map_entries:
 class SchemaSerializer(LoadingSerializer):
     """A producer's ``key_serializer`` or ``value_serializer`` for Avro, JSON Schema and Protobuf.
 
+    Values may be dicts, dataclasses, pydantic models or instances of generated Protobuf classes.
+
     Args:
         registry: The schema registry's URL, or a `SchemaRegistry` if it needs authentication.
         schema: A file's path, a schema's text, a dict, or a generated Protobuf class. The default is the version that
@@ -57,7 +61,8 @@ class SchemaSerializer(LoadingSerializer):
         subject: The schema's subject. The default is ``TOPIC-value`` or ``TOPIC-key``.
         auto_register: Whether to register the schema and its imports before a topic's first record. If False, they must
             be registered already.
-        message: The Protobuf message that dicts are encoded as. The default is the file's first message.
+        message: The Protobuf message that dicts and objects are encoded as. The default is the top-level message with
+            the name of an object's class, or else the file's first message.
         count_map_entries: How all readers number a nested Protobuf message that follows a map. See
             `SchemaDeserializer`.
     """
@@ -187,8 +192,8 @@ class SchemaDeserializer(LoadingDeserializer):
 
     Args:
         registry: The schema registry's URL, or a `SchemaRegistry` if it needs authentication.
-        into: A generated Protobuf class, or a function that converts each decoded value. By default, values are dicts,
-            lists and other plain types.
+        into: A dataclass, a pydantic model, a generated Protobuf class, or a function that converts each decoded value.
+            By default, values are dicts, lists and other plain types.
         count_map_entries: Matters only for a nested Protobuf message that is declared after a ``map<K, V>``. A record
             identifies its message by position, and each map declares a hidden message for its entries. Pass True if the
             writers count those hidden messages, as Python's serializers do, or False if they don't, like most of
@@ -204,6 +209,7 @@ class SchemaDeserializer(LoadingDeserializer):
     ) -> None:
         self._registry = SchemaRegistry(registry) if isinstance(registry, str) else registry
         self._into, self._count_map_entries = into, count_map_entries
+        self._builder = Builder(into) if isinstance(into, type) and has_fields(into) else None
         self._loaded: OrderedDict[Hashable, Any] = OrderedDict()
         """A Schema or an `Unknown` for each id or GUID, with the most recently used last."""
         self._lock = threading.Lock()
@@ -243,6 +249,10 @@ class SchemaDeserializer(LoadingDeserializer):
             raise ClientError(f"schema {framed.schema} isn't loaded: await deserializer.decode(data) instead")
         if isinstance(schema, Unknown):
             raise DoesNotFit(schema.why)
+        if (builder := self._builder) is not None:
+            if builder.may_wrap and builder.wraps(value := schema.decode(framed.payload, as_json=as_json)):
+                return builder.kind(value)
+            return builder.build(schema.decode_for_class(framed.payload, builder.kind.__name__))
         if not hasattr(self._into, "DESCRIPTOR"):
             value = schema.decode(framed.payload, as_json=as_json)
             return value if self._into is None else self._into(value)

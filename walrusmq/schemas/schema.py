@@ -77,3 +77,7 @@ class Schema(ABC):
 
         With ``as_json``, the result suits ``json.dumps``. Like ``encode``, it raises ``DoesNotFit``.
         """
+
+    def decode_for_class(self, data: bytes, name: str) -> Any:
+        """Decode a value for a `Builder` of the class with this name. Records keep their names, as `Fields`."""
+        return self.decode(data)

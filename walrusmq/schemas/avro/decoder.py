@@ -13,6 +13,7 @@ from avro.io import BinaryDecoder
 from walrusmq.schemas.avro import logical
 from walrusmq.schemas.avro.model import INTEGER_BITS, Misfit, Type
 from walrusmq.schemas.limits import Budget
+from walrusmq.schemas.objects import Fields
 
 MAX_VARINT_BYTES = 10
 
@@ -132,6 +133,13 @@ class Decoder:
                     misfit.keys.append(key)
                     raise
         return result if type_.kind == "map" else list(result.values())
+
+
+class NamingDecoder(Decoder):
+    """Returns records as `Fields`, whose names tell apart the branches of a union."""
+
+    def _record(self, record: Type, depth: int) -> dict[str, Any]:
+        return Fields(record.name, super()._record(record, depth))
 
 
 def _for_json(type_: Type, value: Any) -> Any:

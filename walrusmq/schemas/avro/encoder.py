@@ -13,11 +13,13 @@ from walrusmq.schemas.avro import logical
 from walrusmq.schemas.avro.model import INTEGER_BITS, NO_DEFAULT, Field, Misfit, Type
 from walrusmq.schemas.json_text import shown
 from walrusmq.schemas.limits import Budget
+from walrusmq.schemas.objects import Fields, as_text, is_object, symbol_of, taken_apart
 
 BYTES_PER_STEP = 64
 """Long values use up more of the budget, because defaults and unions can cause a value to be written many times."""
 NOT_FINITE = ("NaN", "Infinity", "-Infinity")
 """JSON has no such numbers, so they are strings there."""
+_PLAIN_TYPES = frozenset((str, int, float, bool, bytes, dict, list, Fields, type(None)))
 
 
 class Form(Enum):
@@ -46,6 +48,8 @@ class Encoder:
     def write(self, type_: Type, value: Any, depth: int = 0) -> None:
         """Raises ``Misfit`` or ``LimitExceeded``."""
         self._budget.spend(depth=depth)
+        if type(value) not in _PLAIN_TYPES:
+            value = _adapted(type_, value)
         if type_.extras and self._form is not Form.DEFAULT and (name := logical.logical_type(type_)):
             is_text = self._form is Form.JSON or name == "date"
             value = logical.to_stored(name, type_, logical.from_json(name, value) if is_text else value)
@@ -92,7 +96,15 @@ class Encoder:
                     raise Misfit(f"{shown(value)} is not one of {', '.join(type_.symbols[:8])}{more}")
                 self._binary.write_long(type_.symbols.index(value))
             case _:
-                raise _WrongType(f"expected {type_}, got {shown(value)}")
+                raise _WrongType(f"expected {self._wanted(type_)}, got {shown(value)}")
+
+    def _wanted(self, type_: Type) -> str:
+        """The type for an error message, with the Python class of a logical type."""
+        branches = type_.members if type_.kind == "union" else (type_,)
+        names = filter(None, map(logical.logical_type, branches)) if self._form is Form.PYTHON else ()
+        classes = " or ".join(dict.fromkeys(map(logical.python_class, names)))
+        wanted = f"one of {type_}" if type_.kind == "union" else str(type_)
+        return f"a {classes}, or {wanted}" if classes else wanted
 
     def _bytes(self, type_: Type, data: bytes) -> None:
         self._budget.spend(len(data) // BYTES_PER_STEP)
@@ -159,7 +171,7 @@ class Encoder:
                     misfits.append(misfit)
         if misfits:
             raise max(misfits, key=lambda misfit: len(misfit.keys))
-        raise _WrongType(f"expected one of {union}, got {shown(value)}")
+        raise _WrongType(f"expected {self._wanted(union)}, got {shown(value)}")
 
     def _candidates(self, union: Type, value: Any) -> list[tuple[int, Any]]:
         """The union branches to try, in order.
@@ -176,6 +188,11 @@ class Encoder:
             order = [index for index, kind in enumerate(kinds) if kind != "null"]
         if "map" in kinds and "record" in kinds:  # fastavro takes a record only if no map fits.
             order.sort(key=lambda index: kinds[index] == "record")
+        if isinstance(value, Fields):  # Two records may have the same fields.
+            named = [index for index in order if union.members[index].name == value.name]
+            order = named or sorted(order, key=lambda index: kinds[index] != "record")
+        elif type(value) not in _PLAIN_TYPES and not isinstance(value, str):  # Its text is the last resort.
+            order.sort(key=lambda index: kinds[index] == "string" and not logical.logical_type(union.members[index]))
         bare = [(index, value) for index in order]
         if self._form is Form.PYTHON and isinstance(value, tuple) and len(value) == 2:
             return _named(union, *value) or bare
@@ -185,6 +202,17 @@ class Encoder:
 
 
 _KEY = Type("string")
+
+
+def _adapted(type_: Type, value: Any) -> Any:
+    """Convert an object, an enum's member, or a value such as a UUID that is to be a plain string."""
+    if is_object(value):
+        return taken_apart(value)
+    if type_.kind == "union":
+        return value
+    if isinstance(value, Enum):
+        return symbol_of(value, type_.symbols) if type_.kind == "enum" else value.value
+    return as_text(value) if type_.kind == "string" and not logical.logical_type(type_) else value
 
 
 def _named(union: Type, name: Any, content: Any) -> list[tuple[int, Any]]:

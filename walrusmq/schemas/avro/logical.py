@@ -52,6 +52,11 @@ def _family(name: str) -> str:
     return name.rpartition("-")[0] or name
 
 
+def python_class(name: str) -> str:
+    """The name of the class that the values of a logical type have."""
+    return {"decimal": "Decimal", "uuid": "UUID", "date": "date", "time": "time"}.get(_family(name), "datetime")
+
+
 def from_json(name: str, value: Any) -> Any:
     """Parse a value from JSON into a Python object. A number stays as it is, unless the type is decimal."""
     if name == "decimal" and isinstance(value, int | float) and not isinstance(value, bool):

@@ -7,7 +7,7 @@ from typing import Any, Self
 
 from walrusmq.schemas import json_text
 from walrusmq.schemas.avro.compatibility import Comparison
-from walrusmq.schemas.avro.decoder import Decoder
+from walrusmq.schemas.avro.decoder import Decoder, NamingDecoder
 from walrusmq.schemas.avro.encoder import Encoder, Form
 from walrusmq.schemas.avro.model import Misfit, Type
 from walrusmq.schemas.avro.parser import Parser
@@ -67,8 +67,14 @@ class AvroSchema(Schema):
         return encoder.buffer.getvalue()
 
     def decode(self, data: bytes, *, as_json: bool = False) -> Any:
+        return self._read(Decoder(data, as_json=as_json))
+
+    def decode_for_class(self, data: bytes, name: str) -> Any:
+        return self._read(NamingDecoder(data, as_json=False))
+
+    def _read(self, decoder: Decoder) -> Any:
         try:
-            return Decoder(data, as_json=as_json).read_all(self._root)
+            return decoder.read_all(self._root)
         except Misfit as misfit:
             raise DoesNotFit(misfit.message(self._path)) from None
         except LimitExceeded as error:

@@ -4,6 +4,7 @@
 - ``node`` represents a subschema in a normalized dialect, which validation and comparison work on.
 - ``linker`` translates every draft into that dialect, and resolves ``$ref`` without fetching anything.
 - ``validation`` runs the library's validator within a budget.
+- ``nulls`` leaves out the fields of objects that are None, where the schema allows no null.
 - ``patterns`` compiles and runs regular expressions within limits.
 - ``compatibility`` says why one schema rejects some values that another schema accepts.
 """

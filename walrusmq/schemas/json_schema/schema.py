@@ -12,8 +12,10 @@ from walrusmq.schemas import json_text
 from walrusmq.schemas.json_schema.compatibility import Comparison
 from walrusmq.schemas.json_schema.linker import Document, link
 from walrusmq.schemas.json_schema.node import Node
+from walrusmq.schemas.json_schema.nulls import drop_refused_nulls
 from walrusmq.schemas.json_schema.validation import Validation
-from walrusmq.schemas.limits import MAX_DEPTH, LimitExceeded, first_problems
+from walrusmq.schemas.limits import MAX_DEPTH, MAX_STEPS, LimitExceeded, first_problems
+from walrusmq.schemas.objects import is_object, taken_apart
 from walrusmq.schemas.schema import DoesNotFit, InvalidSchema, Problem, Schema
 
 
@@ -66,14 +68,22 @@ class JsonSchema(Schema):
         if self._flaw:
             raise DoesNotFit(f"{self._path} can't be validated. {self._flaw}")
         try:
+            value = self._with_objects_as_json(value)
             _check_is_json(value, self._path, 0)
             data = json.dumps(value, separators=(",", ":"), ensure_ascii=False).encode()
         except DoesNotFit:
             raise
-        except ValueError as error:
+        except (ValueError, LimitExceeded) as error:
             raise DoesNotFit(f"{self._path} can't be written as JSON: {error}.") from None
         self.decode(data)  # Validate what a reader will get: tuples become lists, and numeric keys become strings.
         return data
+
+    def _with_objects_as_json(self, value: Any) -> Any:
+        if not _has_object(value, 0):
+            return value
+        value = taken_apart(value, for_json=True)
+        drop_refused_nulls(value, [self._root], Validation(MAX_STEPS))
+        return value
 
     def decode(self, data: bytes, *, as_json: bool = False) -> Any:
         try:
@@ -87,6 +97,14 @@ class JsonSchema(Schema):
         if complaint:
             raise DoesNotFit(f"{self._path}{complaint}.")
         return value
+
+
+def _has_object(value: Any, depth: int) -> bool:
+    if not isinstance(value, dict | list | tuple):
+        return not _is_scalar(value) and is_object(value)
+    if depth > MAX_DEPTH:
+        raise LimitExceeded(f"it nests more than {MAX_DEPTH} levels deep")
+    return any(_has_object(item, depth + 1) for item in (value.values() if isinstance(value, dict) else value))
 
 
 def _check_is_json(value: Any, path: str, depth: int) -> None:

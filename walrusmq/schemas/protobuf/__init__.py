@@ -5,6 +5,7 @@
 - ``positions`` is how a record names its message, and which maps may be printed in their short form.
 - ``printer`` turns a descriptor into its canonical text.
 - ``compatibility`` compares two schemas.
+- ``python_values`` converts between messages and the fields of dataclasses and pydantic models.
 - ``schema`` is ``ProtobufSchema``, which also encodes and decodes records.
 """
 

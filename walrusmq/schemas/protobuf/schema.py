@@ -15,11 +15,13 @@ from google.protobuf import descriptor_pb2, json_format, message_factory
 from google.protobuf.message import DecodeError, EncodeError, Message
 
 from walrusmq.schemas.limits import MAX_PROBLEMS, MAX_SCHEMA_BYTES
+from walrusmq.schemas.objects import is_object
 from walrusmq.schemas.protobuf import compatibility
 from walrusmq.schemas.protobuf.linker import Names, add_built_in, link, loadable, loadable_name
 from walrusmq.schemas.protobuf.parser import Parser
 from walrusmq.schemas.protobuf.positions import Positions
 from walrusmq.schemas.protobuf.printer import Printer
+from walrusmq.schemas.protobuf.python_values import fields_of, with_objects_as_json
 from walrusmq.schemas.schema import AmbiguousMessage, DoesNotFit, InvalidSchema, Problem, Schema
 
 _OWN_NAME = "default"
@@ -106,14 +108,17 @@ class ProtobufSchema(Schema):
         return list(islice(compatibility.problems(readers, writers), MAX_PROBLEMS))
 
     def encode(self, value: Any, *, as_json: bool = False, message: str | None = None) -> bytes:
-        """Encode an instance of a generated class, or a dict in Protobuf's JSON mapping.
+        """Encode an instance of a generated class, an object, or a dict in Protobuf's JSON mapping.
 
-        For a dict, ``message`` names the message type. The default is the schema's first message.
+        For the last two, ``message`` names the message type. The default is the top-level message with the name of the
+        object's class, or else the schema's first message.
         """
         if isinstance(value, Message):
             message = value.DESCRIPTOR.full_name
+        elif is_object(value):
+            message = message or self._top_level(type(value).__name__)
         elif not isinstance(value, dict):
-            raise DoesNotFit(f"expected a message or a dict, got {type(value).__name__}")
+            raise DoesNotFit(f"expected a message, a dict, a dataclass or a pydantic model, got {type(value).__name__}")
         indexes = [0] if message is None else self.positions.indexes_of(message)
         kind, *others = self._classes(indexes)
         if others:
@@ -123,7 +128,8 @@ class ProtobufSchema(Schema):
                 "or pass count_map_entries=True if no Java client reads it"
             )
         try:
-            if isinstance(value, dict):
+            if not isinstance(value, Message):
+                value = with_objects_as_json(kind.DESCRIPTOR, value, kind.DESCRIPTOR.name)
                 value = json_format.ParseDict(value, kind(), descriptor_pool=self._pool)
             body: bytes = value.SerializeToString()
         except (json_format.Error, EncodeError, TypeError) as error:
@@ -135,14 +141,7 @@ class ProtobufSchema(Schema):
 
         Without ``into``, the result is a dict in Protobuf's JSON mapping, with the schema's field names.
         """
-        count, at = _read_zigzag(data, 0)
-        indexes = []
-        for _ in range(min(count, 100)):  # messages never nest this deeply, so a longer path fails below
-            index, at = _read_zigzag(data, at)
-            indexes.append(index)
-        kinds = self._classes(indexes or [0])
-        if len(kinds) > 1:
-            kinds = [each for each in kinds if _has_all_fields(each, data[at:])] or kinds
+        kinds, at = self._possible_classes(data)
         names = [each.DESCRIPTOR.full_name for each in kinds]
         if into is not None and into.DESCRIPTOR.full_name not in names:
             raise DoesNotFit(f"the record holds a {' or a '.join(names)}, not a {into.DESCRIPTOR.full_name}")
@@ -156,6 +155,34 @@ class ProtobufSchema(Schema):
             f"the record holds a {names[0]}, or a {names[1]} if Java wrote it, because the schema declares them "
             "after a map. A SchemaDeserializer reads the first with count_map_entries=True, and the second with False"
         )
+
+    def decode_for_class(self, data: bytes, name: str) -> Any:
+        (kind, *others), at = self._possible_classes(data)
+        if others:
+            self.decode(data)  # It raises unless both messages read the same.
+        if self._top_level(name) and name != kind.DESCRIPTOR.name:
+            raise DoesNotFit(f"the record holds a {kind.DESCRIPTOR.name}, not a {name}")
+        message = self._read(kind, data[at:], kind)
+        try:
+            return fields_of(message)
+        except (json_format.Error, TypeError, ValueError, OverflowError) as error:
+            raise DoesNotFit(f"not a {kind.DESCRIPTOR.full_name}: {error}") from None
+
+    def _top_level(self, name: str) -> str | None:
+        """The name, if a top-level message has it."""
+        return name if any(each.name == name for each in self._file.message_type) else None
+
+    def _possible_classes(self, data: bytes) -> tuple[list[Any], int]:
+        """The one or two messages that a record may hold, and where its body begins."""
+        count, at = _read_zigzag(data, 0)
+        indexes = []
+        for _ in range(min(count, 100)):  # messages never nest this deeply, so a longer path fails below
+            index, at = _read_zigzag(data, at)
+            indexes.append(index)
+        kinds = self._classes(indexes or [0])
+        if len(kinds) > 1:
+            kinds = [each for each in kinds if _has_all_fields(each, data[at:])] or kinds
+        return kinds, at
 
     def _read(self, kind: Any, body: bytes, into: type[Message] | None) -> Any:
         try:
