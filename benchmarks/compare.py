@@ -93,7 +93,8 @@ class Comparison:
             pin_threads(kafka.pid, self._cpus[:1])
             with self._watching_compiler("one node", [kafka.pid], seconds):
                 self._loads(DEFAULTS, default, kafka)
-                self._table(SAME_DURABILITY if fsync == "never" else f"With `fsync={fsync}`")
+                heading = "The same durability: neither syncs, unless the row says that both do"
+                self._table(heading if fsync == "never" else f"With `fsync={fsync}`")
                 self._loads(SAME_DURABILITY, ours, kafka)
 
     def _three_nodes(self) -> None:
