@@ -21,7 +21,7 @@ from walrusmq.runtime.files import Files
 from walrusmq.runtime.saved_text import decode
 from walrusmq.runtime.system import PLAIN, native, system
 from walrusmq.runtime.whole_files import UNFINISHED, read_file, write_durably
-from walrusmq.segments.restarts.folder_use import USE_FILE, FolderStamps, Restored, add_empty_logs
+from walrusmq.segments.restarts.folder_use import USE_FILE, FolderStamps, add_empty_logs
 from walrusmq.segments.stamps import STAMP_FILE
 
 #: The format that this version writes, and the newest that it reads.
@@ -121,7 +121,7 @@ class DataFolder:
         self.path = Path(os.path.abspath(path))
         self._files = files
         self._lock_fd: int | None = None
-        self._had_lock = False
+        self.had_lock = False
         self.stamps = FolderStamps(files, str(self.path))
 
     def open(
@@ -138,7 +138,7 @@ class DataFolder:
         try:
             self._make()
             self._refuse_foreign()
-            self._had_lock = self._files.exists(str(self.path / LOCK_NAME))
+            self.had_lock = self._files.exists(str(self.path / LOCK_NAME))
             self._lock()
             identity = stored = self._read_identity()
             self._check_restore(stored, restore)
@@ -217,10 +217,6 @@ class DataFolder:
             except OSError as error:
                 if error.errno not in NO_SPACE:  # on a full disk, the next start repeats the marking
                     raise
-
-    def find_restored(self) -> Restored:
-        """Detect which parts of the open folder were restored from a backup or copied. Raises OSError."""
-        return self.stamps.check(had_lock=self._had_lock)
 
     def keep(self, identity: NodeIdentity) -> None:
         """Store this node's identity in ``node.json``. Raises DataFolderError."""

@@ -5,7 +5,8 @@
 1. The constructor builds the components, from the disk up to the ports. Where a lower component must call a higher
    one that doesn't exist yet, it gets a function that finds the higher one when it is called.
 2. `Node.start` opens the data folder and the metadata log, registers with the cluster, opens the partitions, and
-   only then accepts clients. Each step pushes its own cleanup onto one exit stack.
+   only then accepts clients. Each step pushes its own cleanup onto one exit stack. ``assembly/startup`` has the
+   steps that read the folder.
 3. `Node.stop` finishes the requests in progress, and unwinds that stack. Components therefore stop in the reverse
    order of their start, and a failed start closes exactly what it had opened.
 
@@ -26,20 +27,16 @@ from walrusmq.broker.assembly import entrances, logins
 from walrusmq.broker.assembly.client_ports import ClientPorts, buffered_bytes
 from walrusmq.broker.assembly.coordinators import Coordinators
 from walrusmq.broker.assembly.schema_registry import SchemaRegistry
+from walrusmq.broker.assembly.startup import Startup
 from walrusmq.broker.cluster.cluster import Cluster
 from walrusmq.broker.cluster.errors import RemovedFromCluster
-from walrusmq.broker.cluster.founding import listening_time_s
-from walrusmq.broker.cluster.lost_metadata import rejoin_if_lost
-from walrusmq.broker.cluster.outvoted import OutvotedMarker, set_aside_if_outvoted
-from walrusmq.broker.cluster.registration import end_draining
 from walrusmq.broker.cluster.runs import NodeRun
-from walrusmq.broker.data_folder import DataFolder, MetadataMissing, NodeIdentity
+from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.handlers import HANDLER_MODULES, SLOW_IMPORTS
 from walrusmq.broker.handlers.context import Context, OnDemand, Services
 from walrusmq.broker.handlers.guards.routes import checked_route
 from walrusmq.broker.metadata.acls import ChangeAcls
-from walrusmq.broker.metadata.commands import ALL_NODES, Loss, RemoveNode, ResourceType, SetConfigs
-from walrusmq.broker.metadata.feature_levels import FeatureLevels
+from walrusmq.broker.metadata.commands import ALL_NODES, RemoveNode, ResourceType, SetConfigs
 from walrusmq.broker.metadata.image import ClusterImage, ImageReplaced
 from walrusmq.broker.metadata.proposer import Proposer
 from walrusmq.broker.metadata.quotas import SetQuotas
@@ -55,13 +52,7 @@ from walrusmq.broker.server.dispatcher import Dispatcher, NewRoute
 from walrusmq.broker.server.encryption import Encryption
 from walrusmq.broker.server.handling import Route
 from walrusmq.broker.settings.listeners import GATEWAY
-from walrusmq.consensus.errors import Outvoted
 from walrusmq.consensus.metadata_log import MetadataLog
-from walrusmq.consensus.raft.config import IDLE_HEARTBEAT_S, RaftConfig
-from walrusmq.consensus.raft.configuration import Configuration, QuorumMember
-from walrusmq.consensus.reserve import Reserve
-from walrusmq.consensus.sync_mark import MARK_FILE
-from walrusmq.kafka_images.provisioning import listed_users, prepared
 from walrusmq.protocol.messages.describe_cluster import Entrance
 from walrusmq.runtime.address import Address
 from walrusmq.runtime.awake_clock import AwakeClock
@@ -71,7 +62,8 @@ from walrusmq.runtime.files import Files, OsFiles
 from walrusmq.runtime.lifecycle import Lifecycle
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.runtime.waits import DEADLINE_GRAIN_S, Deadlines
-from walrusmq.segments.restarts.folder_use import TOPICS_FOLDER, Restored, record_use
+from walrusmq.segments.restarts.folder_use import TOPICS_FOLDER
+from walrusmq.segments.restarts.verdict import FolderVerdict
 from walrusmq.segments.store import SegmentStore
 
 if TYPE_CHECKING:
@@ -94,8 +86,6 @@ STOP_SYNCS_FRACTION = 0.7
 STOP_GRACE_S = 1.0
 #: How long a shutdown waits for pending rollovers to reach the metadata log. The next start finishes any that remain.
 ROLLOVERS_GRACE_S = 0.4
-#: Raft's heartbeats slow down in an idle cluster only if ``lease.ms`` is at least this long.
-MIN_IDLE_LEASE_MS = 3_000
 #: How long a shutdown tries to notify the other nodes, which needs a majority.
 LEAVE_TIMEOUT_S = 0.8
 
@@ -145,13 +135,10 @@ class Node:
         #: Whether `stop` has returned while the disk still blocks the shutdown.
         self.is_stuck = False
         self.deadlines = Deadlines(when_needed=self._watch_deadlines)
-        #: Frees reserved space if the disk is full, so that a starting node can always write its few small files.
-        self._urgent_files = Reserve(os.path.join(os.path.abspath(settings.data_dir), "metadata"), self.files).files
-        self._folder = DataFolder(settings.data_dir, self._urgent_files)
-        self._outvoted = OutvotedMarker(str(self._folder.path), self._urgent_files)
+        folder = os.path.abspath(settings.data_dir)
         self.disk = DiskHealth(
             self.files,
-            str(self._folder.path),
+            folder,
             (TOPICS_FOLDER, "metadata"),
             lambda: settings.disk_timeout_ms / 1000,
             on_fault=lambda: self.cluster.report_disk_fault(),
@@ -160,7 +147,7 @@ class Node:
             is_log_failing=lambda: self.proposer.has_log and self.log.is_disk_failing,
         )
         self.store = SegmentStore(
-            str(self._folder.path),
+            folder,
             self.disk.files,
             self.clock,
             max_open_files=settings.max_open_files,
@@ -179,12 +166,12 @@ class Node:
             self.me, settings, self.clock, self.slicer, self.lifecycle, self.metrics, self.image, self.proposer,
             self.encryption, self.disk, self.awake,
         )  # fmt: skip
-        self._run = NodeRun(self.store)
+        run = NodeRun(self.store)
         callbacks = ClusterCallbacks(
             lambda: self.partitions.holdings(), lambda until_s: self.partitions.leases.lasts_until(until_s),
             self._withdraw, self._expelled, self._turn_clients_away, lambda: self.partitions.stream_handler(),
         )  # fmt: skip
-        self.cluster: Cluster = Cluster(parts, self._run, callbacks)
+        self.cluster: Cluster = Cluster(parts, run, callbacks)
         self.partitions = partitions = PartitionServices(
             parts, self.store, self.cluster, lambda partition: self.services.failovers.is_under_way(partition)
         )
@@ -193,9 +180,10 @@ class Node:
         if settings.remote_storage_url is not None:
             from walrusmq.broker.object_store import assembly
 
-            self.object_store = assembly.ObjectStore(parts, self.store, partitions, str(self._folder.path), bucket)
+            self.object_store = assembly.ObjectStore(parts, self.store, partitions, folder, bucket)
         #: The cleanup of everything that has been started so far.
         self._opened = contextlib.AsyncExitStack()
+        self._startup = Startup(parts, self.files, self.store, run, self.cluster, partitions, self._opened)
         self._coordinators = coordinators = Coordinators(parts, lambda: self.services, self._opened)
         self.services = Services(
             me=self.me,
@@ -248,8 +236,6 @@ class Node:
             gateway=lambda: self.gateway, encryption=self.encryption,
             object_store=self.object_store,
         )  # fmt: skip
-        #: Exists only after `start` has read the node's identity, which Raft needs.
-        self.log: MetadataLog
         #: Runs only while requests are waiting, so it doesn't wake an idle node.
         self._deadline_timer: asyncio.TimerHandle | None = None
         self._was_started = False
@@ -268,6 +254,11 @@ class Node:
 
     async def __aexit__(self, *_: object) -> None:
         await self.stop()
+
+    @property
+    def log(self) -> MetadataLog:
+        """The metadata log. It exists only after `start` has read the node's identity, which Raft needs."""
+        return self.proposer.log
 
     @property
     def gateway(self) -> Gateway | None:
@@ -296,12 +287,16 @@ class Node:
 
     async def _start(self) -> None:
         await self._check_settings()
-        await self._open_folder()
-        restored = await self._open_metadata()
+        startup = self._startup
+        await startup.open_folder(self.object_store)
+        self.image.subscribe(self._follow)
+        verdict = await startup.open_logs(self._stop_log)
+        self.apply_changed_settings()
         await self._bind_ports()
-        await self._register()
-        await self._create_users_and_topics()
-        await self._open_partitions(restored)
+        await startup.register({port.key: port.address for port in self.listener.ports})
+        self.apply_changed_settings()  # registering may have applied further entries of the metadata log
+        await startup.create_users_and_topics()
+        await self._open_partitions(verdict)
         await self._accept_clients()
 
     async def _check_settings(self) -> None:
@@ -313,45 +308,6 @@ class Node:
         self.encryption.start()
         self._opened.push_async_callback(self.encryption.stop)
         await logins.start_logins(settings, self.services.logins, self._opened)
-
-    async def _open_folder(self) -> None:
-        """Lock the data folder, and read the node's identity. With a new folder, join, found or restore a cluster."""
-        settings = self.settings
-        may_have_cluster = settings.join or listening_time_s(settings)
-        identity = self._folder.open(
-            settings.node_id, settings.cluster_id, may_found=not may_have_cluster, restore=settings.restore
-        )
-        self._opened.callback(self._folder.close)
-        self.awake.start()
-        self._opened.callback(self.awake.stop)
-        self.disk.start()
-        self._opened.push_async_callback(self.disk.stop)
-        self._opened.push_async_callback(self.cluster.stop)
-        if identity is None:
-            identity = await self.cluster.join_or_found()
-            if settings.restore is None or identity.has_joined:
-                self._folder.keep(identity)
-            else:
-                from walrusmq.broker.restore.founding import restore
-
-                assert self.object_store is not None, "the setting implies one"
-                identity = await restore(self._parts, self._folder, self.files, identity, self.object_store.bucket)
-            self.me.adopt(identity)
-        else:
-            self.me.adopt(identity)
-            await rejoin_if_lost(self.me, self._folder, self.files, settings, self.cluster.wait_for_call)
-            await self.cluster.listen()
-        if settings.restore is not None and identity.has_joined:
-            logger.info("nothing is restored: this node has joined cluster %s", identity.cluster_id)
-
-    async def _open_metadata(self) -> Restored:
-        """Replay the metadata log into the image. Returns which parts of the data folder came from a backup."""
-        settings = self.settings
-        self.image.subscribe(self._follow)
-        restored = await self._open_logs()
-        self._refuse_missing_metadata()
-        logins.hide_credentials(settings, self.image, os.path.join(self._folder.path, "metadata"))
-        return restored
 
     async def _bind_ports(self) -> None:
         """Bind the ports before the node registers, because the registration publishes their real numbers.
@@ -367,36 +323,10 @@ class Node:
         self._opened.push_async_callback(self.monitoring.stop)
         self.http_address = await self.monitoring.start()
 
-    async def _register(self) -> None:
-        """Record this start in the metadata log. The later steps rely on the image having caught up to that entry."""
-        await set_aside_if_outvoted(self._parts, self.store, self._outvoted)
-        await self.cluster.register({port.key: port.address for port in self.listener.ports})
-        record_use(self._urgent_files, self.store.folder)
-        await end_draining(self.me, self.image, self.proposer)
-        # Registering may have applied further entries of the metadata log, including changes of settings.
-        self.apply_changed_settings()
-        feature_levels = FeatureLevels(self.image, self.proposer)
-        await feature_levels.start()
-        self._opened.push_async_callback(feature_levels.stop)
-
-    async def _create_users_and_topics(self) -> None:
-        """Create the users and topics that the settings ask for.
-
-        The users of ``--add-scram`` and ``first.user`` are only created in a cluster without users. This decides the
-        order of the steps for *listed* users, who come from Kafka's JAAS settings or Bitnami's variables. Users who are
-        no longer listed are removed first, and the listed users are added last.
-        """
-        settings = self.settings
-        await listed_users.remove_unlisted(settings, self.image, self.proposer, self.files)
-        await prepared.make_formatted_users(settings, self.proposer)
-        await logins.make_first_user(settings, self.image, self.proposer)
-        await listed_users.set_listed(settings, self.image, self.proposer, self.files)
-        await prepared.make_listed_topics(settings, self.image, self.proposer)
-
-    async def _open_partitions(self, restored: Restored) -> None:
+    async def _open_partitions(self, verdict: FolderVerdict) -> None:
         """Recover the partitions, and then start the components that read them or keep their state in topics."""
         settings = self.settings
-        await self.partitions.open(restored, self._folder, self._opened)
+        await self.partitions.open(verdict, self._startup.folder, self._opened)
         self._has_opened = True
         self.partitions.follow_image()
         if self.object_store is not None:
@@ -572,64 +502,6 @@ class Node:
         return entrances.entrances(
             self.settings, {**self.addresses, **others}, needs_secret=self.cluster.secrecy.is_required
         )
-
-    def _refuse_missing_metadata(self) -> None:
-        """Refuse to start with topics but no metadata, unless the cluster that the node has joined will send it."""
-        if self.log.is_new and self.store.has_folders and not self.me.has_joined:
-            raise MetadataMissing(
-                f"{self._folder.path} holds topics but no metadata for them: put its metadata folder back, or move "
-                "its topics folder away to start empty. If its cluster has other nodes, name one in join"
-            )
-
-    async def _open_logs(self) -> Restored:
-        restored = self._folder.find_restored()
-        self._run.detect_loss(restored)
-        self.image.has_zero_epochs = self.me.has_zero_epochs
-        self.partitions.start_store(restored, self._opened)
-        if self.store.has_lost_journal:
-            self._run.loss, restored = Loss.ANY, restored._replace(topics=True)
-        assert self.internal_address is not None, "the internal listener starts first"
-        me = QuorumMember(self.me.node_id, *self.internal_address, is_voter=True)
-        founders = Configuration() if self.me.has_joined else Configuration((me,))
-        self.log = MetadataLog(
-            os.path.join(self._folder.path, "metadata"),
-            self.disk.files,
-            apply=self.image.begin_entry,
-            take_snapshot=self.image.capture,
-            restore=self.image.load_in_steps,
-            config=RaftConfig(
-                node_id=self.me.node_id,
-                founders=founders,
-                idle_heartbeat_s=IDLE_HEARTBEAT_S if self.settings.lease_ms >= MIN_IDLE_LEASE_MS else 0.0,
-            ),
-            peers=self.cluster,
-            on_failure=self._log_has_failed,
-            on_change=self.cluster.on_change,
-            slicer=self.slicer,
-            monotonic=self.awake.monotonic,
-            mark_path=os.path.join(self._folder.path, MARK_FILE),
-            is_copy=restored.metadata,
-            is_member_away=self.cluster.is_member_away,
-        )
-        self.proposer.attach_log(self.log)
-        self._opened.push_async_callback(self._stop_log)
-        await self.log.start()
-        if self.log.is_new:
-            self._run.record_empty_metadata()
-        if len(self.log.core.configuration.members) > 1 and self._folder.stamps.give_up_missing_topics():
-            self.store.treat_as_restored()  # the other nodes have replicas of the missing topics
-            restored = restored._replace(topics=True)
-        await self.cluster.find_members()
-        self.apply_changed_settings()
-        return restored
-
-    def _log_has_failed(self, error: BaseException) -> None:
-        if isinstance(error, Outvoted):
-            try:
-                self._outvoted.write()
-            except OSError as refusal:
-                logger.error("the next start will fail in the same way, since the disk refuses a marker: %s", refusal)
-        self.lifecycle.fail(error)
 
     def _follow(self, index: int, command: Any, result: Any) -> None:
         """Apply the settings, ACLs, quotas and users that a command or a snapshot has changed."""

@@ -7,6 +7,7 @@ reverse order. The *image* is this node's view of the cluster metadata.
 from __future__ import annotations
 
 import logging
+from functools import partial
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.cluster.cluster import Cluster
@@ -29,6 +30,7 @@ from walrusmq.broker.repair.read_errors import ReadErrors
 from walrusmq.broker.repair.scrubber import Scrubber
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.segments.follower.follower_logs import FollowerCallbacks
+from walrusmq.segments.restarts.verdict import Action, FolderVerdict
 from walrusmq.segments.store import NodeCallbacks, SegmentStore
 
 if TYPE_CHECKING:
@@ -45,7 +47,6 @@ if TYPE_CHECKING:
     from walrusmq.segments.leader.queued_batches import TicketSource
     from walrusmq.segments.log.partition_folder import PartitionFolder
     from walrusmq.segments.resources import RemoteReader
-    from walrusmq.segments.restarts.folder_use import Restored
     from walrusmq.segments.segment import SealedSegment
 
 logger = logging.getLogger("walrusmq.node")
@@ -110,23 +111,24 @@ class PartitionServices:
         self._remote_reads.use_object_store(reader)
         self.sealed.transfers.use_object_store(logs)
 
-    def start_store(self, restored: Restored, opened: AsyncExitStack) -> None:
-        """Start the local segment store, before the metadata log is open."""
+    def start_store(self, verdict: FolderVerdict, opened: AsyncExitStack) -> bool:
+        """Start the local segment store, before the metadata log is open. Returns as `LogOpener.start`."""
         self.led.defer_opening()
         self._store.set_node_id(self._parts.me.node_id)
-        self._store.start(is_restored=any(restored))
+        has_lost_journal = self._store.opener.start(self._store.folder, verdict)
         for stop in (self._store.stop, self._remote_reads.stop, self.hand_overs.finish):
             opened.push_async_callback(stop)
         opened.push_async_callback(self._stop_replication_parts)
+        return has_lost_journal
 
-    async def open(self, restored: Restored, folder: DataFolder, opened: AsyncExitStack) -> None:
+    async def open(self, verdict: FolderVerdict, folder: DataFolder, opened: AsyncExitStack) -> None:
         """Repair and open the partitions that this node leads, once it has registered."""
         parts = self._parts
         repair = StartupRepair(parts.me, parts.image, parts.proposer, self._store, parts.settings, parts.clock)
-        await repair.run(restored, self.led)
-        if any(restored):
-            folder.stamps.renew()
-        opened.push_async_callback(self._store.background.run, folder.stamps.renew)
+        await repair.run(verdict, self.led)
+        if verdict.demands(Action.SKIP_OFFSETS):
+            folder.stamps.renew(verdict)
+        opened.push_async_callback(self._store.background.run, partial(folder.stamps.renew, verdict))
         self.led.open_all()
         opened.push_async_callback(self.led.stop)
         if repair.lacks_floors:

@@ -1,7 +1,8 @@
 """Stores this node's records. `SegmentStore` in ``store`` is the entry point.
 
 A partition is a chain of *sealed* (immutable) segments, followed by one *open* segment that receives appends. A
-segment's records are in its *log* file. The subpackages, from the highest layer down:
+segment's records are in its *log* file. ``opening`` finds the end of each log at a start, and ``folders`` keeps
+track of the partitions' folders. The subpackages, from the highest layer down:
 
 - ``restarts``: clean shutdowns, and the checks at startup.
 - ``follower``: this node's replicas of open segments that other nodes lead.

@@ -7,6 +7,8 @@ restoring an old stamp in place is detected too.
 
 from __future__ import annotations
 
+from enum import Enum
+
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import UNFINISHED, read_whole, write_exactly, write_whole
 
@@ -18,13 +20,28 @@ LAST_PLACEHOLDER_INODE = 1
 MAX_ID_DIGITS = 64
 
 
-def is_copy(files: Files, folder: str) -> bool | None:
-    """Whether the folder is a copy, or None if it has no stamp. Raises OSError."""
+class Stamp(Enum):
+    """What a folder's stamp says. Releases up to 0.5.0 take any content but the stamp's own id for a copy."""
+
+    OWN = b"own"
+    MISSING = b"missing"
+    FOREIGN = b"foreign"
+    """It has the id of another file, so the folder was copied or moved."""
+    VOID = b""
+    """An operator or an earlier start has marked the folder as a copy."""
+    LOST_JOURNAL = b"lost journal"
+    """An earlier start has found the journal damaged, and hasn't finished."""
+
+
+def read_stamp(files: Files, folder: str) -> Stamp:
+    """Raises OSError."""
     path = f"{folder}/{STAMP_FILE}"
     content = read_whole(files, path)
     if content is None:
-        return None
-    return is_other_id(content.decode(errors="replace").strip(), files.folder_id(path))
+        return Stamp.MISSING
+    if not (recorded := content.strip()).isdigit():
+        return Stamp.LOST_JOURNAL if recorded == Stamp.LOST_JOURNAL.value else Stamp.VOID
+    return Stamp.FOREIGN if is_other_id(recorded.decode(), files.folder_id(path)) else Stamp.OWN
 
 
 def is_other_id(recorded: str, present: int) -> bool:
@@ -60,7 +77,7 @@ def _write_own_id(files: Files, path: str) -> int:
     return own_id
 
 
-def mark_as_copy(files: Files, folder: str) -> None:
-    """Make the folder count as a copy until it is stamped. Raises OSError."""
-    write_whole(files, f"{folder}/{STAMP_FILE}", b"")
+def void_stamp(files: Files, folder: str, reason: Stamp = Stamp.VOID) -> None:
+    """Make the folder count as outdated until it is stamped. Raises OSError."""
+    write_whole(files, f"{folder}/{STAMP_FILE}", reason.value)
     files.sync_folder(folder)

@@ -1,5 +1,6 @@
 """The steps of starting and stopping a node that involve several packages. Only `Node` uses them.
 
+- ``startup`` opens the data folder and the metadata log, and registers the node.
 - ``client_ports`` opens the listeners and the gateway.
 - ``logins`` sets up authentication, and creates the first user.
 - ``entrances`` describes the authentication that each port requires, and warns about unprotected ports.

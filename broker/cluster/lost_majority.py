@@ -110,9 +110,9 @@ class StoppedMember:
         if self.node_id in self._image.removed_nodes:
             raise RemovedFromCluster(self.node_id)
 
-    def confirm_move(self) -> None:
-        """Record that the folder's metadata is the node's latest, so that it votes at once. Raises OSError."""
-        self._folder.stamps.mark_as_moved()
+    def confirm_move(self) -> bool:
+        """Record that the folder is the node's latest. Returns whether it keeps its offsets. Raises OSError."""
+        return self._folder.stamps.mark_as_moved()
 
     def without(self, lost: Collection[int]) -> Loss:
         """Work out the effect of dropping these nodes. Raises NotRecoverable if that is impossible or unnecessary."""

@@ -23,7 +23,7 @@ from walrusmq.consensus.sync_mark import MARK_FILE
 from walrusmq.runtime.address import Address
 from walrusmq.runtime.files import Files
 from walrusmq.segments.restarts.folder_use import METADATA_FOLDER, RUN_FILE, TOPICS_FOLDER
-from walrusmq.segments.stamps import is_copy
+from walrusmq.segments.stamps import Stamp, read_stamp
 
 logger = logging.getLogger("walrusmq.cluster")
 
@@ -44,7 +44,7 @@ async def rejoin_if_lost(
     metadata = os.path.join(folder.path, METADATA_FOLDER)
     storage = GroupStorage(
         metadata, files, first_term=0, mark_path=os.path.join(folder.path, MARK_FILE),
-        is_copy=is_copy(files, metadata) is not False,
+        is_copy=read_stamp(files, metadata) is not Stamp.OWN,
     )  # fmt: skip
     damage = MetadataDamaged(metadata, "it has entries that the cluster has forgotten") if is_outvoted else None
     try:

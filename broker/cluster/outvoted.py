@@ -80,7 +80,7 @@ async def set_aside_if_outvoted(parts: NodeParts, store: SegmentStore, marker: O
         log.wait_until(lambda: log.applied_index > 0 and log.core.log.term_at(log.applied_index) == log.term, None)
     )
     target = ""
-    for key in sorted(await run(store.partitions_on_disk)):
+    for key in sorted(await run(store.folders.partitions_on_disk)):
         if key[0] in image.deleted_topics:
             continue
         folder = store.folder_of("", *key)

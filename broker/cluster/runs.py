@@ -19,15 +19,8 @@ from walrusmq.broker.metadata.commands import Loss
 from walrusmq.consensus.reserve import Reserve
 from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.runtime.whole_files import read_whole, write_durably
-from walrusmq.segments.log.checkpoint import MARKER_FILE
-from walrusmq.segments.restarts.folder_use import (
-    METADATA_FOLDER,
-    RUN_FILE,
-    TOPICS_FOLDER,
-    USE_FILE,
-    Restored,
-    may_have_lost_power,
-)
+from walrusmq.segments.restarts.folder_use import METADATA_FOLDER, RUN_FILE, TOPICS_FOLDER
+from walrusmq.segments.restarts.verdict import Action, Evidence, FolderVerdict
 
 if TYPE_CHECKING:
     from walrusmq.segments.store import SegmentStore
@@ -46,41 +39,43 @@ class NodeRun:
     def __init__(self, store: SegmentStore) -> None:
         self.id = uuid.uuid4().bytes
         self.previous_id = ZERO_UUID
+        self._pending_id: bytes | None = None
+        self._is_marked = False
         self.loss = Loss.NONE
         """The data loss that the next registration must report."""
         self.has_copied_metadata = False
         """Whether the metadata may be older than it was in an earlier run."""
         self._files = Reserve(os.path.join(store.folder, METADATA_FOLDER), store.files).files
-        self._folder = store.folder
         self._background = store.background.of(0)
         self._path = os.path.join(store.folder, TOPICS_FOLDER, RUN_FILE)
 
-    def detect_loss(self, restored: Restored) -> None:
-        """Find what was lost, before the store removes the marker of a clean shutdown. Raises OSError."""
-        self.has_copied_metadata = restored.metadata
-        files, content = self._files, read_whole(self._files, self._path) or b""
-        previous, _, noted = content.partition(NEXT_MARK)
+    def add_evidence(self, found: Evidence) -> Evidence:
+        """Read the last run's file, and add what it says. Raises OSError."""
+        previous, _, pending = (read_whole(self._files, self._path) or b"").partition(NEXT_MARK)
         self.previous_id = _parse_id(previous.removesuffix(UNSYNCED_MARK)) or ZERO_UUID
-        if any(restored) or self.previous_id == ZERO_UUID:
-            self.loss = Loss.ANY
+        self._pending_id, self._is_marked = _parse_id(pending), previous.endswith(UNSYNCED_MARK)
+        return found._replace(has_run=self.previous_id != ZERO_UUID, has_unreported_power_loss=self._is_marked)
+
+    def begin(self, verdict: FolderVerdict) -> None:
+        """Note this run's id and any power loss, before the store removes the evidence of that. Raises OSError."""
+        self.adopt(verdict)
+        if self.loss is Loss.ANY:
             return
-        self.id = _parse_id(noted) or self.id
-        is_marked = previous.endswith(UNSYNCED_MARK)
-        was_clean = files.exists(os.path.join(self._folder, MARKER_FILE))
-        lacks_mark = not is_marked and not was_clean and may_have_lost_power(files, self._folder)
-        if is_marked or lacks_mark:
-            self.loss = Loss.UNSYNCED
-        marks = (UNSYNCED_MARK if lacks_mark else b"") + NEXT_MARK
+        self.id = self._pending_id or self.id
+        marks = (UNSYNCED_MARK if self.loss else b"") + NEXT_MARK
         try:
-            write_durably(files, self._path, previous + marks + self.id.hex().encode())
-        # The disk may be full. Without the pending id, a crash at worst causes a false report of a loss.
-        except OSError:
-            if lacks_mark:
+            write_durably(self._files, self._path, self.previous_id.hex().encode() + marks + self.id.hex().encode())
+        except OSError:  # on a full disk, say. Without the pending id, a crash at worst makes a false report of a loss
+            if self.loss and not self._is_marked:
                 self._remove()
 
-    def record_empty_metadata(self) -> None:
-        """Record that the metadata log is empty. If the node has registered before, it has lost its log."""
-        self.has_copied_metadata |= self._files.exists(os.path.join(self._folder, USE_FILE))
+    def adopt(self, verdict: FolderVerdict) -> None:
+        """Take over what a verdict says about the registration and the vote."""
+        self.has_copied_metadata = verdict.demands(Action.ABSTAIN)
+        if verdict.demands(Action.REPORT_LOSS):
+            self.loss = Loss.ANY
+        elif verdict.demands(Action.REPORT_UNSYNCED):
+            self.loss = Loss.UNSYNCED
 
     def lose_records(self) -> None:
         """Record a loss in this run, and remove the id's file, so that the loss is reported even after a crash."""

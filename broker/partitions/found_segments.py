@@ -35,8 +35,8 @@ from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.clock import Clock
 from walrusmq.runtime.time_slicer import batches
 from walrusmq.segments.log.partition_folder import LOG
-from walrusmq.segments.restarts.folder_use import Restored
 from walrusmq.segments.restarts.unrecorded import FoundSegments, set_aside_later_logs
+from walrusmq.segments.restarts.verdict import Action, Finding, FolderVerdict
 from walrusmq.segments.segment import PartitionKey, SealedSegment, place_of
 from walrusmq.segments.store import SegmentStore
 
@@ -51,6 +51,10 @@ SKIPPED_PRODUCER_IDS = 2**30
 
 The random part keeps two restores of one backup from giving out the same ids.
 """
+MOVE_ADVICE = (
+    ". A folder that is only moved keeps its offsets if you run `walrusmq node recover --moved` on it, between a clean "
+    "stop and its next start: see docs/clusters.md"
+)
 
 
 class StartupRepair:
@@ -71,27 +75,15 @@ class StartupRepair:
         self.lacks_floors = False
         """Whether `raise_floors_later` must be run, because some node doesn't support floors yet."""
 
-    async def run(self, restored: Restored, led: LedPartitions) -> None:
+    async def run(self, verdict: FolderVerdict, led: LedPartitions) -> None:
         """Check each partition that this node leads.
 
         Normally, a partition whose files fail stays closed until its check succeeds. After a restore, the KafkaError or
         OSError is raised, because the next start would no longer know that the partition must skip offsets.
         """
-        is_restored = any(restored)
-        if is_restored:
-            copies = " and ".join(name for name, is_copy in restored._asdict().items() if is_copy)
-            count = len(self._led_alone())
-            logger.warning(
-                "%s: %s",
-                "the journal has lost entries"
-                if self._store.has_lost_journal
-                else f"the data folder was restored or copied ({copies})",
-                f"each partition that only this node writes ({count}) continues after a gap in its offsets, in a new "
-                "leader epoch"
-                if count
-                else "no partition depends on this node alone",
-            )
-        if restored.metadata:
+        if is_restored := verdict.demands(Action.SKIP_OFFSETS):
+            _warn_of_gaps(verdict, len(self._led_alone()))
+        if verdict.demands(Action.RAISE_FLOORS):
             await self._raise_floors()
         check = self._continue_after_gap if is_restored else partial(self._check_or_postpone, led)
         for some in batches(self._led_alone(), PARTITIONS_AT_ONCE):
@@ -111,7 +103,7 @@ class StartupRepair:
         store, me, firsts = self._store, self._me.node_id, []
         for topic, index, partition in self._image.partitions():
             opened = partition.open
-            if store.has_files(topic.id, index) and (opened.is_replicated or opened.leader != me):
+            if store.opener.has_files((topic.id, index)) and (opened.is_replicated or opened.leader != me):
                 # Keep the open segment's own log (generation 0) if this node is one of its replicas, or may have copied
                 # it during a failover.
                 first = opened.id, int(me in opened.members or (opened.is_replicated and not store.is_restored))
@@ -149,10 +141,10 @@ class StartupRepair:
         await asyncio.sleep((EPOCH_MS - now_ms % EPOCH_MS) / 1000)  # so that the next restore gets a higher epoch
 
     def _is_suspect(self, topic: TopicImage, index: int) -> bool:
-        store, partition = self._store, topic.partitions[index]
-        return store.may_have_lost((topic.id, index), partition.sealed, partition.open) or store.may_have_unrecorded(
-            topic.id, index, partition.open, is_compacted=is_compacted(topic, self._settings)
-        )
+        """Whether the files may differ from the metadata. After a clean stop, only compaction causes that."""
+        opener, key, partition = self._store.opener, (topic.id, index), topic.partitions[index]
+        is_compacted_here = is_compacted(topic, self._settings) and opener.has_files(key)
+        return is_compacted_here or opener.may_have_lost(key, partition.sealed, partition.open)
 
     async def _check_or_postpone(self, led: LedPartitions, topic: TopicImage, index: int) -> None:
         try:
@@ -175,9 +167,9 @@ class StartupRepair:
     async def _has_lost_end(self, topic: TopicImage, index: int) -> bool:
         """Whether the open log is missing or short, so that nobody knows its last offset. Raises OSError."""
         store, key, partition = self._store, (topic.id, index), self._image.partition(topic.id, index)
-        if not store.may_have_lost(key, partition.sealed, partition.open):
+        if not store.opener.may_have_lost(key, partition.sealed, partition.open):
             return False
-        verdict = await store.background.run(store.check_open_log(topic.name, key, partition.sealed, partition.open))
+        verdict = await store.background.run(store.opener.check_size(topic.name, key, partition.sealed, partition.open))
         if verdict.is_loss:
             logger.error(
                 "%s-%d has lost records from offset %d or later on: %s %s. It continues after a gap in its offsets",
@@ -204,7 +196,7 @@ class StartupRepair:
 
     async def _record_found(self, topic: TopicImage, index: int) -> FoundSegments:
         """Record what the metadata lacks. Raises KafkaError, OSError."""
-        found, run = self._store.found_segments(topic.name, topic.id, index), self._store.background.run
+        found, run = self._store.opener.found_segments(topic.name, (topic.id, index)), self._store.background.run
         partition = self._image.partition(topic.id, index)
         sealed = list(partition.sealed)
         compacted = await run(partial(found.list_logs, sealed, partition.open))
@@ -292,3 +284,18 @@ class StartupRepair:
                 await asyncio.sleep(RETRY_S)
             else:
                 return
+
+
+def _warn_of_gaps(verdict: FolderVerdict, count: int) -> None:
+    parts = {"metadata": {Finding.COPIED_METADATA}, "topics": {Finding.COPIED_TOPICS, Finding.LOST_TOPICS}}
+    copies = " and ".join(name for name, findings in parts.items() if verdict & findings)
+    is_lost = Finding.LOST_JOURNAL in verdict
+    logger.warning(
+        "%s: %s%s",
+        "the journal has lost entries" if is_lost else f"the data folder was restored or copied ({copies})",
+        f"each partition that only this node writes ({count}) continues after a gap in its offsets, in a new "
+        "leader epoch"
+        if count
+        else "no partition depends on this node alone",
+        "" if is_lost or Finding.LOST_TOPICS in verdict else MOVE_ADVICE,
+    )

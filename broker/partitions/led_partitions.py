@@ -56,8 +56,9 @@ from walrusmq.segments.leader.append_queue import AppendQueue
 from walrusmq.segments.leader.chain_changes import move_log_start, switch_generation, switch_holders
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log_config import LogConfig
+from walrusmq.segments.opening import OpenedLog
 from walrusmq.segments.segment import OpenSegment, PartitionKey, SealedSegment, place_of
-from walrusmq.segments.store import ScannedLog, SegmentStore
+from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.partitions")
 
@@ -223,7 +224,7 @@ class LedPartitions:
         self._open_with_files()
         self._settle_losses()
         known = {(topic.id, index) for topic, index, _ in self._image.partitions()}
-        self._store.clear_strays(known, self._image.deleted_topics)
+        self._store.folders.clear_strays(known, self._image.deleted_topics)
         for partition in self:
             self._seal_after_crash(partition)
 
@@ -305,7 +306,7 @@ class LedPartitions:
 
     def _open_with_files(self) -> None:
         for topic, index, image in self._image.partitions():
-            has_files = bool(image.sealed) or self._store.has_files(topic.id, index)
+            has_files = bool(image.sealed) or self._store.opener.has_files((topic.id, index))
             if not has_files or index in self.by_id.get(topic.id, ()):
                 continue
             if self.leads(image) and (topic.id, index) not in self.unopened:
@@ -349,21 +350,21 @@ class LedPartitions:
                 del self.unopened[topic_id, index]
                 self._settle_losses()
 
-    async def _scan_ahead(self, topic_id: bytes, index: int) -> ScannedLog | None:
+    async def _scan_ahead(self, topic_id: bytes, index: int) -> OpenedLog | None:
         if (topic := self._led_topic(topic_id, index)) is None:
             return None
         key, image = (topic_id, index), topic.partitions[index]
-        return await self._store.scan_ahead(topic.name, key, image.sealed, image.open, image.log_start_offset)
+        return await self._store.opener.scan_ahead(topic.name, key, image.sealed, image.open, image.log_start_offset)
 
     def _settle_losses(self) -> None:
         if not self.unopened:  # otherwise the next start needs the same evidence
-            self._store.settle_losses()
+            self._store.opener.settle_losses()
 
     def _led_topic(self, topic_id: bytes, index: int) -> TopicImage | None:
         topic = self._image.topics.get(topic_id)
         return topic if topic is not None and self.leads(topic.partitions[index]) else None
 
-    def _open(self, topic: TopicImage, index: int, scanned: ScannedLog | None = None) -> Partition:
+    def _open(self, topic: TopicImage, index: int, scanned: OpenedLog | None = None) -> Partition:
         image = topic.partitions[index]
         partition = self._store.open_partition(
             topic.name, topic.id, index, self.log_config(topic), image.sealed, image.open, image.log_start_offset,

@@ -188,7 +188,7 @@ class Inventory:
     async def _list_all(self, _: None) -> None:
         await self._check_kept()
         try:
-            names = await self._store.resources.searches.run(self._store.partitions_on_disk)
+            names = await self._store.resources.searches.run(self._store.folders.partitions_on_disk)
         except OSError as error:
             logger.error("the partitions' folders can't be listed, so each one is tried: %s", error)
             names = None

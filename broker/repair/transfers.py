@@ -399,7 +399,7 @@ class Transfers:
 
         The folder is removed if the topic was deleted.
         """
-        self._store.register_folder(held.topic_id, held.index)
+        self._store.folders.register_folder(held.topic_id, held.index)
         if held.topic_id in self._image.deleted_topics:
             self._store.remove(held.topic_id, held.index)
 

@@ -278,7 +278,8 @@ class Failover:
             self._has_reported_copies = True
             logger.warning(
                 "the nodes run on copies of their data folders, so partitions continue after a gap in their offsets. "
-                "If the folders were only moved, nothing is lost. If they are a backup, all later records are gone"
+                "If they are a backup, all later records are gone. If the folders were only moved, nothing is lost, "
+                "and `walrusmq node recover --moved` before each node's start would have kept the offsets"
             )
         logger.info("%s continues after a gap, at offset %d", name, next_first_offset)
 

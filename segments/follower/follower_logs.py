@@ -7,13 +7,12 @@ reports a possible loss to the cluster before it truncates the file.
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from typing import NamedTuple
 
 from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.records.scan import DamagedLog
-from walrusmq.runtime.recovery_table import judge
 from walrusmq.runtime.tasks import SharedWork
 from walrusmq.segments.follower.follower_log import FollowerLog
 from walrusmq.segments.log.checkpoint import RecoveryPoint
@@ -26,7 +25,7 @@ from walrusmq.segments.log.recovery import LogRecovery
 from walrusmq.segments.log_config import LogConfig
 from walrusmq.segments.resources import StoreResources
 from walrusmq.segments.sealed.copied_files import is_intact
-from walrusmq.segments.segment import OpenSegment, PartitionKey, SealedSegment
+from walrusmq.segments.segment import OpenSegment, PartitionKey
 
 logger = logging.getLogger("walrusmq.segments")
 
@@ -37,12 +36,9 @@ class StoredCopy(NamedTuple):
     folder: PartitionFolder
     point: RecoveryPoint | None
     """The log's exact end, if a clean shutdown saved it, or if the segment is new (see ``offers``)."""
-    held: Sequence[SealedSegment]
-    """The sealed segments that are here, from which the producer state can be rebuilt."""
-    has_lost_power: bool
-    synced_bytes: int
-    """How much of the log is known to have been synced, from the journal and the last clean shutdown."""
-    had_folder: bool
+    scan_of: Callable[[OpenLog, Producers], LogRecovery]
+    has_existed: bool
+    """Whether files outside the partition's folder prove that there was one."""
     is_offered: bool = False
 
 
@@ -134,15 +130,7 @@ class FollowerLogs:
             stored = find()
             thread = resources.file_thread(stored.folder)
             log, now_ms = resources.make_log(stored.folder, segment), resources.clock.now_ms()
-            scan = LogRecovery(
-                resources.files,
-                log,
-                producers,
-                stored.held,
-                now_ms,
-                has_lost_power=stored.has_lost_power,
-                synced_bytes=stored.synced_bytes,
-            )
+            scan = stored.scan_of(log, producers)
             is_damaged = self._damaged.get(key) == segment.id
             if stored.point is not None and not is_damaged and await thread.run(partial(log.ends_at, stored.point)):
                 await thread.run(partial(scan.trust, stored.point))
@@ -155,7 +143,7 @@ class FollowerLogs:
                     await self._report(log)
                 self._check_open(key, segment)
                 await thread.run(partial(scan.cut_to_prefix, is_kept=is_doubted))
-            elif is_member and judge(None, 0, synced_bytes=stored.synced_bytes, has_existed=stored.had_folder).is_loss:
+            elif is_member and stored.has_existed:
                 await self._report(log)
         except OSError as error:
             raise KafkaStorageError(f"its copy can't be read: {error}") from error

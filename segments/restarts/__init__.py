@@ -1,7 +1,7 @@
 """The work at a shutdown, and the checks at the next start.
 
 - ``clean_stop`` records where each log ends, so that the next start needn't scan.
-- ``folder_use`` detects a power loss or a restored backup.
+- ``folder_use`` gathers the evidence of a power loss or a restored backup, and ``verdict`` judges it.
 - ``unrecorded`` finds segments that the metadata lacks.
 - ``old_gaps`` prepares the logs of earlier releases for recovery.
 """

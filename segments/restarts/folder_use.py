@@ -1,4 +1,4 @@
-"""Detects what has happened to a data folder since its last use: a power loss, or a restore from a backup.
+"""Gathers the evidence about a data folder's last use for ``verdict``, and leaves the evidence for the next start.
 
 The folder has two parts, ``metadata/`` and ``topics/``, which may be restored separately. Each has a *stamp*, a file
 that shows whether the part is the original or a copy. See ``stamps``.
@@ -7,13 +7,13 @@ that shows whether the part is the original or a copy. See ``stamps``.
 from __future__ import annotations
 
 import logging
-from typing import NamedTuple
 
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import UNFINISHED, read_whole, write_whole
 from walrusmq.segments.log.checkpoint import MARKER_FILE, read_marker
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder, parse_folder_name
-from walrusmq.segments.stamps import is_copy, is_other_id, mark_as_copy, stamp
+from walrusmq.segments.restarts.verdict import Action, Evidence, Finding, FolderVerdict, judge
+from walrusmq.segments.stamps import Stamp, is_other_id, read_stamp, stamp, void_stamp
 
 logger = logging.getLogger("walrusmq.segments")
 
@@ -26,25 +26,12 @@ RUN_FILE = "run"
 RUN_FILES = frozenset({RUN_FILE, RUN_FILE + UNFINISHED})
 
 
-class Restored(NamedTuple):
-    """Which parts of a data folder were restored from a copy. Clients may have seen data that the copy lacks."""
-
-    metadata: bool = False
-    topics: bool = False
-
-
-def may_have_lost_power(files: Files, folder: str) -> bool:
-    """Whether the machine may have lost power since the last `record_use`. Raises OSError."""
-    boot_id, last_use = files.boot_id(), _last_use(files, folder)
-    return not boot_id or last_use is None or last_use[0] != boot_id
-
-
-def record_use(files: Files, folder: str) -> None:
+def record_use(files: Files, folder: str, boot_id: str | None = None) -> None:
     """Record this start in `USE_FILE`.
 
     Call it only after the node has registered, and so has reported any power loss. Raises OSError.
     """
-    use = files.boot_id(), str(files.folder_id(f"{folder}/{TOPICS_FOLDER}"))
+    use = files.boot_id() if boot_id is None else boot_id, str(files.folder_id(f"{folder}/{TOPICS_FOLDER}"))
     if use != _last_use(files, folder):
         write_whole(files, f"{folder}/{USE_FILE}", " ".join(use).encode())
 
@@ -68,6 +55,12 @@ def add_empty_logs(files: Files, folder: str) -> None:
             logger.warning("%s couldn't be given an empty log: %s", partition.path, error)
 
 
+def is_new_boot(files: Files, folder: str) -> bool:
+    """Whether the machine may have restarted since the last `record_use`. Raises OSError."""
+    boot_id, last_use = files.boot_id(), _last_use(files, folder)
+    return not boot_id or last_use is None or last_use[0] != boot_id
+
+
 def _last_use(files: Files, folder: str) -> tuple[str, str] | None:
     content = read_whole(files, f"{folder}/{USE_FILE}")
     if content is None:
@@ -84,69 +77,58 @@ class FolderStamps:
         self._folder = folder
         self._metadata = f"{folder}/{METADATA_FOLDER}"
         self._topics = f"{folder}/{TOPICS_FOLDER}"
-        self._lacks_topics = False
 
-    def check(self, *, had_lock: bool) -> Restored:
-        """Find out which parts are copies, and mark them as such until `renew` is called. Raises OSError.
-
-        Call this before any other method.
-
-        ``had_lock`` says whether the folder came with a lock file. A folder of the first release has no stamps, so it
-        counts as a backup if it has neither a lock file nor the clean marker.
-        """
-        files = self._files
-        is_new = not any(files.exists(each) and files.listdir(each) for each in (self._metadata, self._topics))
+    def gather(self, *, had_lock: bool) -> Evidence:
+        """Create the missing parts, and describe the folder, which may have come with a lock file. Raises OSError."""
+        files, folder = self._files, self._folder
         for each in (self._metadata, self._topics):
             files.mkdir(each)
-        files.sync_folder(self._folder)
-        restored = Restored() if is_new else self._find_copies(had_lock)
-        if restored.topics and not files.listdir(self._topics) and files.exists(f"{self._folder}/{MARKER_FILE}"):
-            # The topics folder may be an unmounted volume. Don't treat it as restored: the clean marker has the end of
-            # each log, so the partitions can wait for their files.
-            self._lacks_topics, restored = True, restored._replace(topics=False)
-        if restored.metadata:
-            mark_as_copy(files, self._metadata)
-        if restored.topics:
-            mark_as_copy(files, self._topics)
-        if not any(restored):
-            self.renew()
-        return restored
+        files.sync_folder(folder)
+        lacks_topics, last_use = not files.listdir(self._topics), _last_use(files, folder)
+        return Evidence(
+            is_empty=lacks_topics and not files.listdir(self._metadata),
+            metadata=read_stamp(files, self._metadata),
+            topics=read_stamp(files, self._topics),
+            lacks_topics=lacks_topics,
+            was_used=last_use is not None,
+            is_swapped=last_use is not None and is_other_id(last_use[1], files.folder_id(self._topics)),
+            is_new_boot=is_new_boot(files, folder),
+            had_lock=had_lock,
+            was_clean=files.exists(f"{folder}/{MARKER_FILE}"),
+        )
 
-    def give_up_missing_topics(self) -> bool:
-        """If `check` found the topics folder unexpectedly empty, mark it as restored and return True.
+    def keep(self, verdict: FolderVerdict) -> None:
+        """Make the outdated parts count as such until `renew`, because a start removes evidence. Raises OSError."""
+        parts = (
+            (self._metadata, {Finding.COPIED_METADATA}),
+            (self._topics, {Finding.COPIED_TOPICS, Finding.LOST_TOPICS}),
+        )
+        for path, findings in parts:
+            may_stay = verdict.demands(Action.ALLOW_MOVE) and read_stamp(self._files, path) is Stamp.FOREIGN
+            if verdict & findings and not may_stay:
+                void_stamp(self._files, path)
 
-        Raises OSError.
-        """
-        lacked, self._lacks_topics = self._lacks_topics, False
-        if lacked:
-            mark_as_copy(self._files, self._topics)
-        return lacked
-
-    def _find_copies(self, had_lock: bool) -> Restored:
-        metadata, topics = is_copy(self._files, self._metadata), is_copy(self._files, self._topics)
-        last_use, folder_id = _last_use(self._files, self._folder), self._files.folder_id(self._topics)
-        is_swapped = last_use is not None and is_other_id(last_use[1], folder_id)
-        if metadata is None and topics is None:
-            is_whole = had_lock or self._files.exists(f"{self._folder}/{MARKER_FILE}")
-            is_restored = is_swapped or (last_use is None and not is_whole)
-            return Restored(is_restored, is_restored)
-        if topics is None:  # a first start may have crashed between the two stamps
-            topics = last_use is not None or bool(metadata)
-        return Restored(metadata is not False, topics or is_swapped)
-
-    def renew(self) -> None:
+    def renew(self, verdict: FolderVerdict | None = None) -> None:
         """Make both parts count as originals. If the disk refuses, the old stamps stay."""
         try:
             stamp(self._files, self._metadata)
-            if not self._lacks_topics:
+            if verdict is None or not verdict.demands(Action.AWAIT_TOPICS):
                 stamp(self._files, self._topics)
         except OSError as error:
             logger.warning("%s couldn't be stamped, so the next start may take it for a copy: %s", self._folder, error)
 
-    def mark_as_moved(self) -> None:
-        """Make the metadata count as the original. Raises OSError."""
-        stamp(self._files, self._metadata)
+    def mark_as_moved(self) -> bool:
+        """Make the metadata count as the original, and after a clean shutdown the topics too. Raises OSError.
+
+        Returns whether the next start keeps the offsets.
+        """
+        files = self._files
+        if judge(self.gather(had_lock=True)).demands(Action.ALLOW_MOVE):
+            record_use(files, self._folder, (_last_use(files, self._folder) or [""])[0])
+            stamp(files, self._topics)
+        stamp(files, self._metadata)
+        return not judge(self.gather(had_lock=True)).demands(Action.SKIP_OFFSETS)
 
     def mark_as_restored(self) -> None:
         """Make the next start treat the metadata as an older copy. Raises OSError."""
-        mark_as_copy(self._files, self._metadata)
+        void_stamp(self._files, self._metadata)

@@ -117,12 +117,13 @@ class Journal:
     def start(
         self, topics_folder: str, *, is_outdated: bool = False, is_copy: bool = False, has_lost_power: bool = True,
         on_loss: Callable[[], None] = lambda: None,
-    ) -> None:  # fmt: skip
+    ) -> bool:  # fmt: skip
         """Replay the entries that the last run left in the journal. Raises OSError.
 
         With ``is_outdated``, nothing is replayed, because the logs have been used since that run.
 
-        If the journal has lost entries, any log may lack its last batches. ``on_loss`` must then record that durably.
+        Returns whether the journal has lost entries. Any log may then lack its last batches, and ``on_loss`` must
+        record that durably.
         """
         self._folder = topics_folder
         self._turns = [JournalFile(self._files, f"{topics_folder}/{name}") for name in JOURNAL_FILES]
@@ -130,7 +131,7 @@ class Journal:
         self._needs_replay = True
         self.expected.load(topics_folder, is_void=is_copy)
         found = load_journal(self._turns)
-        if not is_outdated and self._set_aside_damage(has_lost_power=has_lost_power):
+        if has_lost := not is_outdated and self._set_aside_damage(has_lost_power=has_lost_power):
             on_loss()
             is_copy = False  # so that the entries after a hole in a log are replayed too
             for log in found.values():
@@ -145,11 +146,12 @@ class Journal:
         self.expected.rewrite(without=JOURNAL_FILES)
         if self._postponed:
             self._cancel_replayed([found[log_id] for log_id in sorted(replayed)])
-            return
+            return has_lost
         for file in self._turns:  # the older file first, because the newer file may cancel entries in the older one
             file.remove()
         self._turns[1].begin(1)
         self.is_in_use, self._needs_replay = True, False
+        return has_lost
 
     def _set_aside_damage(self, *, has_lost_power: bool) -> bool:
         """Report each file that has lost entries, and keep a copy of it. Returns whether there is one."""

@@ -23,7 +23,7 @@ from walrusmq.runtime.disk_health import DiskHealth
 from walrusmq.runtime.files import OsFiles
 from walrusmq.runtime.system import system
 from walrusmq.segments.log.partition_folder import folder_name
-from walrusmq.segments.stamps import is_copy, stamp
+from walrusmq.segments.stamps import Stamp, read_stamp, stamp
 from walrusmq.testing.local_broker import LocalBroker
 
 ROOT = Path(__file__).parents[2]
@@ -98,7 +98,7 @@ def test_a_stamp_holds_where_a_rename_changes_the_creation_time(tmp_path: Path) 
     (tmp_path / "a").mkdir()
     stamp(TimesByName(), f"{tmp_path}/a")
     shutil.copytree(tmp_path / "a", tmp_path / "b")
-    assert [is_copy(TimesByName(), f"{tmp_path}/{name}") for name in "ab"] == [False, True]
+    assert [read_stamp(TimesByName(), f"{tmp_path}/{name}") for name in "ab"] == [Stamp.OWN, Stamp.FOREIGN]
 
 
 def test_the_companion_files_of_macos_are_no_logs(tmp_path: Path) -> None:

@@ -23,6 +23,7 @@ from support.segment_stores import (
     append_durably,
     read_all,
     roll,
+    start_store,
     values,
 )
 from support.waiting import until
@@ -244,7 +245,7 @@ async def test_folders_of_deleted_topics_are_removed_and_unknown_ones_are_set_as
     store = a_store(tmp_path)
     a_partition(store, index=1)
     with caplog.at_level(logging.INFO, logger="walrusmq.segments"):
-        store.clear_strays({(TOPIC_ID, 1)}, {bytes(16)})
+        store.folders.clear_strays({(TOPIC_ID, 1)}, {bytes(16)})
     assert f"{deleted}: its topic was deleted" in caplog.text
     assert store.names_set_aside() == [f"topics/set-aside/{TOPIC_ID.hex()}-0"]
     await store.stop()
@@ -259,7 +260,7 @@ async def test_a_folder_that_was_set_aside_is_restored_once_its_topic_is_known_a
     await append_durably(a_partition(store), "x")
     await store.stop()
     store = a_store(tmp_path)
-    store.clear_strays(set(), set())
+    store.folders.clear_strays(set(), set())
     await store.stop()
     store = a_store(tmp_path)
     (aside,) = (tmp_path / "topics" / "set-aside").iterdir()
@@ -315,7 +316,7 @@ async def test_a_marker_that_contradicts_the_metadata_is_ignored(tmp_path: Path)
     await store.stop()
     image.open = OpenSegment(2, 1, 0, 1, (1,))
     store = SegmentStore(str(tmp_path), OsFiles(), StillClock())
-    store.start()
+    start_store(store)
     partition = a_partition(store, image)
     assert partition.recovery is not None
     assert not partition.recovery.was_clean

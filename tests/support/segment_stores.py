@@ -14,9 +14,12 @@ from walrusmq.runtime.system import native
 from walrusmq.segments.leader.partition import Appended, Partition
 from walrusmq.segments.leader.partition_reads import read_records
 from walrusmq.segments.leader.sealing import seal
+from walrusmq.segments.log.checkpoint import MARKER_FILE
 from walrusmq.segments.log_config import LogConfig
-from walrusmq.segments.restarts.folder_use import record_use
+from walrusmq.segments.restarts.folder_use import is_new_boot, record_use
+from walrusmq.segments.restarts.verdict import Evidence, judge
 from walrusmq.segments.segment import OpenSegment, OpenTransaction, SealedSegment
+from walrusmq.segments.stamps import Stamp
 from walrusmq.segments.store import SegmentStore
 
 NOW_MS = 1_700_000_000_000
@@ -66,9 +69,20 @@ def a_store(
 ) -> SegmentStore:
     """A store that has started."""
     store = SegmentStore(str(folder), files or OsFiles(), clock or StillClock(), **settings)  # type: ignore[arg-type]
-    store.start(is_restored=is_restored)
+    start_store(store, is_restored=is_restored)
     record_use(store.files, store.folder)
     return store
+
+
+def start_store(store: SegmentStore, *, is_restored: bool = False) -> None:
+    """Start a store that has no node, and so no stamps."""
+    found = Evidence(
+        topics=Stamp.VOID if is_restored else Stamp.OWN,
+        is_new_boot=is_new_boot(store.files, store.folder),
+        was_clean=store.files.exists(f"{store.folder}/{MARKER_FILE}"),
+    )
+    has_lost_journal = store.opener.start(store.folder, judge(found))
+    store.opener.adopt(judge(found._replace(has_lost_journal=has_lost_journal)))
 
 
 def a_partition(

@@ -23,7 +23,7 @@ from support.kit_process import keep_data_in, kit_process
 from support.leftovers import Belongings
 from support.waiting import PATIENCE_S, eventually
 
-from walrusmq.broker.node import Node
+from walrusmq.broker.assembly.startup import Startup
 from walrusmq.broker.settings.sources import SettingError
 from walrusmq.client import BrokerError
 from walrusmq.testing import Broker, Record
@@ -240,11 +240,11 @@ def test_a_half_started_node_leaves_nothing_behind(tmp_path: Path, monkeypatch: 
         await asyncio.sleep(0.1)
         is_closed.set()
 
-    open_logs = Node._open_logs
+    open_logs = Startup.open_logs
 
-    async def hang(node: Node) -> None:
-        await open_logs(node)
-        node._opened.push_async_callback(close_slowly)
+    async def hang(startup: Startup, stop_log) -> None:
+        await open_logs(startup, stop_log)
+        startup._opened.push_async_callback(close_slowly)
         is_half_started.set()
         await asyncio.Future()
 
@@ -253,7 +253,7 @@ def test_a_half_started_node_leaves_nothing_behind(tmp_path: Path, monkeypatch: 
         raise KeyboardInterrupt
 
     with nothing_left_behind(tmp_path, monkeypatch):
-        monkeypatch.setattr(Node, "_open_logs", hang)  # by then, its logs and its internal port are open
+        monkeypatch.setattr(Startup, "open_logs", hang)  # by then, its logs and its internal port are open
         monkeypatch.setattr(Host, "wait_until_started", interrupt)
         with pytest.raises(KeyboardInterrupt):
             LocalBroker().start()

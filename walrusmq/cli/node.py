@@ -142,7 +142,9 @@ async def remove(node_id: int, lose_records: bool, as_json: bool, bootstrap: str
 @node.command("recover")
 @click.option("--lost", callback=_node_ids, metavar="ID,ID...", help="The nodes that are permanently lost.")
 @click.option(
-    "--moved", is_flag=True, help="Confirm that the folder was moved, not restored, so that the node may vote at once."
+    "--moved",
+    is_flag=True,
+    help="Confirm that the folder was moved, not restored: the node keeps its offsets, and votes at once.",
 )
 @click.option("--data-dir", metavar="FOLDER", help="The node's data folder. Default: as for serve.")
 @click.option("--config", metavar="FILE", help="A TOML file of settings, as for serve.")
@@ -151,10 +153,10 @@ async def remove(node_id: int, lose_records: bool, as_json: bool, bootstrap: str
 def recover(
     lost: list[int] | None, moved: bool, data_dir: str | None, config: str | None, yes: bool, as_json: bool
 ) -> int:
-    """Recover a node after the majority of the voters was lost for good.
+    """Recover a node after the majority was lost for good, or its folder was moved.
 
-    The node continues without the lost ones. Stop it first: this changes its data folder. Without --lost it only shows
-    where the node's metadata log ends.
+    With --lost, the node continues without the lost ones. Stop it first: this changes its data folder. Without --lost
+    or --moved, it only shows where the node's metadata log ends.
     """
     from walrusmq.cli.recover import recover
 

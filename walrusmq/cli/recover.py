@@ -14,6 +14,11 @@ from walrusmq.cli import FAILED
 from walrusmq.cli.commands import Failed, count, show_result
 
 MAX_TOPICS_SHOWN = 10
+KEEPS = ", and its partitions keep their offsets."
+JUMPS = (
+    ". But partitions that depend on it will continue after a gap in their offsets, because this isn't a whole copy "
+    "of a node that had stopped cleanly. To avoid that, start and stop the node on its old folder, and copy all of it."
+)
 
 
 def recover(
@@ -35,9 +40,9 @@ def recover(
         member = StoppedMember(Settings.load(given, os.environ, config).data_dir)
         try:
             if is_moved:
-                member.confirm_move()
-                told = f"Node {member.node_id} will vote as soon as it starts."
-                show_result(as_json, {"node_id": member.node_id, "moved": True}, told)
+                keeps_offsets = member.confirm_move()
+                told = f"Node {member.node_id} will vote as soon as it starts{KEEPS if keeps_offsets else JUMPS}"
+                show_result(as_json, {"node_id": member.node_id, "moved": True, "keeps_offsets": keeps_offsets}, told)
                 return 0
             return _recover(member, lost, is_sure, as_json)
         finally:

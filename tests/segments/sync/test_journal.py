@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from support.crash_disk import CrashDisk
 from support.journaled import Journaled
-from support.segment_stores import TOPIC_ID, acknowledged, append, removals_done
+from support.segment_stores import TOPIC_ID, acknowledged, append, removals_done, start_store
 from support.waiting import until
 
 from walrusmq.protocol.errors import KafkaStorageError
@@ -22,6 +22,7 @@ from walrusmq.segments.log import journal_files
 from walrusmq.segments.log.checkpoint import MARKER_FILE
 from walrusmq.segments.log.open_log import MAX_JOURNALED_BYTES
 from walrusmq.segments.log_config import LogConfig
+from walrusmq.segments.restarts.verdict import Finding
 from walrusmq.segments.segment import OpenSegment
 from walrusmq.segments.store import SegmentStore
 from walrusmq.segments.sync import commit, journal
@@ -246,8 +247,8 @@ async def test_a_deleted_topic_stays_deleted(node, monkeypatch, has_flushed):
         await until(lambda: node.store.resources.commit.journal.is_empty)
     await node.kill()
     node.start()
-    assert node.store.has_folders != has_flushed
-    node.store.clear_strays(known=(), deleted_topics=[TOPIC_ID])
+    assert node.store.folders.names != has_flushed
+    node.store.folders.clear_strays(known=(), deleted_topics=[TOPIC_ID])
     await removals_done(node.store)
     assert list((node.folder / "topics").iterdir()) == []
     assert node.store.counters.failed_syncs == 0
@@ -300,7 +301,7 @@ async def test_a_journal_that_an_earlier_release_has_ignored_is_void_unless_it_w
     await node.kill()
     path.write_bytes(b"written since")
     (node.folder / MARKER_FILE).touch()
-    SegmentStore(str(node.folder), node.disk, node.store.resources.clock).start(is_restored=is_restored)
+    start_store(SegmentStore(str(node.folder), node.disk, node.store.resources.clock), is_restored=is_restored)
     assert path.read_bytes() == (whole if is_restored else b"written since")
     assert node.journal_sizes() == []
 
@@ -465,7 +466,7 @@ async def test_a_bad_last_frame_is_damage_if_the_other_file_has_later_ones(node,
     await node.cut_power()
     older = node.folder / "topics" / "journal-1"
     older.write_bytes(older.read_bytes().replace(node.acknowledged[0][1], b"?" * len(node.acknowledged[0][1])))
-    assert node.start().store.has_lost_journal
+    assert Finding.LOST_JOURNAL in node.start().store.opener.verdict
     assert "journal-1 is damaged" in caplog.text
 
 

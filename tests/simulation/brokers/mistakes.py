@@ -288,9 +288,9 @@ SEALED_SEGMENTS = (
         checks.HOLDERS,
         (
             Edit(
-                "broker.node:Node._register",
-                "await self.cluster.register(",
-                "self.partitions.sealed.inventory.catch_up(); await self.cluster.register(",
+                "broker.assembly.startup:Startup.register",
+                "await self._cluster.register(",
+                "self._partitions.sealed.inventory.catch_up(); await self._cluster.register(",
             ),
         ),
     ),
