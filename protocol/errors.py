@@ -209,6 +209,12 @@ class PolicyViolation(KafkaError):
     code = ErrorCode.POLICY_VIOLATION
 
 
+class TopicDeletionDisabled(KafkaError):
+    """A setting forbids deleting the topic."""
+
+    code = ErrorCode.TOPIC_DELETION_DISABLED
+
+
 class OutOfOrderSequenceNumber(KafkaError):
     """A producer's sequence leaves a gap (KIP-98)."""
 

@@ -12,11 +12,14 @@ from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.topics import SCHEMAS_TOPIC
 from walrusmq.broker.server.handling import handles
+from walrusmq.broker.settings.topic_configs import is_protected
+from walrusmq.broker.settings.topic_defaults import PROTECTION
 from walrusmq.protocol.errors import (
     ErrorCode,
     InvalidRequest,
     KafkaError,
     RequestTimedOut,
+    TopicDeletionDisabled,
     UnknownTopicId,
     UnknownTopicOrPartition,
 )
@@ -29,6 +32,8 @@ from walrusmq.protocol.messages.delete_topics import (
 from walrusmq.protocol.primitives import ZERO_UUID
 
 FIRST_VERSION_WITH_IDS = 6
+FIRST_VERSION_WITH_DISABLED = 3
+"""Earlier versions don't know TOPIC_DELETION_DISABLED, and get INVALID_REQUEST."""
 
 
 @handles(DeleteTopicsRequest, needs=in_handler("DELETE on each topic, or on the cluster"))
@@ -42,7 +47,7 @@ async def delete_topics(request: DeleteTopicsRequest, context: Context) -> Delet
     planned = context.slicer.each(_plan(requested, context.node.image))
     by_name = {state.name for state in requested}
     results = [_checked(result, result.name in by_name, context) async for result in planned]
-    results = [_spared(result, context) for result in results]
+    results = [_protected(_spared(result, context), context) async for result in context.slicer.each(results)]
     # as in Kafka, contradictory entries are refused before the timeout applies
     if request.timeout_ms <= 0 and any(result.error_code != ErrorCode.INVALID_REQUEST for result in results):
         late = RequestTimedOut(f"a timeout of {request.timeout_ms} ms leaves no time: nothing was deleted")
@@ -97,6 +102,21 @@ def _spared(result: DeletableTopicResult, context: Context) -> DeletableTopicRes
     if topic is not None and len(topic.partitions) != 1:
         return result
     return _failed(result.name, result.topic_id, InvalidRequest(f"{SCHEMAS_TOPIC} belongs to the schema registry"))
+
+
+def _protected(result: DeletableTopicResult, context: Context) -> DeletableTopicResult:
+    """Refuse a deletion that the node's or the topic's settings forbid."""
+    settings, topic = context.node.settings, context.node.image.topics.get(result.topic_id)
+    if result.error_code or topic is None:
+        return result
+    if not settings.delete_topic_enable:
+        why = "Topic deletion is disabled: this node has delete.topic.enable=false"
+    elif is_protected(topic.configs, settings):
+        why = f"{topic.name} is protected: set its {PROTECTION} to false first"
+    else:
+        return result
+    kind = TopicDeletionDisabled if context.api_version >= FIRST_VERSION_WITH_DISABLED else InvalidRequest
+    return _failed(result.name, result.topic_id, kind(why))
 
 
 def _contradictory(state: DeleteTopicState) -> DeletableTopicResult:

@@ -13,7 +13,12 @@ from typing import NamedTuple
 
 from walrusmq.broker.metadata.commands import ALL_NODES, TRANSACTIONS_LEVEL, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.metadata.image import ClusterImage
-from walrusmq.broker.metadata.topics import MAX_RECORDS_PER_REQUEST, missing_topic, validate_topic_name
+from walrusmq.broker.metadata.topics import (
+    MAX_RECORDS_PER_REQUEST,
+    check_known_to_all,
+    missing_topic,
+    validate_topic_name,
+)
 from walrusmq.broker.settings import client_metrics, group_configs
 from walrusmq.broker.settings.config_rows import is_this_node, node_synonyms
 from walrusmq.broker.settings.logins import MECHANISMS, mechanisms_in, possible_mechanisms
@@ -137,6 +142,7 @@ class ConfigPlanner:
             before = present.get(change.name)
             value = _edited(change, inherited_text(change.name, self._settings) if before is None else before)
         validate(change.name, value)
+        check_known_to_all(self._image, change.name)
         return value
 
     def _node_command(self, alteration: Alteration) -> SetConfigs:
@@ -175,6 +181,7 @@ class ConfigPlanner:
         if name in _CONNECTIONS and parsed == 0:
             raise InvalidRequest(f"{name} can't become 0 while the node runs: nobody could connect to undo it")
         self._refuse_flush_beside_batch(name, parsed)
+        check_known_to_all(self._image, name)
         # The secrets that can be changed at run time have no effect here, so their values aren't stored.
         return HIDDEN if setting.is_secret else value
 

@@ -7,11 +7,19 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata import appliers
-from walrusmq.broker.metadata.commands import AUTO_COPIES, COPIES_LEVEL, CreateTopic, NamedValue, NewPartition
+from walrusmq.broker.metadata.commands import (
+    AGEING_LEVEL,
+    AUTO_COPIES,
+    COPIES_LEVEL,
+    CreateTopic,
+    NamedValue,
+    NewPartition,
+)
 from walrusmq.broker.metadata.members import possible_copies, usual_min_insync
 from walrusmq.broker.metadata.placement import checked_copies, checked_nodes, new_partition, places_of_new_topic
 from walrusmq.broker.settings.config_rows import ConfigRow, with_defaults
 from walrusmq.broker.settings.topic_configs import check_together, describe, syncs_each_batch, validate
+from walrusmq.broker.settings.topic_defaults import PROTECTION, TOPIC_CONFIGS
 from walrusmq.protocol.errors import (
     InvalidConfig,
     InvalidPartitions,
@@ -173,6 +181,8 @@ class TopicPlanner:
         """
         self._check_name(requested.name)
         configs = _checked_configs(requested.configs, self._settings)
+        for each in configs:
+            check_known_to_all(self._image, each.name)
         if requested.assignments:
             partitions = [new_partition(self._image, nodes) for nodes in self._assigned_by_hand(requested)]
             copies = len(partitions[0].assigned)
@@ -243,6 +253,14 @@ class TopicPlanner:
         if any(len(nodes) != len(assigned[0]) for nodes in assigned):
             raise InvalidReplicaAssignment("all partitions must have as many replicas as the first")
         return assigned
+
+
+def check_known_to_all(image: ClusterImage, config_name: str) -> None:
+    """Raise InvalidConfig for a topic's or node's config that a node of an older version would ignore."""
+    if image.feature_level < AGEING_LEVEL and config_name in (PROTECTION, TOPIC_CONFIGS[PROTECTION].node_config):
+        raise InvalidConfig(
+            f"{config_name} needs feature level {AGEING_LEVEL}: upgrade all nodes, and check feature.level.max"
+        )
 
 
 def _checked_configs(configs: Iterable[CreatableTopicConfig], settings: Settings) -> list[NamedValue]:

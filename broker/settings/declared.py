@@ -233,6 +233,7 @@ class StorageSettings:
     __slots__ = ()
 
     auto_create_topics_enable: bool = kafkas(Boolean(), True, "Create a topic when a client first asks for it.")
+    delete_topic_enable: bool = kafkas(Boolean(), True, "Whether this node lets clients delete topics.")
     scrub_bytes_per_second: int = ours(
         Integer(0, MAX_INT64),
         2 << 20,

@@ -13,7 +13,7 @@ from walrusmq.broker.settings.config_rows import ConfigRow, ConfigSource, Synony
 from walrusmq.broker.settings.node_settings import SETTINGS, Settings, find_setting
 from walrusmq.broker.settings.sources import TopicConfig
 from walrusmq.broker.settings.store_settings import SEAL
-from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
+from walrusmq.broker.settings.topic_defaults import PROTECTION, TOPIC_CONFIGS
 from walrusmq.broker.settings.typed_values import MAX_QUANTITY_CHARACTERS, WrongValue, plain_text, unit_of
 from walrusmq.broker.settings.value_types import CODECS, COMPRESSION_TYPE, Integer, invalid_value, missing_codec
 from walrusmq.protocol.errors import InvalidConfig
@@ -145,6 +145,11 @@ def log_config(configs: Mapping[str, str], settings: Settings, *, is_reserved: b
         local_retention_ms=values["local.retention.ms"],
         local_retention_bytes=values["local.retention.bytes"],
     )
+
+
+def is_protected(configs: Mapping[str, str], settings: Settings) -> bool:
+    """Whether a topic must not be deleted."""
+    return bool(_values(configs, settings)[PROTECTION])
 
 
 def syncs_each_batch(configs: Mapping[str, str], settings: Settings) -> bool:

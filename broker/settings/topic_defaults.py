@@ -26,6 +26,7 @@ EFFECTIVE_DEFAULTS = {
     "offsets.topic.replication.factor": "3, or the number of nodes if that is lower",
     "min.insync.replicas": "2 with three or more replicas, otherwise 1",
 }
+PROTECTION = "walrus.deletion.protection"
 
 
 def default_of(
@@ -157,6 +158,12 @@ class TopicDefaults:
         Integer(-MAX_INT64 - 1, MAX_INT64),
         -1,
         "The size in bytes above which a partition loses its oldest sealed segments. -1: no limit.",
+    )
+    topic_deletion_protection: bool = default_of(
+        PROTECTION,
+        Boolean(),
+        False,
+        "Refuse to delete the topic. Retention and DeleteRecords still remove its records.",
     )
 
     # The object store

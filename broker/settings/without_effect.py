@@ -202,7 +202,6 @@ _ONLY_DEFAULT: tuple[tuple[str, ValueType, str], ...] = (
         "controller.quorum.bootstrap.servers= controller.quorum.voters=",
     ),
     ("all data is in data.dir", AnyText(ConfigType.STRING), "metadata.log.dir"),
-    ("topics can always be deleted", Boolean(), "delete.topic.enable=true"),
     ("compacted topics are always compacted", Boolean(), "log.cleaner.enable=true"),
     ("remote.storage.url turns on tiered storage", Boolean(), "remote.log.storage.system.enable=false"),
 )

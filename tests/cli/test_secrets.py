@@ -57,7 +57,7 @@ ARGUMENTS = {
     "bench": "--records 10",
     "completion": "bash",
     "run": "-- true",
-    **dict.fromkeys(("consume", "register", "get", "state", "rollover"), "t"),
+    **dict.fromkeys(("consume", "register", "get", "state", "rollover", "redrive"), "t"),
 }
 
 

@@ -62,6 +62,7 @@ SECTIONS = {
         "groups": Entry("walrusmq.cli.groups", "List, describe, reset and delete consumer and share groups."),
         "schemas": Entry("walrusmq.cli.schemas", "List, show, register, check and delete schemas."),
         "copy": Entry("walrusmq.cli.transfer.command", "Copy topics and their groups from one cluster to another."),
+        "redrive": Entry("walrusmq.cli.redrive", "Send dead letters back to the topics that they came from."),
         "transactions": Entry("walrusmq.cli.transactions", "List, describe and abort transactions."),
     },
     "Use it as a queue": {

@@ -13,6 +13,7 @@ import click
 
 from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.commands import command, json_option
+from walrusmq.cli.topics import delete_scratch
 
 if TYPE_CHECKING:
     from walrusmq.client import Consumer, Producer
@@ -58,7 +59,7 @@ async def bench(records: int, size: int, as_json: bool, bootstrap: str) -> None:
             async with Consumer(bootstrap, topic) as consumer:
                 consumed_s = await _consume(consumer, records)
         finally:
-            await admin.delete_topic(topic)
+            await delete_scratch(admin, topic)
     result = {
         "records": records,
         "record_bytes": size,

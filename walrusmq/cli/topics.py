@@ -167,6 +167,20 @@ async def existing(admin: Admin, name: str) -> TopicDescription:
         raise
 
 
+async def delete_scratch(admin: Admin, name: str) -> None:
+    """Delete a topic that a command has made for itself, or say that it stays."""
+    from walrusmq.client.errors import BrokerError
+    from walrusmq.protocol.error_codes import ErrorCode
+
+    try:
+        await admin.delete_topic(name)
+    except BrokerError as error:
+        if error.code is not ErrorCode.TOPIC_DELETION_DISABLED:
+            raise
+        await admin.alter_configs(name, {"retention.ms": "1000"})
+        tell(f"The topic {name} stays, since it can't be deleted here. Its records expire.", err=True)
+
+
 async def _topic_details(admin: Admin, topic: TopicDescription) -> dict[str, Any]:
     led = [each.partition for each in topic.partitions if each.leader >= 0]  # only a leader can report offsets
     first = await admin.find_offsets(topic.name, "earliest", partitions=led)

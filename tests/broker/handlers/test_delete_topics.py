@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import pytest
+from support.embedded import Wire, running_node
 from support.handler_fakes import FakeNode, answer
+from support.raw_client import RawClient
 
 from walrusmq.broker.handlers.delete_topics import delete_topics
 from walrusmq.broker.metadata.commands import CreateTopic, NewPartition
+from walrusmq.cli import main
+from walrusmq.client import Admin, BrokerError
 from walrusmq.protocol.errors import ErrorCode, UnknownTopicId
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from walrusmq.protocol.primitives import ZERO_UUID
+from walrusmq.testing import Broker
 
 NOBODY = bytes(15) + b"\7"
 
@@ -123,3 +129,44 @@ def test_invalid_entries_are_rejected_even_without_a_positive_timeout() -> None:
 
 def test_an_empty_request_gets_an_empty_response() -> None:
     assert delete(FakeNode()) == []
+
+
+def test_no_topic_is_deleted_while_deletion_is_disabled(capsys: pytest.CaptureFixture[str]) -> None:
+    with Broker(delete_topic_enable=False) as broker, RawClient(broker.bootstrap_servers) as client:
+        broker.send("t", "x")
+        for version, code in ((2, ErrorCode.INVALID_REQUEST), (3, ErrorCode.TOPIC_DELETION_DISABLED)):
+            response = client.ask(DeleteTopicsRequest(topic_names=["t"], timeout_ms=5000), version)
+            assert response.responses[0].error_code == code
+        assert main(["topics", "delete", "t", "--yes", "-b", broker.bootstrap_servers]) == 1
+        assert "delete.topic.enable=false" in capsys.readouterr().err
+        assert len(broker.records("t")) == 1
+        assert main(["bench", "--records", "10", "-b", broker.bootstrap_servers]) == 0
+        assert "can't be deleted here" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("is_default", [False, True])
+async def test_a_protected_topic_is_deleted_only_after_its_protection_is_lifted(
+    tmp_path: Path, is_default: bool
+) -> None:
+    async with (
+        running_node(tmp_path, topic_deletion_protection=is_default) as node,
+        Admin(node.bootstrap_servers) as admin,
+    ):
+        await admin.create_topic("t", configs={} if is_default else {"walrus.deletion.protection": "true"})
+        with pytest.raises(BrokerError, match="t is protected"):
+            await admin.delete_topic("t")
+        async with await Wire.to(node) as wire:
+            request = DeleteTopicsRequest(topics=[by_id(node.image.topics_by_name["t"].id)], timeout_ms=5000)
+            assert (await wire.ask(request, 6)).responses[0].error_code == ErrorCode.TOPIC_DELETION_DISABLED
+        await admin.alter_configs("t", {"walrus.deletion.protection": "false"})
+        await admin.delete_topic("t")
+        assert await admin.list_topics() == []
+
+
+async def test_protection_is_refused_while_older_nodes_could_ignore_it(tmp_path: Path) -> None:
+    async with running_node(tmp_path, feature_level_max=5) as node, Admin(node.bootstrap_servers) as admin:
+        await admin.create_topic("t")
+        configs = {"walrus.deletion.protection": "true"}
+        for change in (admin.create_topic("u", configs=configs), admin.alter_configs("t", configs)):
+            with pytest.raises(BrokerError, match="needs feature level 6"):
+                await change

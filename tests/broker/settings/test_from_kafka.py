@@ -143,7 +143,6 @@ def test_a_node_that_cannot_find_the_others_does_not_start_alone(file, changes, 
     [
         (service("three") | {"KAFKA_AUTHORIZER_CLASS_NAME": "kafka.security.authorizer.AclAuthorizer"}, "SECRET"),
         ({"KAFKA_AUTHORIZER_CLASS_NAME": "com.example.Rules"}, "written in Java"),
-        ({"KAFKA_DELETE_TOPIC_ENABLE": "false"}, "can always be deleted"),
         ({"KAFKA_CREATE_TOPIC_POLICY_CLASS_NAME": "com.example.Policy"}, "written in Java"),
         (TLS | {"KAFKA_SSL_KEYSTORE_FILENAME": "broker.jks"}, "KAFKA_SSL_KEYSTORE_FILENAME names a Java keystore"),
         (TLS | {"KAFKA_SSL_CLIENT_AUTH": "required", "KAFKA_SSL_TRUSTSTORE_LOCATION": "a.jks"}, "Java truststore"),

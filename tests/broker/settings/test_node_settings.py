@@ -52,6 +52,8 @@ OTHER_TEXTS = {
     "gateway.listen": "0.0.0.0:9095",
     "gateway.advertised.listener": "kafka.example.com:9095",
     "auto.create.topics.enable": "false",
+    "delete.topic.enable": "false",
+    "topic.deletion.protection": "true",
     "segment.rotation": "off",
     "compression.type": "lz4",
     "log.cleanup.policy": "compact,delete",

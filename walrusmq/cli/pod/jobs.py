@@ -12,6 +12,7 @@ import click
 
 from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.commands import Command, Failed, tell
+from walrusmq.cli.topics import delete_scratch
 
 if TYPE_CHECKING:
     from walrusmq.client.admin import Admin
@@ -136,7 +137,7 @@ async def round_trip(bootstrap: str) -> None:
             async with Consumer(bootstrap, topic) as consumer:
                 found = [record.value async for record in consumer.read(until="end")]
         finally:
-            await admin.delete_topic(topic)
+            await delete_scratch(admin, topic)
     if found != [value]:
         raise Failed(f"sent {value!r}, but read {found!r}")
     tell("sent a record, and read it back")

@@ -1,0 +1,147 @@
+"""``walrusmq redrive``, with the dead letters of `Consumer.process` and of share groups."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+import pytest
+from support.waiting import PATIENCE_S, eventually
+
+from walrusmq.blocking import Admin, Producer, ShareConsumer
+from walrusmq.cli import main, redrive
+from walrusmq.client import Consumer
+from walrusmq.testing import Broker
+
+
+@pytest.fixture
+def run(broker, capsys):
+    def run(topic, *words, code=0):
+        capsys.readouterr()
+        found = main(["redrive", f"dlq.{topic}", *words, "-b", broker.bootstrap_servers])
+        said = capsys.readouterr()
+        assert found == code, said.err
+        return said
+
+    return run
+
+
+def contents(broker: Broker, topic: str) -> list[tuple]:
+    return sorted((each.partition, each.key, each.value, each.headers) for each in broker.records(topic))
+
+
+def write_letters(broker: Broker, topic: str, /, *values: str, **origin: str) -> None:
+    headers = {
+        f"dead-letter-{name}": text
+        for name, text in {"topic": topic, "partition": "0", "offset": "0", **origin}.items()
+    }
+    with Producer(broker.bootstrap_servers) as producer:
+        for value in values:
+            producer.send(f"dlq.{topic}", value, headers=headers)
+
+
+def values(broker: Broker, topic: str) -> list[bytes]:
+    return [each.value for each in broker.records(topic)]
+
+
+def test_the_letters_of_process_return_as_they_were_and_only_once(broker, run):
+    async def fail_all():
+        async with Consumer(broker.bootstrap_servers, "orders", group="billing") as consumer:
+            await consumer.process(fail, retries=0, dead_letter="dlq.orders", until="end")
+
+    async def fail(record):
+        raise ValueError("no")
+
+    broker.create_topic("orders", partitions=2)
+    with Producer(broker.bootstrap_servers) as producer:
+        producer.send("orders", "a", key="k", partition=1, headers=[("trace", "1"), ("dead-letter-topic", "earlier")])
+        producer.send("orders", None, key="gone", partition=0)
+    before = contents(broker, "orders")
+    asyncio.run(fail_all())
+    said = run("orders", "--dry-run")
+    assert said.out == "would send 2 letters to orders\n"
+    assert "Every group that reads orders gets these records again" in said.err
+    assert contents(broker, "orders") == before
+    assert run("orders", "--max", "1").out == "sent 1 letter to orders\n"
+    assert json.loads(run("orders", "--json").out)["sent"] == {"orders": 1}
+    assert run("orders").out == "sent no letters\n"
+    assert contents(broker, "orders") == sorted(2 * before)
+
+
+@pytest.mark.parametrize("has_copy", [False, True])
+def test_the_letters_of_a_share_group_return_with_their_records_headers(broker, run, has_copy):
+    topic = f"jobs-{has_copy}"
+    with Producer(broker.bootstrap_servers) as producer, Admin(broker.bootstrap_servers) as admin:
+        for value in "abc":
+            producer.send(topic, value, key="k", headers={"trace": value})
+        admin.create_topic(f"dlq.{topic}", configs={"errors.deadletterqueue.group.enable": "true"})
+        configs = {"topic.name": f"dlq.{topic}", "copy.record.enable": str(has_copy).lower()}
+        configs = {f"errors.deadletterqueue.{name}": text for name, text in configs.items()}
+        admin.alter_group_configs(topic, {**configs, "share.auto.offset.reset": "earliest"})
+        with ShareConsumer(broker.bootstrap_servers, topic, group=topic) as consumer:
+            for _ in range(3):
+                job = consumer.getone()
+                (consumer.accept if job.value == b"b" else consumer.reject)(job)
+        eventually(lambda: len(broker.records(f"dlq.{topic}")) == 2, PATIENCE_S)
+        run(topic)
+        assert [(each.key, each.value, each.header("trace")) for each in broker.records(topic)[3:]] == [
+            (b"k", b"a", b"a"),
+            (b"k", b"c", b"c"),
+        ]
+
+        admin.reset_group(redrive.CURSOR, "earliest", f"dlq.{topic}")
+        admin.delete_topic(topic)
+        admin.create_topic(topic)
+        said = run(topic, code=0 if has_copy else 1)
+        assert values(broker, topic) == ([b"a", b"c"] if has_copy else [])
+        assert has_copy or f"it has no copy of its record, and offset 0 of {topic}-0 is gone" in said.err
+
+
+def test_an_interrupted_run_resumes_and_no_run_passes_its_first_end(broker, run, monkeypatch):
+    broker.create_topic("busy")
+    write_letters(broker, "busy", *"abcde")
+    commit, commits = redrive._commit, []
+
+    async def fail_once(*arguments):
+        commits.append(arguments)
+        if len(commits) == 2:
+            raise KeyboardInterrupt
+        if len(commits) == 3:
+            write_letters(broker, "busy", "failed again")
+        await commit(*arguments)
+
+    monkeypatch.setattr(redrive, "LETTERS_PER_COMMIT", 1)
+    monkeypatch.setattr(redrive, "_commit", fail_once)
+    run("busy", code=130)
+    run("busy")
+    assert b"".join(values(broker, "busy")) == b"abbcde"
+
+
+@pytest.mark.parametrize(
+    ("origin", "value", "why"),
+    [
+        ({"topic": "nowhere"}, "x", "its topic nowhere doesn't exist"),
+        ({"topic": "no name\x1b"}, "x", "doesn't exist"),
+        ({"topic": ""}, "x", "doesn't exist"),
+        ({"partition": "-1"}, "x", "dead-letter-partition isn't a number"),
+        (None, "x", "it isn't a dead letter"),
+        ({}, "".join(map(str, range(2000))), "MESSAGE_TOO_LARGE"),
+    ],
+    ids=["deleted", "invalid", "empty", "partition", "plain", "large"],
+)
+def test_a_letter_that_cannot_be_sent_is_passed_only_with_skip(broker, run, request, origin, value, why):
+    topic = f"bad-{request.node.callspec.id}"
+    broker.create_topic(topic, max_message_bytes=1000)
+    write_letters(broker, topic, "a")
+    if origin is None:
+        broker.send(f"dlq.{topic}", value)
+    else:
+        write_letters(broker, topic, value, **origin)
+    for _ in range(2):
+        said = run(topic, "--json", code=1)
+        assert why in said.err
+        assert "\x1b" not in said.err
+        assert json.loads(said.out)["stopped_at"] == [{"partition": 0, "offset": 1}]
+    write_letters(broker, topic, "b")
+    assert run(topic, "--skip").out == f"sent 1 letter to {topic}, passing over 1\n"
+    assert values(broker, topic) == [b"a", b"b"]

@@ -1,0 +1,173 @@
+"""``walrusmq redrive``: send dead letters back to the topics that they came from."""
+
+from __future__ import annotations
+
+import contextlib
+from collections import Counter
+from typing import TYPE_CHECKING
+
+import click
+
+from walrusmq.cli import FAILED
+from walrusmq.cli.bootstrap import bootstrap_option
+from walrusmq.cli.commands import Failed, command, count, json_option, report, show_result, tell
+from walrusmq.cli.consume import UNREACHABLE_TIMEOUT_MS
+from walrusmq.cli.dead_letters import WAIT_MS, Origins, Undeliverable
+from walrusmq.cli.topics import existing
+from walrusmq.client import Admin, BrokerError, Consumer, Producer, Record, TopicPartition
+from walrusmq.client.cluster import Cluster
+from walrusmq.client.committed import send_commit
+from walrusmq.client.errors import check
+from walrusmq.client.metadata import NO_TOPIC_ID
+from walrusmq.protocol.error_codes import ErrorCode
+from walrusmq.protocol.messages.offset_commit import CURSOR_METADATA, OffsetCommitRequest
+
+if TYPE_CHECKING:
+    from walrusmq.client.batch import Delivery
+
+CURSOR = "walrusmq-redrive"
+"""The consumer group whose offsets say how far each dead-letter topic has been sent back."""
+LETTERS_PER_COMMIT = 100
+"""After an interruption, at most this many letters are sent a second time."""
+MAX_REPORTS = 20
+"""How many letters that can't be sent are named."""
+COMMIT_TIMEOUT_MS = 15_000
+REFUSED_FOR_GOOD = (ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE, ErrorCode.INVALID_RECORD)
+EXAMPLES = """
+    walrusmq redrive dlq.orders --dry-run   # count the letters, by the topic that would get them
+    walrusmq redrive dlq.orders --max 1     # try one
+    walrusmq redrive dlq.orders
+"""
+
+
+@command("redrive", examples=EXAMPLES)
+@click.argument("topic")
+@click.option("--dry-run", is_flag=True, help="Say what would be sent, and change nothing.")
+@click.option("-n", "--max", "most", type=click.IntRange(1), metavar="N", help="Stop after N letters.")
+@click.option("--skip", is_flag=True, help="Pass over the letters that can't be sent back, instead of stopping there.")
+@json_option
+@bootstrap_option
+async def redrive(topic: str, dry_run: bool, most: int | None, skip: bool, as_json: bool, bootstrap: str) -> int:
+    """Send dead letters back to the topics that they came from.
+
+    They arrive as new records, so every group that reads those topics gets them again. The command stops at the end
+    that TOPIC had when it began. The letters stay in TOPIC, and the next run continues after the last one that was
+    sent. The group walrusmq-redrive keeps that position, so `walrusmq groups reset` moves it.
+    """
+    async with contextlib.AsyncExitStack() as stack:
+        admin = await stack.enter_async_context(Admin(bootstrap))
+        await existing(admin, topic)
+        letters, records = [
+            await stack.enter_async_context(Consumer(bootstrap, unreachable_timeout_ms=UNREACHABLE_TIMEOUT_MS))
+            for _ in range(2)
+        ]
+        sending = None
+        if not dry_run:
+            cursor = Cluster(bootstrap, client_id="walrusmq", request_timeout_ms=COMMIT_TIMEOUT_MS, ssl_context=None)
+            stack.push_async_callback(cursor.close)
+            await cursor.start()
+            sending = await stack.enter_async_context(Producer(bootstrap)), cursor
+        run = Redrive(letters, Origins(admin, records), sending, most, skips=skip)
+        ends = await admin.find_offsets(topic, isolation_level="read_committed")
+        firsts, done = await admin.find_offsets(topic, "earliest"), await admin.group_offsets(CURSOR)
+        for where, end in sorted(ends.items()):
+            start = done.get(where, 0)
+            await run.send_partition(where, start if firsts[where] <= start <= end else firsts[where], end)
+    result = {
+        "topic": topic,
+        "dry_run": dry_run,
+        "sent": dict(sorted(run.sent.items())),
+        "skipped": run.skipped,
+        "stopped_at": [{"partition": where.partition, "offset": offset} for where, offset in run.stopped_at.items()],
+    }
+    parts = [f"{count(number, 'letter')} to {name}" for name, number in sorted(run.sent.items())]
+    text = f"{'would send' if dry_run else 'sent'} {', '.join(parts) or 'no letters'}"
+    show_result(as_json, result, text + (f", passing over {run.skipped:,}" if run.skipped else ""))
+    return FAILED if run.stopped_at else 0
+
+
+class Redrive:
+    """One run of the command. The cursor passes a letter only once its record is stored, or it has been skipped."""
+
+    def __init__(
+        self, letters: Consumer, origins: Origins, sending: tuple[Producer, Cluster] | None, most: int | None, *,
+        skips: bool,
+    ) -> None:  # fmt: skip
+        """``sending`` is None in a dry run. Its cluster commits the cursor."""
+        self._letters, self._origins, self._sending = letters, origins, sending
+        self._left, self._skips = most, skips
+        self._announced: set[str] = set()
+        self.sent: Counter[str] = Counter()
+        self.skipped = 0
+        self.stopped_at: dict[TopicPartition, int] = {}
+
+    async def send_partition(self, where: TopicPartition, start: int, end: int) -> None:
+        """Send the letters between two offsets."""
+        if start >= end:
+            return
+        await self._letters.assign([where])
+        self._letters.seek(where, start)
+        while self._left != 0 and where not in self.stopped_at and (self._letters.position(where) or 0) < end:
+            most = min(LETTERS_PER_COMMIT, self._left or LETTERS_PER_COMMIT)
+            found = await self._letters.getmany(timeout_ms=WAIT_MS, max_records=most)
+            if letters := [each for each in found.get(where, ()) if each.offset < end]:
+                await self._send(where, letters)
+                self._left = None if self._left is None else self._left - len(letters)
+                if self._sending is not None:
+                    await _commit(self._sending[1], where, self.stopped_at.get(where, letters[-1].offset + 1))
+
+    async def _send(self, where: TopicPartition, letters: list[Record]) -> None:
+        under_way: list[tuple[Record, str, Delivery | None]] = []
+        for letter in letters:
+            try:
+                record = await self._origins.record_of(letter)
+                under_way.append((letter, record.topic, await self._enqueue(record)))
+            except Undeliverable as error:
+                self._give_up(where, letter, error)
+                if not self._skips:
+                    break
+        for letter, topic, delivery in under_way:
+            try:
+                if delivery is not None:
+                    await delivery
+                self.sent[topic] += 1
+            except BrokerError as error:
+                if error.code not in REFUSED_FOR_GOOD:
+                    raise
+                self._give_up(where, letter, error)
+
+    async def _enqueue(self, record: Record) -> Delivery | None:
+        """The record gets a new timestamp, or retention might delete it before any group has read it."""
+        if record.topic not in self._announced:
+            self._announced.add(record.topic)
+            tell(
+                f"Every group that reads {record.topic} gets these records again, not only the one that failed.",
+                err=True,
+            )
+        if self._sending is None:
+            return None
+        partition = record.partition if record.partition >= 0 else None
+        try:
+            return await self._sending[0].enqueue(
+                record.topic, record.value, record.key, partition, None, record.headers
+            )
+        except BrokerError as error:
+            if error.code not in REFUSED_FOR_GOOD:
+                raise
+            raise Undeliverable(str(error)) from None
+
+    def _give_up(self, where: TopicPartition, letter: Record, why: Exception) -> None:
+        problem = f"offset {letter.offset} of {where} can't be sent back: {why}"
+        if not self._skips:
+            self.stopped_at[where] = min(letter.offset, self.stopped_at.get(where, letter.offset))
+            report(Failed(f"{problem}. The partition's later letters wait, unless you add --skip"))
+            return
+        self.skipped += 1
+        if self.skipped <= MAX_REPORTS:
+            tell(problem, err=True)
+
+
+async def _commit(cluster: Cluster, where: TopicPartition, offset: int) -> None:
+    request, commits = OffsetCommitRequest(group_id=CURSOR), [(where, NO_TOPIC_ID, offset)]
+    (code,) = await send_commit(cluster, request, commits, None, CURSOR_METADATA)
+    check(code, f"committing for group {CURSOR} in {where}")
