@@ -27,12 +27,13 @@ from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.store_claim import segment_key
 from walrusmq.broker.object_store.objects import Block, Table
-from walrusmq.broker.object_store.snapshot_objects import decode_snapshot
+from walrusmq.broker.object_store.snapshot_objects import SnapshotDecoder
 from walrusmq.broker.restore.founding import write_metadata, write_open_segment
 from walrusmq.client.configs import alter_request
 from walrusmq.protocol.records.batch import Record, encode_batch
 from walrusmq.protocol.records.crc import crc32c
 from walrusmq.runtime.files import OsFiles
+from walrusmq.runtime.time_slicer import run_to_end
 from walrusmq.segments.log.partition_folder import PartitionFolder
 from walrusmq.segments.segment import SealedSegment
 
@@ -46,7 +47,9 @@ PATIENCE_S = 600
 
 def fill(node: LocalNode, bucket: Path, segments: int) -> None:
     """Add this many segments to a stopped node's object store and metadata, and delete its snapshots."""
-    image = ClusterImage.restore(decode_snapshot(max(snapshots(bucket)).read_bytes(), "").image())
+    decoder = SnapshotDecoder("")
+    run_to_end(decoder.feed(max(snapshots(bucket)).read_bytes()))
+    image = ClusterImage.restore(decoder.end().image())
     topic, files, now_ms = image.topics_by_name[TOPIC], OsFiles(), int(time.time() * 1000)
     (data,) = (each.parent for each in node.folder.glob("*/metadata"))
     for index, partition in enumerate(topic.partitions):

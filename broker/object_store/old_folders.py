@@ -6,7 +6,7 @@ The restored cluster copies the old segments into its own folder. In doubt, the 
 from __future__ import annotations
 
 import logging
-from collections.abc import AsyncIterator, Collection, Sequence
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -14,7 +14,7 @@ from walrusmq.broker.metadata.store_claim import SEGMENTS, TAILS, begun_at, is_i
 from walrusmq.broker.object_store.bucket import Bucket, Listed, StoreError
 from walrusmq.broker.object_store.lineage import Origin, decode_origins
 from walrusmq.broker.object_store.scans import sealed_segments
-from walrusmq.broker.object_store.snapshot_objects import read_snapshot, snapshots_by_folder
+from walrusmq.broker.object_store.snapshot_objects import SnapshotName, read_snapshot, snapshots_by_folder
 from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.runtime.work_queue import WorkQueue
 
@@ -52,10 +52,15 @@ async def why_needed(origin: Origin, downloads: Downloads, slicer: TimeSlicer) -
     if await last_upload_in(bucket, origin.folder) > origin.last_upload:
         return "it has segments that were stored after the restore"
     for folder, others in by_folder.items():
-        async for keys in slicer.each((await read_snapshot(bucket, others[-1])).keys()):
-            if any(is_in_folder(key, origin.folder) for key in keys):
-                return f"the newest snapshot in {folder} needs objects in it"
+        if await _needs(bucket, others[-1], origin.folder, slicer):
+            return f"the newest snapshot in {folder} needs objects in it"
     return None
+
+
+async def _needs(bucket: Bucket, name: SnapshotName, folder: str, slicer: TimeSlicer) -> bool:
+    found: set[bool] = set()
+    await read_snapshot(bucket, name, slicer, lambda keys: found.update(is_in_folder(key, folder) for key in keys))
+    return True in found
 
 
 class OldFolders:
@@ -70,10 +75,10 @@ class OldFolders:
     async def stop(self) -> None:
         await self._verdicts.stop()
 
-    async def follow(self, folder: str, keys: Collection[str], *, is_first: bool) -> None:
-        """Called after each snapshot, with the keys of its segments. Verification begins once all are in ``folder``."""
+    def follow(self, folder: str, *, is_all_own: bool, is_first: bool) -> None:
+        """Called after each snapshot. Verification begins once all its segments are in the cluster's ``folder``."""
         lineage = self._parts.image.store_lineage
-        if not all([is_in_folder(key, folder) async for key in self._parts.slicer.each(keys)]):
+        if not is_all_own:
             self._is_due = True
         elif self._is_due or (is_first and lineage.origins):
             self._is_due = False

@@ -10,27 +10,31 @@ Later formats must begin in the same way, so that every version can tell which o
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from io import BytesIO
+from itertools import chain
 from struct import Struct
 from typing import NamedTuple
 
 from walrusmq.broker.metadata.snapshot import UnreadableSnapshot
-from walrusmq.broker.object_store.bucket import SNAPSHOTS, Bucket
+from walrusmq.broker.object_store.bucket import PART_BYTES, SNAPSHOTS, Bucket
 from walrusmq.broker.object_store.lineage import Description
 from walrusmq.broker.object_store.objects import DamagedObject
 from walrusmq.protocol.records.crc import crc32c
 from walrusmq.runtime.files import Buffer
-from walrusmq.runtime.time_slicer import Steps
+from walrusmq.runtime.time_slicer import Steps, TimeSlicer
 
 FORMAT_VERSION = 1
 FOLDER = r"([^/]+)-[0-9a-f]{12}"
 """The pattern of a cluster's folder: the cluster id, and a random suffix."""
 NAME = r"([0-9]{1,18})-([0-9]{1,14})"
 STEP_BYTES = 1 << 16
+READ_BYTES = 2 << 20
 
 _MAGIC = b"WALRUSRS"
 _PREFIX = Struct(">8sI")
 _HEAD = Struct(">HQ")
+_START_BYTES = _PREFIX.size + _HEAD.size
 
 
 class SnapshotName(NamedTuple):
@@ -50,56 +54,119 @@ class SnapshotName(NamedTuple):
 
 
 class SnapshotContent(NamedTuple):
-    """A verified snapshot."""
+    """A verified snapshot, without its keys."""
 
     version: int
-    key_lines: memoryview
-    rest: memoryview
+    rest: bytes
     description: Description | None
 
     def image(self) -> bytes:
         """The encoded cluster metadata. Raises UnreadableSnapshot."""
         if self.version > FORMAT_VERSION:
             raise UnreadableSnapshot(f"it has format {self.version}, and this version reads up to {FORMAT_VERSION}")
-        return bytes(self.rest)
-
-    def keys(self) -> Iterator[list[str]]:
-        """The keys of the segments and tails that the snapshot refers to, some at a time."""
-        begun = b""
-        for at in range(0, len(self.key_lines), STEP_BYTES):
-            *lines, begun = (begun + self.key_lines[at : at + STEP_BYTES]).split(b"\n")
-            yield [line.decode(errors="replace") for line in lines]
+        return self.rest
 
 
-def encode_snapshot(keys: Iterable[str], image: bytes, description: Description | None = None) -> Steps[bytes]:
-    lines = bytearray(b"" if description is None else f"#{description.encode()}\n".encode())
-    for key in keys:
-        lines += f"{key}\n".encode()
+def encode_snapshot(
+    keys: Callable[[], Iterable[list[str]]], image: bytes, description: Description | None = None
+) -> Steps[tuple[int, Iterator[Buffer]]]:
+    """Returns a snapshot's size, and its bytes in small pieces.
+
+    ``keys`` gives the same keys at each call, some at a time. They are encoded three times instead of being kept.
+    """
+
+    def lines() -> Iterator[bytes]:
+        yield b"" if description is None else f"#{description.encode()}\n".encode()
+        yield from ("\n".join([*some, ""]).encode() for some in keys())
+
+    def body() -> Iterator[Buffer]:
+        yield _HEAD.pack(FORMAT_VERSION, keys_bytes)
+        yield from lines()
+        yield from _pieces(image)
+
+    keys_bytes = checksum = 0
+    for some_lines in lines():
+        keys_bytes += len(some_lines)
         yield
-    body = b"".join((_HEAD.pack(FORMAT_VERSION, len(lines)), lines, image))
-    yield
-    return _PREFIX.pack(_MAGIC, crc32c(body)) + body
+    for piece in body():
+        checksum = crc32c(piece, checksum)
+        yield
+    return _PREFIX.size + _HEAD.size + keys_bytes + len(image), chain([_PREFIX.pack(_MAGIC, checksum)], body())
 
 
-def decode_snapshot(data: Buffer, key: str) -> SnapshotContent:
-    """Raises DamagedObject."""
-    view = memoryview(data)
-    body = view[_PREFIX.size :]
-    if len(body) < _HEAD.size or _PREFIX.unpack_from(view) != (_MAGIC, crc32c(body)):
-        raise DamagedObject(f"the snapshot {key} is damaged: its checksum doesn't match")
-    version, keys_bytes = _HEAD.unpack_from(body)
-    lines, description = body[_HEAD.size : _HEAD.size + keys_bytes], None
-    if first := re.match(rb"#([^\n]*)\n", lines):
+class SnapshotDecoder:
+    """Takes a snapshot's bytes in order, and hands its keys to ``on_keys`` at once. Only `end` verifies them."""
+
+    def __init__(self, key: str, on_keys: Callable[[list[str]], object] | None = None) -> None:
+        self._key = key
+        self._on_keys = on_keys
+        self._start = b""
+        self._checksum = 0
+        self._keys_left = 0
+        self._first_line: bytes | None = None
+        self._begun_line = b""
+        self._rest = BytesIO()
+
+    def feed(self, data: Buffer) -> Steps[None]:
+        """The first piece must have the whole head, unless the object is shorter."""
+        view = memoryview(data)
+        if not self._start:
+            self._start, view = bytes(view[:_START_BYTES]), view[_START_BYTES:]
+            self._checksum = crc32c(self._start[_PREFIX.size :])
+            self._keys_left = _HEAD.unpack_from(self._start, _PREFIX.size)[1] if len(view) else 0
+        for piece in _pieces(view):
+            self._checksum = crc32c(piece, self._checksum)
+            lines, rest = piece[: self._keys_left], piece[self._keys_left :]
+            self._keys_left -= len(lines)
+            self._rest.write(rest)
+            if lines and (self._on_keys is not None or self._first_line is None):
+                self._split(lines)
+            yield
+
+    def _split(self, text: memoryview) -> None:
+        *lines, self._begun_line = (self._begun_line + text).split(b"\n")
+        if lines and self._first_line is None:
+            self._first_line = lines.pop(0) if lines[0].startswith(b"#") else b""
+        if self._on_keys is not None:
+            self._on_keys([line.decode(errors="replace") for line in lines])
+
+    def end(self) -> SnapshotContent:
+        """Raises DamagedObject."""
+        if len(self._start) < _START_BYTES or _PREFIX.unpack_from(self._start) != (_MAGIC, self._checksum):
+            raise DamagedObject(f"the snapshot {self._key} is damaged: its checksum doesn't match")
         try:
-            lines, description = lines[first.end() :], Description.decode(bytes(first[1]))
+            description = Description.decode(self._first_line[1:]) if self._first_line else None
         except (ValueError, KeyError, TypeError):
-            raise DamagedObject(f"the snapshot {key} is damaged: its description can't be read") from None
-    return SnapshotContent(version, lines, body[_HEAD.size + keys_bytes :], description)
+            raise DamagedObject(f"the snapshot {self._key} is damaged: its description can't be read") from None
+        return SnapshotContent(_HEAD.unpack_from(self._start, _PREFIX.size)[0], self._rest.getvalue(), description)
 
 
-async def read_snapshot(bucket: Bucket, name: SnapshotName) -> SnapshotContent:
-    """Raises ObjectMissing, DamagedObject, and other StoreErrors."""
-    return decode_snapshot(await bucket.get(name.key), name.key)
+def _pieces(data: Buffer) -> Iterator[memoryview]:
+    view = memoryview(data)
+    return (view[at : at + STEP_BYTES] for at in range(0, len(view), STEP_BYTES))
+
+
+async def write_snapshot(
+    bucket: Bucket, name: SnapshotName, size_bytes: int, pieces: Iterator[Buffer], slicer: TimeSlicer
+) -> None:
+    """Upload what `encode_snapshot` has returned. Raises StoreError."""
+    if size_bytes > PART_BYTES:
+        await bucket.put_parts(name.key, slicer.each(pieces))
+        return
+    whole = BytesIO()
+    async for piece in slicer.each(pieces):
+        whole.write(piece)
+    await bucket.put(name.key, whole.getvalue())
+
+
+async def read_snapshot(
+    bucket: Bucket, name: SnapshotName, slicer: TimeSlicer, on_keys: Callable[[list[str]], object] | None = None
+) -> SnapshotContent:
+    """``on_keys`` gets the keys of its segments and tails. Raises ObjectMissing, DamagedObject, other StoreErrors."""
+    decoder, size_bytes = SnapshotDecoder(name.key, on_keys), await bucket.size_of(name.key)
+    for at in range(0, size_bytes, READ_BYTES):
+        await slicer.run(decoder.feed(await bucket.get(name.key, at, min(at + READ_BYTES, size_bytes))))
+    return decoder.end()
 
 
 async def snapshots_in(bucket: Bucket, folder: str) -> list[SnapshotName]:

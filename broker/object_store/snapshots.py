@@ -18,6 +18,7 @@ from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
@@ -38,6 +39,7 @@ from walrusmq.broker.object_store.snapshot_objects import (
     read_snapshot,
     snapshots_by_folder,
     snapshots_in,
+    write_snapshot,
 )
 from walrusmq.broker.settings.topic_configs import topic_defaults
 from walrusmq.protocol.errors import KafkaError
@@ -196,7 +198,6 @@ class Snapshots:
             await self._copy_compacted(kept, wait_s)
             copied_at = self._image.applied_index
             image = await slicer.run(self._copy_image())
-            keys = [key async for some in slicer.each(_keys_of(self._chains.values())) for key in some]
             named_index = await slicer.run(self._named_index(copied_at))
             folder, lineage = await self._claim.confirm(image.applied_index), self._image.store_lineage
             if folder != image.store.folder or (kept and kept[-1].folder != folder):
@@ -207,21 +208,32 @@ class Snapshots:
             )  # fmt: skip
             name = SnapshotName(folder, image.applied_index, taken_ms)
             self._claim.record_created(name.key)
-            await self._bucket.put(
-                name.key,
-                await slicer.run(encode_snapshot(keys, await slicer.run(image.snapshot_in_steps()), description)),
+            encoded = await slicer.run(image.snapshot_in_steps())
+            size_bytes, pieces = await slicer.run(
+                encode_snapshot(partial(_keys_of, self._chains.values()), encoded, description)
             )
-            try:
-                await read_snapshot(self._bucket, name)
-            except DamagedObject:  # Delete the damaged snapshot, or it would postpone the next attempt.
-                await self._claim.delete([name.key], name.log_index)
-                raise
+            await write_snapshot(self._bucket, name, size_bytes, pieces, slicer)
+            is_all_own = await self._read_back(name)
         finally:
             self._chains = {}
         if named_index > self._image.store.snapshot_index:
             await self._record(named_index)
-        await self._old_folders.follow(folder, keys, is_first=not kept)
+        self._old_folders.follow(folder, is_all_own=is_all_own, is_first=not kept)
         return name
+
+    async def _read_back(self, name: SnapshotName) -> bool:
+        """Verify a new snapshot. Returns whether all its objects are in the cluster's own folder."""
+        are_own: set[bool] = set()
+
+        def check(keys: list[str]) -> None:
+            are_own.update(is_in_folder(key, name.folder) for key in keys)
+
+        try:
+            await read_snapshot(self._bucket, name, self._parts.slicer, check)
+        except DamagedObject:  # Delete the damaged snapshot, or it would postpone the next attempt.
+            await self._claim.delete([name.key], name.log_index)
+            raise
+        return False not in are_own
 
     def _named_index(self, copied_at: int) -> Steps[int]:
         """The index for `RecordSnapshot`: that of the newest tail in the copy, but none beyond the copy's beginning."""
@@ -275,7 +287,8 @@ class Snapshots:
         image = ClusterImage()
         for name in reversed(kept):
             with suppress(ObjectMissing, DamagedObject, UnreadableSnapshot):  # the sweeper reports it
-                await self._parts.slicer.run(image.load_in_steps((await read_snapshot(self._bucket, name)).image()))
+                content = await read_snapshot(self._bucket, name, self._parts.slicer)
+                await self._parts.slicer.run(image.load_in_steps(content.image()))
                 break
         return image
 
@@ -342,9 +355,13 @@ class Snapshots:
 
     async def _keys_in(self, name: SnapshotName, folder: str) -> array[int] | None:
         """The hashes of a snapshot's keys in ``folder``. None if it is unreadable, and then the next sweep retries."""
-        slicer, hashes = self._parts.slicer, array("q")
+        hashes = array("q")
+
+        def keep(keys: list[str]) -> None:
+            hashes.extend(hash(key) for key in keys if is_in_folder(key, folder))
+
         try:
-            content = await read_snapshot(self._bucket, name)
+            await read_snapshot(self._bucket, name, self._parts.slicer, keep)
         except ObjectArchived:
             raise
         except ObjectMissing:  # it has just expired
@@ -352,8 +369,6 @@ class Snapshots:
         except DamagedObject as error:
             logger.error("%s. Nothing can be restored from it", error)
             return None
-        async for keys in slicer.each(content.keys()):
-            hashes.extend(hash(key) for key in keys if is_in_folder(key, folder))
         return hashes
 
 

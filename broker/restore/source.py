@@ -159,7 +159,7 @@ class Sources:
         for name in reversed(names):
             image = ClusterImage()
             try:
-                content = await read_snapshot(self._bucket, name)
+                content = await read_snapshot(self._bucket, name, self._slicer)
                 await self._slicer.run(image.load_in_steps(content.image()))
                 if image.feature_level > FEATURE_LEVEL:
                     raise UnreadableSnapshot(f"it has feature level {image.feature_level}")

@@ -15,13 +15,20 @@ from support.reading import found_in, only_partition
 from support.waiting import PATIENCE_S, until
 
 from walrusmq.broker.node import Node
-from walrusmq.broker.object_store.snapshot_objects import SnapshotName, snapshots_in
+from walrusmq.broker.object_store.snapshot_objects import (
+    SnapshotContent,
+    SnapshotDecoder,
+    SnapshotName,
+    encode_snapshot,
+    snapshots_in,
+)
 from walrusmq.protocol.messages.find_coordinator import FindCoordinatorRequest
 from walrusmq.protocol.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
+from walrusmq.runtime.time_slicer import run_to_end
 
 QUICK: dict[str, Any] = {"remote_snapshot_interval_ms": 200, "offsets_topic_num_partitions": 2}
 
@@ -95,3 +102,16 @@ async def committed(node: Node, group: str) -> int | None:
     assert group not in shard.pending
     found = shard.committed(group).get("t", {}).get(0)
     return None if found is None else found.offset
+
+
+def decoded_snapshot(data: bytes) -> tuple[SnapshotContent, list[str]]:
+    """A snapshot's content and its keys."""
+    keys: list[str] = []
+    decoder = SnapshotDecoder("", keys.extend)
+    run_to_end(decoder.feed(data))
+    return decoder.end(), keys
+
+
+def encoded_snapshot(keys: list[str], image: bytes) -> bytes:
+    """A snapshot without a description."""
+    return b"".join(run_to_end(encode_snapshot(lambda: [keys], image))[1])

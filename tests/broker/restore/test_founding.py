@@ -11,7 +11,19 @@ from support.embedded import Wire, batch_of, create_topic, fetch, produce, runni
 from support.embedded_clusters import leading, put, roll, three_nodes
 from support.logins import log_in, node_with_logins
 from support.reading import only_partition, read_compacted
-from support.restores import QUICK, commit, committed, next_snapshot, old_node, restored_node, seal, url_of, values
+from support.restores import (
+    QUICK,
+    commit,
+    committed,
+    decoded_snapshot,
+    encoded_snapshot,
+    next_snapshot,
+    old_node,
+    restored_node,
+    seal,
+    url_of,
+    values,
+)
 from support.sealed_copies import flip, sealed
 from support.transactional_producer import TransactionalProducer
 from support.waiting import until
@@ -21,11 +33,9 @@ from walrusmq.broker.groups.share.share_state import ShareKey, StoredRun
 from walrusmq.broker.metadata.commands import FEATURE_LEVEL, NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.object_store import snapshot_objects
-from walrusmq.broker.object_store.snapshot_objects import decode_snapshot, encode_snapshot
 from walrusmq.broker.object_store.uploads import Uploads
 from walrusmq.client import Acl, Admin, Consumer
 from walrusmq.runtime.files import OsFiles
-from walrusmq.runtime.time_slicer import run_to_end
 
 
 async def refusal(folder, **given):
@@ -240,14 +250,14 @@ async def test_what_cannot_be_restored_is_refused_with_its_reason(tmp_path, last
     assert "no such snapshot" in await refusal(tmp_path, restore=f"file://{last}0")
     assert "as in the old cluster" in await refusal(tmp_path, cluster_id=last.parent.parent.name[:-13])
 
-    image = ClusterImage.restore(decode_snapshot(last.read_bytes(), "").image())
+    image = ClusterImage.restore(decoded_snapshot(last.read_bytes())[0].image())
     image.feature_level = FEATURE_LEVEL + 1
     for newer in (image.snapshot(), b"\x7f\x00"):
-        last.write_bytes(run_to_end(encode_snapshot([], newer)))
+        last.write_bytes(encoded_snapshot([], newer))
         assert "needs a newer version" in await refusal(tmp_path)
     with monkeypatch.context() as patch:
         patch.setattr(snapshot_objects, "FORMAT_VERSION", 2)
-        last.write_bytes(run_to_end(encode_snapshot([], b"")))
+        last.write_bytes(encoded_snapshot([], b""))
     assert "it has format 2" in await refusal(tmp_path)
     for each in last.parent.iterdir():
         each.write_bytes(each.read_bytes()[:-1])

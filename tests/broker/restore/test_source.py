@@ -7,26 +7,33 @@ import json
 import logging
 import shutil
 import subprocess
-from itertools import chain
 
 import pytest
 from support.broker_process import installed_command
 from support.buckets import MemoryBucket
 from support.embedded import Wire, create_topic, running_node
 from support.embedded_clusters import put
-from support.restores import QUICK, next_snapshot, old_node, restored_node, seal, url_of, values
+from support.restores import (
+    QUICK,
+    decoded_snapshot,
+    encoded_snapshot,
+    next_snapshot,
+    old_node,
+    restored_node,
+    seal,
+    url_of,
+    values,
+)
 from support.sealed_copies import flip, sealed
 from support.transactional_producer import TransactionalProducer
 from support.waiting import until
 
 from walrusmq.broker.data_folder import DataFolderError
 from walrusmq.broker.object_store.bucket import ObjectArchived, Refused, Throttled
-from walrusmq.broker.object_store.snapshot_objects import decode_snapshot, encode_snapshot
 from walrusmq.broker.restore import patience
 from walrusmq.broker.restore.check import check_store
 from walrusmq.broker.settings.store_settings import RestoreUrl
 from walrusmq.client import Consumer
-from walrusmq.runtime.time_slicer import run_to_end
 
 
 async def refusal(folder, name, **given):
@@ -38,8 +45,8 @@ async def refusal(folder, name, **given):
 
 def as_an_earlier_release_wrote_them(folder):
     for path in folder.glob("bucket/*/snapshots/*[0-9][0-9][0-9]"):
-        content = decode_snapshot(path.read_bytes(), "")
-        path.write_bytes(run_to_end(encode_snapshot(chain(*content.keys()), content.image())))
+        content, keys = decoded_snapshot(path.read_bytes())
+        path.write_bytes(encoded_snapshot(keys, content.image()))
 
 
 async def test_a_practice_that_outlives_its_original_is_not_taken_for_it(tmp_path):

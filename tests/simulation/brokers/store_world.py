@@ -13,7 +13,7 @@ from collections.abc import Callable, Coroutine, Iterable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import chain, count
+from itertools import count
 from typing import Any, NamedTuple
 from unittest.mock import patch
 
@@ -28,12 +28,12 @@ from simulation.events import US_PER_S
 from simulation.statistics import Statistics
 from simulation.violations import Violation
 from support.buckets import MemoryBucket
+from support.restores import decoded_snapshot
 
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.tails import Tail
 from walrusmq.broker.object_store import assembly, backlog, repairs, snapshots
 from walrusmq.broker.object_store.bucket import StoreError
-from walrusmq.broker.object_store.snapshot_objects import decode_snapshot
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.create_topics import CreatableTopic, CreatableTopicConfig, CreateTopicsRequest
 from walrusmq.protocol.messages.delete_topics import DeleteTopicsRequest
@@ -583,7 +583,7 @@ class StoreWorld(BrokerWorld):
         if len(self.clusters) < MAX_CLUSTERS:
             self._await_snapshots()
             chosen, owed = self._snapshots(cluster)[-1], self._stored(cluster)
-            owed &= self._marks_in(chain(*decode_snapshot(self.bucket.objects[chosen], chosen).keys()))
+            owed &= self._marks_in(decoded_snapshot(self.bucket.objects[chosen])[1])
             self.write(cluster)
             self._pause(self.plot.upload_ms / 1000)
             if chosen in self.bucket.objects:
