@@ -29,7 +29,7 @@ FOLDER = r"([^/]+)-[0-9a-f]{12}"
 """The pattern of a cluster's folder: the cluster id, and a random suffix."""
 NAME = r"([0-9]{1,18})-([0-9]{1,14})"
 STEP_BYTES = 1 << 16
-READ_BYTES = 2 << 20
+READ_BYTES = 1 << 20
 
 _MAGIC = b"WALRUSRS"
 _PREFIX = Struct(">8sI")
@@ -95,7 +95,10 @@ def encode_snapshot(
 
 
 class SnapshotDecoder:
-    """Takes a snapshot's bytes in order, and hands its keys to ``on_keys`` at once. Only `end` verifies them."""
+    """Takes a snapshot's bytes in order. Only `end` verifies them.
+
+    With ``on_keys``, it hands over the keys as they come, and drops the image. Otherwise it keeps only the image.
+    """
 
     def __init__(self, key: str, on_keys: Callable[[list[str]], object] | None = None) -> None:
         self._key = key
@@ -118,7 +121,8 @@ class SnapshotDecoder:
             self._checksum = crc32c(piece, self._checksum)
             lines, rest = piece[: self._keys_left], piece[self._keys_left :]
             self._keys_left -= len(lines)
-            self._rest.write(rest)
+            if self._on_keys is None:
+                self._rest.write(rest)
             if lines and (self._on_keys is not None or self._first_line is None):
                 self._split(lines)
             yield
@@ -162,7 +166,7 @@ async def write_snapshot(
 async def read_snapshot(
     bucket: Bucket, name: SnapshotName, slicer: TimeSlicer, on_keys: Callable[[list[str]], object] | None = None
 ) -> SnapshotContent:
-    """``on_keys`` gets the keys of its segments and tails. Raises ObjectMissing, DamagedObject, other StoreErrors."""
+    """See `SnapshotDecoder` for ``on_keys``. Raises ObjectMissing, DamagedObject, and other StoreErrors."""
     decoder, size_bytes = SnapshotDecoder(name.key, on_keys), await bucket.size_of(name.key)
     for at in range(0, size_bytes, READ_BYTES):
         await slicer.run(decoder.feed(await bucket.get(name.key, at, min(at + READ_BYTES, size_bytes))))

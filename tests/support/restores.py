@@ -107,8 +107,8 @@ async def committed(node: Node, group: str) -> int | None:
 def decoded_snapshot(data: bytes) -> tuple[SnapshotContent, list[str]]:
     """A snapshot's content and its keys."""
     keys: list[str] = []
-    decoder = SnapshotDecoder("", keys.extend)
-    run_to_end(decoder.feed(data))
+    for decoder in (SnapshotDecoder("", keys.extend), SnapshotDecoder("")):
+        run_to_end(decoder.feed(data))
     return decoder.end(), keys
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import chain
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -19,10 +21,11 @@ KEYS = st.lists(st.lists(st.text("ab/-", min_size=1), max_size=3), max_size=4)
 def test_a_snapshot_can_be_read_in_pieces_of_any_size(keys, image, description, piece_bytes):
     size_bytes, pieces = run_to_end(encode_snapshot(lambda: keys, image, description))
     data, found = b"".join(pieces), []
-    decoder = SnapshotDecoder("", found.extend)
-    for at in range(0, size_bytes, piece_bytes):
-        run_to_end(decoder.feed(data[at : at + piece_bytes]))
-    assert (len(data), decoder.end()[1:], found) == (size_bytes, (image, description), sum(keys, []))  # noqa: RUF017
+    for decoder in (SnapshotDecoder("", found.extend), SnapshotDecoder("")):
+        for at in range(0, size_bytes, piece_bytes):
+            run_to_end(decoder.feed(data[at : at + piece_bytes]))
+        assert decoder.end().description == description
+    assert (len(data), decoder.end().image(), found) == (size_bytes, image, list(chain(*keys)))
 
 
 def test_each_damaged_byte_and_each_cut_is_noticed():
