@@ -35,7 +35,7 @@ from walrusmq.broker.metadata.transaction_facts import image_aborts, image_trans
 from walrusmq.broker.metadata.users import SavedUser, Users, loaded_users, saved_users
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import MalformedMessage
-from walrusmq.protocol.primitives import ZERO_UUID, Array, Bool, Bytes, Int16, Int32, Int64, String, Uuid
+from walrusmq.protocol.primitives import ZERO_UUID, Array, Bool, Bytes, Int16, Int32, Int64, Records, String, Uuid
 from walrusmq.protocol.schema import field, message
 from walrusmq.protocol.schema import struct as declared_struct
 from walrusmq.runtime.time_slicer import Steps
@@ -194,7 +194,7 @@ class SavedImage:
     store_owner: str = field(String, "7+", ignorable=True)
     store_folder: str = field(String, "7+", ignorable=True)
     store_floor: int = field(Int64, "7+", ignorable=True)
-    blocks: list[bytes] = field(Array(Bytes), "8+")
+    blocks: list[bytes] = field(Array(Records), "8+")
     """Each is a SavedBlock, compressed with lz4."""
     store_snapshot_index: int = field(Int64, "8+", ignorable=True)
     metrics_configs: list[SavedConfigs] = field(Array(SavedConfigs), "7+", tag=0)
