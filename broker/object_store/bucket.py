@@ -36,8 +36,8 @@ SNAPSHOTS = "snapshots"
 TIMEOUT_S = 20.0
 """The timeout of one call with its retries. The time to transfer its data at `SLOWEST_BYTES_PER_S` is added."""
 SLOWEST_BYTES_PER_S = 1 << 18
-PART_BYTES = 8 << 20
-"""S3 takes up to 10,000 parts of at least 5 MiB, and Azure 50,000. So this is enough for 80 GB."""
+PART_BYTES = 5 << 20
+"""S3 takes up to 10,000 parts of at least 5 MiB, and Azure 50,000. So this is enough for 50 GB."""
 PARTS_AT_ONCE = 2
 RETRIES: Any = {
     "max_retries": 3,
