@@ -98,7 +98,7 @@ class PartitionServices:
             remote_reader=lambda: services()._remote_reads,
             mender=lambda folder, segment, why: services()._report_damage(folder, segment, why),
             follower=FollowerCallbacks(
-                report_loss=lambda: services()._cluster.report_loss(),
+                report_loss=lambda only: services()._cluster.report_loss(only),
                 on_failed_sync=lambda: replication().report_failed_sync(),
             ),
         )

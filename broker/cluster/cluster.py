@@ -18,6 +18,7 @@ from walrusmq.broker.cluster.registration import Registration
 from walrusmq.broker.cluster.runs import NodeRun
 from walrusmq.broker.cluster.secrecy import Secrecy
 from walrusmq.broker.data_folder import MembersUnknown, NodeIdentity, OwnCluster, founder
+from walrusmq.broker.metadata.commands import LostSegment
 from walrusmq.broker.node_parts import ClusterCallbacks, NodeParts
 from walrusmq.consensus.raft.errors import NotLeader
 from walrusmq.consensus.raft.types import NOBODY, Message
@@ -176,13 +177,15 @@ class Cluster:
         if self._multi_node is not None:
             await self._multi_node.wait_for_promotion()
 
-    async def report_loss(self) -> None:
+    async def report_loss(self, only: tuple[bytes, int, int] | None = None) -> bool:
         """Register again, as a node that may have lost records. The node stops being a replica of all open segments.
 
-        Returns once the registration is applied. If the node stops first, the caller is cancelled, and the next start
-        reports the loss.
+        ``only`` limits the loss to one segment, by topic id, partition and id, if the feature level allows that.
+        Returns whether the report covers all segments, once it is applied. If the node stops first, the caller is
+        cancelled, and the next start reports the loss.
         """
-        await self.registration.report_loss()
+        lost = None if only is None else LostSegment(topic_id=only[0], partition=only[1], segment_id=only[2])
+        return await self.registration.report_loss(lost)
 
     def report_disk_fault(self) -> None:
         """Send an idle node's next heartbeat early, so that the controller soon learns of the disk fault."""

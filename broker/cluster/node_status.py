@@ -98,6 +98,7 @@ class NodeStatus:
             size_bytes=size_bytes,
             heard=[HeardNode(node_id=node_id, heard_ms_ago=ms) for node_id, ms in self._heard_ms_ago().items()],
             disk_problem=self._disk_problem(),
+            is_abstaining=self._is_copy(),
             slow_sync_ms=round(sync_s * 1000) if (sync_s := self._disk.usual_sync_s) >= SLOW_SYNC_S else 0,
         )
 
@@ -209,7 +210,7 @@ class NodeStatus:
         if info is not None:
             details.version, details.disk_problem = info.version, info.disk_problem
             details.entries, details.size_bytes = info.entries, info.size_bytes
-            details.slow_sync_ms = info.slow_sync_ms
+            details.slow_sync_ms, details.is_abstaining = info.slow_sync_ms, info.is_abstaining
         return details
 
     def _state(self, node_id: int) -> State:

@@ -18,9 +18,11 @@ from walrusmq.broker.cluster.liveness import NodeSession
 from walrusmq.broker.cluster.runs import NodeRun
 from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.metadata.commands import (
+    AGEING_LEVEL,
     CommandListener,
     EndSession,
     Loss,
+    LostSegment,
     NamedValue,
     RegisterNode,
     ResourceType,
@@ -96,7 +98,7 @@ class Registration:
                 await self._register_once()
                 if self._stores_run:
                     await self._run.store()
-                if self.session.incarnation >= 0 and not self._run.loss and self._known_at == self._addresses():
+                if self.session.incarnation >= 0 and not self._run.has_news and self._known_at == self._addresses():
                     return
         finally:
             self._is_registering = False
@@ -133,7 +135,7 @@ class Registration:
         self._when_session_changes()
         covered, self._reports = self._reports[:report_count], self._reports[report_count:]
         if not self._reports:
-            self._run.loss = Loss.NONE
+            self._run.loss, self._run.lost_segments = Loss.NONE, []
         for report in covered:
             if not report.done():
                 report.set_result(None)
@@ -180,14 +182,16 @@ class Registration:
         self._may_register.set()
         self.renew()
 
-    async def report_loss(self) -> None:
+    async def report_loss(self, only: LostSegment | None) -> bool:
         """Return once a registration that began after this call is in the image. See `Cluster.report_loss`."""
-        self._run.lose_records()
+        only = only if self._image.feature_level >= AGEING_LEVEL else None
+        self._run.lose_records(only)
         if self._is_stopped:
             raise asyncio.CancelledError
         self._reports.append(report := asyncio.get_running_loop().create_future())
         self.renew()
         await report
+        return only is None
 
     def renew_if_moved(self) -> None:
         """Register again if this node's client address has changed."""
@@ -257,6 +261,7 @@ class Registration:
             run_id=self._run.id,
             previous_run_id=self._run.previous_id,
             loss=self._run.loss,
+            lost_segments=list(self._run.lost_segments),
             highest_feature_level=highest_level(self._settings.feature_level_max),
         )
 

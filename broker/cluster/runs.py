@@ -15,7 +15,7 @@ import os
 import uuid
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.commands import Loss
+from walrusmq.broker.metadata.commands import Loss, LostSegment
 from walrusmq.consensus.reserve import Reserve
 from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.runtime.whole_files import read_whole, write_durably
@@ -42,12 +42,18 @@ class NodeRun:
         self._pending_id: bytes | None = None
         self._is_marked = False
         self.loss = Loss.NONE
-        """The data loss that the next registration must report."""
+        self.lost_segments: list[LostSegment] = []
+        """The data loss that the next registration must report: in all open segments, and in single ones."""
         self.has_copied_metadata = False
         """Whether the metadata may be older than it was in an earlier run."""
         self._files = Reserve(os.path.join(store.folder, METADATA_FOLDER), store.files).files
         self._background = store.background.of(0)
         self._path = os.path.join(store.folder, TOPICS_FOLDER, RUN_FILE)
+
+    @property
+    def has_news(self) -> bool:
+        """Whether a loss still has to be reported."""
+        return bool(self.loss or self.lost_segments)
 
     def add_evidence(self, found: Evidence) -> Evidence:
         """Read the last run's file, and add what it says. Raises OSError."""
@@ -77,14 +83,17 @@ class NodeRun:
         elif verdict.demands(Action.REPORT_UNSYNCED):
             self.loss = Loss.UNSYNCED
 
-    def lose_records(self) -> None:
+    def lose_records(self, only: LostSegment | None) -> None:
         """Record a loss in this run, and remove the id's file, so that the loss is reported even after a crash."""
-        self.loss = Loss.ANY
+        if only is None:
+            self.loss = Loss.ANY
+        else:
+            self.lost_segments.append(only)
         self._background.start(f"removing {self._path}", self._remove)
 
     async def store(self) -> None:
         """Store the id after it has been registered. Do nothing while a loss still has to be reported."""
-        if self.loss:
+        if self.has_news:
             return
         content = self.id.hex().encode()
         try:

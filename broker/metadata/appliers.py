@@ -16,6 +16,7 @@ from walrusmq.broker.metadata.command_checks import (
     node_set,
 )
 from walrusmq.broker.metadata.commands import (
+    AGEING_LEVEL,
     AUTO_COPIES,
     COPIES_LEVEL,
     DERIVED_EPOCH,
@@ -29,6 +30,7 @@ from walrusmq.broker.metadata.commands import (
     DeleteTopic,
     EndSession,
     Loss,
+    LostSegment,
     MarkLeaving,
     NamedValue,
     RaiseFloors,
@@ -40,7 +42,7 @@ from walrusmq.broker.metadata.commands import (
     SetFeatureLevel,
     UnregisterNode,
 )
-from walrusmq.broker.metadata.image_parts import NodeImage, PartitionImage, TopicImage
+from walrusmq.broker.metadata.image_parts import DISTRUSTED, NodeImage, PartitionImage, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.node_removal import check_registration, forget_node, remove_node
 from walrusmq.broker.metadata.quotas import SetQuotas, set_quotas
@@ -107,7 +109,18 @@ def _register_node(image: ImageState, index: int, command: RegisterNode) -> int:
         node.run_id = command.run_id
         if before is not None:
             node.is_leaving, node.losses = before.is_leaving, _losses(before, index, command)
+    for lost in command.lost_segments if image.feature_level >= AGEING_LEVEL else ():
+        _distrust(image, command.node_id, lost)
     return index
+
+
+def _distrust(image: ImageState, node_id: int, lost: LostSegment) -> None:
+    topic = image.topics.get(lost.topic_id)
+    if topic is not None and 0 <= lost.partition < len(topic.partitions):
+        partition = topic.partitions[lost.partition]
+        if partition.open.id == lost.segment_id:
+            members = zip(partition.open.members, partition.member_incarnations, strict=True)
+            partition.member_incarnations = image.intern(DISTRUSTED if each == node_id else at for each, at in members)
 
 
 def _losses(before: NodeImage, index: int, command: RegisterNode) -> tuple[int, ...]:

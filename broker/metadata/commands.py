@@ -194,6 +194,15 @@ class NamedValue:
     value: str | None = field(String, "0+", nullable="0+")
 
 
+@declared_struct
+class LostSegment:
+    """An open segment of which a member may have lost records."""
+
+    topic_id: bytes = field(Uuid, "0+")
+    partition: int = field(Int32, "0+")
+    segment_id: int = field(Int32, "0+")
+
+
 @message(api_key=None, kind="data", versions="0", flexible="0+")
 class RegisterNode:
     """A node has started. Its incarnation is the index of this command, and replaces the previous one.
@@ -212,6 +221,8 @@ class RegisterNode:
     previous_run_id: bytes = field(Uuid, "0+", tag=1, default=ZERO_UUID)
     """The run id that is stored with the node's records. If the image has a different id, the records are outdated."""
     loss: int = field(Int8, "0+", tag=2)
+    lost_segments: list[LostSegment] = field(Array(LostSegment), "0+", tag=3)
+    """A loss in only these segments. It takes effect at `AGEING_LEVEL` and above."""
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")

@@ -30,6 +30,8 @@ from walrusmq.segments.segment import OpenSegment, SealedSegment
 EPOCH_RAISING_REASONS = frozenset({RolloverReason.RECOVERY, RolloverReason.LEADER_LOST})
 """These reasons raise the leader epoch even if the leader stays, so that clients notice a truncated log."""
 
+DISTRUSTED = -2
+"""Stands for a member's incarnation once it has reported a loss in that segment. It makes `has_lost` true."""
 NO_LOSSES = (0, 0)
 Address = tuple[str, int]
 

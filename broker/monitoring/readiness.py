@@ -93,7 +93,10 @@ class Readiness:
         if self._proposer.log.is_disk_failing and LOG_FAILS not in self._disk.problem:
             problems.append(LOG_FAILS)
         if not self._leases.is_valid:
-            problems.append("no controller answers: a majority of the voters must be up and reachable")
+            problems.append(
+                "no controller answers: a majority of the voters must be up and reachable, and not "
+                "run on copied folders"
+            )
         return problems
 
     def warnings(self) -> list[str]:

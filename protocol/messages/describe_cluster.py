@@ -68,6 +68,8 @@ class NodeDetails:
     """A description of the node's disk failure, or empty if the disk is healthy."""
     slow_sync_ms: int = field(Int32, "0+", tag=4)
     """How long a sync usually takes, if the disk is slow. Otherwise 0."""
+    is_abstaining: bool = field(Bool, "0+", tag=5)
+    """Whether the node runs, but doesn't vote, because its metadata is a copy and hasn't caught up."""
 
 
 @struct

@@ -1,7 +1,9 @@
 """Creates, recovers and closes this node's copies of the open segments that other nodes lead.
 
 A segment's replicas are its *members*. A failover relies on their copies. So a member that finds its copy damaged
-reports a possible loss to the cluster before it truncates the file.
+reports a possible loss to the cluster before it truncates the file. If it knew the log's end, from memory or from a
+clean shutdown, the report names only that segment. If it had to scan for the end, the report covers all its copies:
+whatever damaged this log may have shortened others, and no scan would notice that.
 """
 
 from __future__ import annotations
@@ -29,6 +31,9 @@ from walrusmq.segments.segment import OpenSegment, PartitionKey
 
 logger = logging.getLogger("walrusmq.segments")
 
+MAX_SINGLE_REPORTS = 100
+"""How many copies a start reports one by one. Each report makes the node register again, which delays all failovers."""
+
 
 class StoredCopy(NamedTuple):
     """The facts that the store provides for opening or recovering a copy."""
@@ -42,15 +47,16 @@ class StoredCopy(NamedTuple):
     is_offered: bool = False
 
 
-async def _report_nowhere() -> None:
+async def _report_nowhere(only: object) -> bool:
     """Do nothing: a store without a node has no cluster to tell."""
+    return True
 
 
 class FollowerCallbacks(NamedTuple):
     """The calls that a store's follower logs make to the rest of the node."""
 
-    report_loss: Callable[[], Awaitable[None]] = _report_nowhere
-    """Tells the cluster that this node may have lost acknowledged records, and returns once that is recorded."""
+    report_loss: Callable[[tuple[bytes, int, int] | None], Awaitable[bool]] = _report_nowhere
+    """Tells the cluster that this node may have lost acknowledged records: see `Cluster.report_loss`."""
     on_failed_sync: Callable[[], object] | None = None
     """Called once for each log whose sync fails."""
 
@@ -74,7 +80,10 @@ class FollowerLogs:
         self._recovering: dict[PartitionKey, int] = {}
         self._damaged: dict[PartitionKey, int] = {}
         """The segments whose copies were closed as damaged. Their next recovery scans them from the start."""
-        self._has_reported = False
+        self._scanned: dict[PartitionKey, int] = {}
+        """The segments whose copies have no other proof of their ends than a scan."""
+        self._report_count = 0
+        self._has_reported_all = False
         self.get = self._logs.get
         self._expiration_ms = expiration_ms
         self._callbacks = callbacks
@@ -132,19 +141,22 @@ class FollowerLogs:
             log, now_ms = resources.make_log(stored.folder, segment), resources.clock.now_ms()
             scan = stored.scan_of(log, producers)
             is_damaged = self._damaged.get(key) == segment.id
+            has_end = stored.point is not None and stored.point.is_about(segment)
+            if not (has_end or is_damaged):
+                self._scanned[key] = segment.id
             if stored.point is not None and not is_damaged and await thread.run(partial(log.ends_at, stored.point)):
                 await thread.run(partial(scan.trust, stored.point))
             elif stored.folder.is_made:
                 await thread.run(stored.folder.make_again)
                 is_doubted = await thread.run(partial(scan.scan_prefix, from_start=is_damaged)) or is_damaged
-                is_doubted |= stored.point is not None and stored.point.is_about(segment)
+                is_doubted |= has_end
                 # Report before truncating. Otherwise a crash in between would leave no evidence of the loss.
                 if is_doubted and is_member and not is_damaged:
-                    await self._report(log)
+                    await self._report_old(key, log)
                 self._check_open(key, segment)
                 await thread.run(partial(scan.cut_to_prefix, is_kept=is_doubted))
             elif is_member and stored.has_existed:
-                await self._report(log)
+                await self._report_old(key, log)
         except OSError as error:
             raise KafkaStorageError(f"its copy can't be read: {error}") from error
         self._check_open(key, segment)
@@ -168,13 +180,17 @@ class FollowerLogs:
             raise KafkaStorageError(f"its copy can't be read: {error}") from error
         return producers.snapshot(now_ms)
 
-    async def _report(self, log: OpenLog) -> None:
+    async def _report_old(self, key: PartitionKey, log: OpenLog) -> None:
+        """Report a log from before the node started, unless an earlier report has covered all of those."""
         logger.error("%s (%s) is damaged or missing: other copies replace it", log.file.path, log.folder.topic)
-        # Report only once, because each report makes the node register again. One report covers all logs from before
-        # the node started.
-        if not self._has_reported:
-            await self._callbacks.report_loss()
-            self._has_reported = True
+        self._report_count += 1
+        if not self._has_reported_all:
+            await self._report(key, log.segment.id, may_name=self._report_count <= MAX_SINGLE_REPORTS)
+
+    async def _report(self, key: PartitionKey, segment_id: int, *, may_name: bool = True) -> None:
+        only = (*key, segment_id) if may_name and self._scanned.get(key) != segment_id else None
+        if await self._callbacks.report_loss(only):
+            self._has_reported_all = True
 
     def verify(self, key: PartitionKey, log: OpenLog) -> None:
         """Scan a log in the background.
@@ -191,7 +207,7 @@ class FollowerLogs:
             if not log.is_damaged:
                 return
             logger.error("%s (%s) is damaged or missing: other copies replace it", log.file.path, log.folder.topic)
-            await self._callbacks.report_loss()
+            await self._report(key, segment.id)
             if (follower := self._logs.get(key)) is not None and follower.log is log:
                 await follower.written()
                 # Sync the file itself, so that no journal replay writes to it after it has been truncated.
@@ -210,6 +226,7 @@ class FollowerLogs:
     def end(self, key: PartitionKey) -> None:
         """Close a partition's copy, because its segment was sealed or deleted, or the node is shutting down."""
         self._recovering.pop(key, None)
+        self._scanned.pop(key, None)
         self._damaged.pop(key, None)
         follower = self._logs.pop(key, None)
         if follower is None:

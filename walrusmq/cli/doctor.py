@@ -168,8 +168,17 @@ def _health(cluster: DescribeClusterResponse) -> list[Finding]:
 def majority(cluster: DescribeClusterResponse) -> list[Finding]:
     """Report a lost majority, a missing controller, or a cluster of several nodes with only one voter."""
     voters = [node for node in cluster.details if node.is_voter]
+    down = ", ".join(str(node.node_id) for node in voters if node.state not in UP and not node.is_abstaining)
+    if _lacks_majority(cluster) and any(node.is_abstaining for node in voters):
+        copies = ", ".join(str(node.node_id) for node in voters if node.is_abstaining)
+        what = f"the cluster takes no records: these voters are up, but don't vote with copied data folders: {copies}"
+        advice = (
+            f"{f'start the nodes that are down ({down})' if down else 'run this again in a moment'}. If a folder was "
+            "only moved, stop its node and run `walrusmq node recover --moved`. Never do that for a backup or a "
+            "disk's snapshot: if the other nodes are lost, see `walrusmq node recover --help`"
+        )
+        return [Finding(Verdict.BAD, what, advice)]
     if _lacks_majority(cluster):
-        down = ", ".join(str(node.node_id) for node in voters if node.state not in UP)
         what = f"the cluster takes no records: it needs a majority of its {count(len(voters), 'voter')}"
         advice = (
             "start the nodes that are down. If their disks are lost, stop a node that has kept its disk, and run "
@@ -187,7 +196,7 @@ def majority(cluster: DescribeClusterResponse) -> list[Finding]:
 
 def _lacks_majority(cluster: DescribeClusterResponse) -> bool:
     voters = [node for node in cluster.details if node.is_voter]
-    return bool(voters) and 2 * sum(node.state in UP for node in voters) <= len(voters)
+    return bool(voters) and 2 * sum(node.state in UP and not node.is_abstaining for node in voters) <= len(voters)
 
 
 def file_limit(maximum: int) -> Finding:
@@ -233,6 +242,9 @@ def _down(node: NodeDetails, cluster: DescribeClusterResponse) -> Finding:
         what = f"node {node.node_id} has stepped aside: {node.disk_problem}"
         waits = ". Clients wait for it" if node.node_id in cluster.copies.awaited_nodes else ""
         return Finding(Verdict.BAD, what + waits, "check the disk. The node comes back by itself once that works")
+    if node.is_abstaining:
+        what = f"node {node.node_id} runs on a copied data folder, and doesn't serve yet"
+        return Finding(Verdict.BAD, what, "it catches up by itself once the other nodes have a controller")
     if _lacks_majority(cluster):  # removing a node needs a majority
         return Finding(Verdict.BAD, what, "start it")
     if node.node_id in cluster.copies.awaited_nodes:

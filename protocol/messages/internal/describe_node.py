@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from walrusmq.protocol.primitives import Array, ErrorText, Int16, Int32, Int64, String
+from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import field, message, struct
 
 
@@ -37,3 +37,5 @@ class DescribeNodeResponse:
     """A description of the node's disk failure, or empty if the disk is healthy."""
     slow_sync_ms: int = field(Int32, "0+", tag=1)
     """How long a sync usually takes, if the disk is slow. Otherwise 0."""
+    is_abstaining: bool = field(Bool, "0+", tag=2)
+    """Whether the node doesn't vote, because its metadata is a copy and hasn't caught up."""

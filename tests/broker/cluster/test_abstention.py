@@ -10,13 +10,17 @@ from pathlib import Path
 import pytest
 from support.broker_process import free_address
 from support.embedded import Wire, create_topic, running_node, settings
-from support.embedded_clusters import again, put, roll, three_nodes, voters
+from support.embedded_clusters import again, others, put, roll, three_nodes, voters
 from support.waiting import until
 
 from walrusmq.broker.cluster import abstention, cluster
 from walrusmq.broker.cluster.errors import OutdatedMetadata
 from walrusmq.broker.cluster.lost_majority import StoppedMember
 from walrusmq.broker.node import Node
+from walrusmq.cli.doctor import majority, states
+from walrusmq.cli.nodes import described
+from walrusmq.client.admin import Admin
+from walrusmq.consensus.raft.types import NOBODY
 
 pytestmark = pytest.mark.slow
 
@@ -93,3 +97,25 @@ async def test_a_copy_from_the_time_when_it_was_alone_stops(tmp_path: Path, monk
                 with pytest.raises(OutdatedMetadata, match=r"start this node with an empty data\.dir"):
                     async with again(one):
                         raise AssertionError("it serves")
+
+
+async def test_doctor_doesnt_advise_starting_a_node_that_runs_and_abstains(tmp_path: Path) -> None:
+    async with three_nodes(tmp_path) as (one, two, three), Admin(two.bootstrap_servers) as admin:
+        await described(admin)
+        await three.stop()
+        await one.kill()
+        await until(lambda: two.log.leader == NOBODY)
+        for part in ("metadata", "topics"):
+            (tmp_path / "3" / part / "stamp").write_bytes(b"")
+        copy = Node(settings(tmp_path / "3", internal_listen=three.settings.internal_listen))
+        starting = asyncio.create_task(copy.start())
+        try:
+            await until(lambda: copy.proposer.has_log and others(two).peers.transport.is_up(3))
+            cluster = await described(admin)
+        finally:
+            starting.cancel()
+            await asyncio.wait([starting])
+    (finding,) = majority(cluster)
+    assert finding.what.endswith("are up, but don't vote with copied data folders: 3")
+    assert finding.advice.startswith("start the nodes that are down (1).")
+    assert [each.advice == "start it" for each in states(cluster)] == [True, False]

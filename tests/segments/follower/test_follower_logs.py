@@ -44,8 +44,9 @@ class Follower:
         self.store = self._started()
 
     def _started(self) -> SegmentStore:
-        async def report_loss() -> None:
+        async def report_loss(only: object) -> bool:
             self.losses.append(self.path.stat().st_size if self.path.exists() else 0)
+            return only is None
 
         store = a_store(self.folder, self.disk, callbacks=NodeCallbacks(follower=FollowerCallbacks(report_loss)))
         store.set_node_id(2)

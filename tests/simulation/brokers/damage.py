@@ -54,7 +54,7 @@ class Damage:
         self._remember()
         if self._chance.random() < OUTAGE_FRACTION:
             self._begin_with_an_outage()
-        return {self.damage_files: 6, self.damage_in_a_crash: 5, self.damage_in_an_outage: 10}
+        return {self.damage_files: 6, self.damage_in_a_crash: 5, self.damage_in_an_outage: 10, self.damage_in_a_stop: 4}
 
     def _begin_with_an_outage(self) -> None:
         """Damage the victim while the cluster still trusts it. Later it has usually reported a loss already."""
@@ -97,6 +97,12 @@ class Damage:
         faults = self._world.faults
         self._chance.choice([faults.kill, faults.cut_power])(self.victim, duration_us)
         self.damage_files()
+
+    def damage_in_a_stop(self, _: Machine, duration_us: int) -> None:
+        """Stop all nodes cleanly, and damage the victim before it is back."""
+        for machine in self._world.in_service:
+            self._world.faults.stop(machine, 2 * US_PER_S + self._chance.randint(0, duration_us // 4))
+        self._later(self.damage_files)
 
     def damage_in_an_outage(self, _: Machine, duration_us: int) -> None:
         """Crash all nodes, and damage the victim. The other disks usually read slowly, so the victim is back first."""
@@ -167,6 +173,10 @@ class Damage:
         size = self._chance.choice([self._chance.randint(0, len(content)), *_batch_starts(path, content)[-3:]])
         self.record_harm(machine, path, f"only {size} of {len(content)} bytes left of")
         _overwrite(machine, path, content[:size])
+
+    def cut_last_batch(self, machine: Machine, path: str) -> None:
+        self.record_harm(machine, path, "lost the last batch of")
+        _overwrite(machine, path, machine.disk.content(path)[: self.batch_starts(machine, path)[-1]])
 
     def rot(self, machine: Machine, path: str, at: int | None = None) -> None:
         content = bytearray(machine.disk.content(path))

@@ -471,6 +471,18 @@ DAMAGE = (
         (ONE_DISKS_WORD,),
     ),
     Mistake(
+        "damage after a crash costs only its partition",
+        failovers.a_crash_damages_one_log_and_shortens_another,
+        checks.KEEPS_OFFSET,
+        (Edit("segments.follower.follower_logs:FollowerLogs._report", "self._scanned.get(key) != segment_id", "True"),),
+    ),
+    Mistake(
+        "a damaged copy stays trusted after a clean stop",
+        failovers.a_log_is_shortened_after_a_clean_stop,
+        checks.KEEPS_OFFSET,
+        (Edit("broker.metadata.appliers:_distrust", "each == node_id", "False"),),
+    ),
+    Mistake(
         "a bad frame is the end of the journal",
         one_copy.the_journal_rots_in_a_power_loss,
         checks.NOT_REUSED,

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
+from simulation.brokers.checks import log_path
 from simulation.brokers.clients import Producer
 from simulation.brokers.disk import TOPICS
 from simulation.brokers.machine import Machine
@@ -80,6 +81,10 @@ class Scene(BrokerWorld):
         self.produce(2 * self.plan.segment_entries)
         self.until(lambda: self.checks.partition(self.where).sealed)
         self.wait(100)
+
+    def open_log(self, where: tuple[str, int]) -> str:
+        """The path of a partition's open log, on any of its members."""
+        return log_path(self.checks.image.topics_by_name[where[0]], where[1], self.checks.partition(where).open)
 
     def cut(self, source: Machine, target: Machine) -> None:
         self.network.cut.append((source.host, target.host))

@@ -6,10 +6,10 @@ and proposes the seal. A *witness* is a member that must have every acknowledged
 
 from __future__ import annotations
 
-from simulation.brokers.clients import IdempotentProducer
+from simulation.brokers.clients import IdempotentProducer, Producer
 from simulation.brokers.crowd import crowded_turmoil
 from simulation.brokers.disk import TOPICS
-from simulation.brokers.plan import COMPACTED
+from simulation.brokers.plan import COMPACTED, ROTATING
 from simulation.brokers.scene import LONG_US, SCRIPT, Scene, scenario
 from simulation.events import US_PER_S
 from simulation.violations import Violation
@@ -171,6 +171,45 @@ def a_member_comes_back_with_an_older_log(scene: Scene) -> None:
     scene.restart(scene.leader)
     scene.until(lambda: len(scene.checks.image.live_nodes) == 3)
     scene.wait(500)
+
+
+@scenario(copies=2, assigned=(3, 4), topics=(ROTATING, COMPACTED))
+def a_crash_damages_one_log_and_shortens_another(scene: Scene) -> None:
+    """Only the damage can be detected. With two copies, one trusted member's answer is enough."""
+    victim, other = scene.leader, scene.followers[0]
+    second = Producer(scene, "second", scene.partitions[1])
+    for _ in range(2):
+        older = {path: bytes(file.cached) for path, file in victim.disk.files(TOPICS)}
+        scene.until(scene.spawn(second.produce(1)).done)
+        scene.produce()
+    victim.kill()
+    other.kill()
+    scene.damage.put_back(victim, TOPICS, older)
+    scene.damage.remove(victim, scene.open_log(scene.where))
+    scene.restart(victim)
+    scene.until(lambda: not scene.checks.image.is_live(other.node_id))
+    scene.wait(3000)
+
+
+@scenario(topics=(ROTATING, COMPACTED))
+def a_log_is_shortened_after_a_clean_stop(scene: Scene) -> None:
+    """One member stays away. The other partition goes on, and the damaged one waits."""
+    second = Producer(scene, "second", scene.partitions[1])
+    scene.until(scene.spawn(second.produce(1)).done)
+    scene.produce(2)
+    members = scene.leader, *scene.followers
+    for machine in scene.machines[:2]:  # without a quorum, the members seal nothing as they stop
+        machine.kill()
+    for machine in members:
+        machine.stop(LONG_US)
+    scene.until(lambda: all(machine.node is None for machine in members))
+    ids = [scene.checks.partition(where).open.id for where in scene.partitions]
+    for machine in members[:2]:
+        scene.damage.cut_last_batch(machine, scene.open_log(scene.where))
+    for machine in scene.machines[:4]:
+        machine.start()
+    scene.until(lambda: scene.checks.partition(scene.partitions[1]).open.id > ids[1])
+    scene.wait(3000)
 
 
 @scenario(topics=(COMPACTED,), segment_entries=3)
