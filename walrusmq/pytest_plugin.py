@@ -34,7 +34,7 @@ sys.meta_path.insert(0, AsWritten)
 
 #: The options that are both flags and ini entries. Each has its metavar (None for a switch) and its help text.
 OPTIONS = {
-    "walrus_containers": (None, "let testcontainers' KafkaContainer and RedpandaContainer start WalrusMQ, not Docker"),
+    "walrus_containers": (None, "let testcontainers start WalrusMQ in place of a container of Kafka or Redpanda"),
     "walrus_port": ("PORT", "serve the whole run with one broker on this port of localhost, such as 9092"),
     "walrus_schema_registry": (None, "with --walrus-port, also serve a schema registry on port 8081"),
     "walrus_schema_registry_port": ("PORT", "with --walrus-port, also serve a schema registry on this port"),
@@ -60,9 +60,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addini("walrus_settings", "NAME=VALUE lines for the broker of --walrus-port and walrus_session", "linelist")
 
 
-def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
-    """Apply the options before any conftest.py is imported, because some of those use Kafka right away."""
+@pytest.hookimpl(hookwrapper=True, tryfirst=True)  # a wrapper begins even before the other plugins' tryfirst hooks
+def pytest_load_initial_conftests(early_config: pytest.Config) -> Generator[None, Any, None]:
+    """Apply the options before a conftest.py or a plugin loads the application, which may use Kafka right away."""
     _apply_options(early_config, early_config.known_args_namespace)
+    yield
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -80,7 +82,7 @@ def _apply_options(config: pytest.Config, flags: Namespace) -> None:
     if any(options.values()):
         from walrusmq.testing.whole_run import apply_options
 
-        apply_options(config, options)
+        apply_options(config, options, only_collects=flags.collectonly)
 
 
 def _ini_value(config: pytest.Config, name: str) -> object:

@@ -141,7 +141,7 @@ class ConfigPlanner:
             validate_is_list(change)
             before = present.get(change.name)
             value = _edited(change, inherited_text(change.name, self._settings) if before is None else before)
-        validate(change.name, value)
+        validate(change.name, value, self._settings)
         check_known_to_all(self._image, change.name)
         return value
 

@@ -271,7 +271,7 @@ def _checked_configs(configs: Iterable[CreatableTopicConfig], settings: Settings
             raise InvalidConfig(f"Null value not supported for topic configs: {config.name}")
         values[config.name] = config.value
     for name, value in values.items():
-        validate(name, value)
+        validate(name, value, settings)
     check_together(values, settings)
     return [NamedValue(name=name, value=values[name]) for name in sorted(values)]
 

@@ -15,7 +15,7 @@ from walrusmq.broker.overview.lag import Lag
 from walrusmq.broker.overview.segment_map import records_from
 from walrusmq.broker.security.authorizer import UNRESTRICTED, Access
 from walrusmq.broker.settings import Settings
-from walrusmq.broker.settings.topic_configs import inherited_text
+from walrusmq.broker.settings.topic_configs import inherited_text, stored_type
 from walrusmq.broker.settings.topic_defaults import TOPIC_CONFIGS
 from walrusmq.metrics import kafka_names
 from walrusmq.metrics.catalogue import Metric
@@ -109,7 +109,7 @@ class KafkaMetrics:
                 self._add(
                     kafka_names.TOPIC_CONFIG,
                     f'config="{config}",topic="{name}"',
-                    TOPIC_CONFIGS[config].type.parse(configs[config]),
+                    stored_type(TOPIC_CONFIGS[config]).parse(configs[config]),
                 )
             self._add(
                 kafka_names.TOPIC_CONFIG_INFO, f'config="{POLICY}",topic="{name}",value="{escaped(configs[POLICY])}"', 1

@@ -84,6 +84,8 @@ class Settings(
     real_ports: dict[str, int] = dataclasses.field(default_factory=dict)
     #: The name of a listener that the embedding program uses itself. The node doesn't warn that it is unprotected.
     hosts_listener: str | None = None
+    #: Whether a topic's segment.bytes may be under 1 MB, as in Kafka 3. Only the test kit's brokers allow that.
+    allows_tiny_segments: bool = False
     #: The file that was read, if any.
     file: str | None = None
     #: The run-time values for all nodes and for this one, by dotted name.

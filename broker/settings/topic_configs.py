@@ -15,7 +15,14 @@ from walrusmq.broker.settings.sources import TopicConfig
 from walrusmq.broker.settings.store_settings import SEAL
 from walrusmq.broker.settings.topic_defaults import PROTECTION, TOPIC_CONFIGS
 from walrusmq.broker.settings.typed_values import MAX_QUANTITY_CHARACTERS, WrongValue, plain_text, unit_of
-from walrusmq.broker.settings.value_types import CODECS, COMPRESSION_TYPE, Integer, invalid_value, missing_codec
+from walrusmq.broker.settings.value_types import (
+    CODECS,
+    COMPRESSION_TYPE,
+    Integer,
+    ValueType,
+    invalid_value,
+    missing_codec,
+)
 from walrusmq.protocol.errors import InvalidConfig
 from walrusmq.segments.log_config import Compaction, Durability, LogConfig, TimestampType
 
@@ -35,6 +42,7 @@ SHORTEST_SEGMENT_MS = 1000
 #: the object store.
 SMALLEST_STORED_BYTES = 1 << 20
 STORED = "remote.storage.enable"
+TINY_SEGMENTS = Integer(14)
 
 DELETE, COMPACT = "delete", "compact"
 
@@ -47,6 +55,11 @@ def find_topic_config(name: str) -> TopicConfig | None:
 
         config = TOPIC_CONFIGS_WITHOUT_EFFECT.get(name)
     return config
+
+
+def stored_type(config: TopicConfig) -> ValueType:
+    """The values that a topic may have. On a test broker, that includes the tiny segments that Kafka 3 allowed."""
+    return TINY_SEGMENTS if config.name == "segment.bytes" else config.type
 
 
 def plain_config(name: str, text: str) -> str:
@@ -67,13 +80,15 @@ def plain_config(name: str, text: str) -> str:
         raise ValueError(f"{name} can't be {text[:MAX_QUANTITY_CHARACTERS]!r}: {error}") from None
 
 
-def validate(name: str, value: str | None) -> None:
+def validate(name: str, value: str | None, settings: Settings | None = None) -> None:
     """Raise ``InvalidConfig`` unless the value is valid for this topic setting."""
     config = find_topic_config(name)
     if config is None:
         raise InvalidConfig(_unknown(name))
     if value is None:
         raise InvalidConfig(f"Null value not supported for topic configs: {name}")
+    if settings is not None and settings.allows_tiny_segments:
+        config = config._replace(type=stored_type(config))
     try:
         config.type.parse(value)
     except ValueError:
@@ -166,7 +181,7 @@ def _values(configs: Mapping[str, str], settings: Settings) -> dict[str, Any]:
     values = {name: getattr(settings, attribute) for name, attribute in _ATTRIBUTES.items()}
     for name, text in configs.items():
         if name in values:
-            values[name] = TOPIC_CONFIGS[name].type.parse(text)
+            values[name] = stored_type(TOPIC_CONFIGS[name]).parse(text)
     return values
 
 
@@ -246,7 +261,7 @@ def _with_own(row: ConfigRow, own: str) -> ConfigRow:
     """Override an inherited row with the value that the topic sets itself."""
     config = find_topic_config(row.name)
     assert config is not None, "every config row has a definition"
-    value, source = config.type.render(config.type.parse(own)), ConfigSource.TOPIC
+    value, source = config.type.render(stored_type(config).parse(own)), ConfigSource.TOPIC
     return row._replace(value=value, source=source, synonyms=(Synonym(row.name, value, source), *row.synonyms))
 
 

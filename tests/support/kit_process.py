@@ -9,10 +9,13 @@ import psutil
 import pytest
 
 from walrusmq.testing import Broker
+from walrusmq.testing.child import _children
 
 
 def kit_process() -> psutil.Process:
     """The test kit's child process. It is started if necessary."""
+    if (quiet := _children.pop(True, None)) is not None:  # an earlier test's containers have had a second child
+        quiet.dismiss()
     Broker().clock.now_ms()
     (child,) = (each for each in psutil.Process().children() if _is_the_kits(each))
     return child

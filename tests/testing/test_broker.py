@@ -133,7 +133,7 @@ def test_a_given_port_is_used_and_a_port_in_use_is_reported() -> None:
     port = free_port()
     with (
         Broker(port=port),
-        pytest.raises(OSError, match=f"can't listen on 127.0.0.1:{port} .* by process {kit_process().pid} "),
+        pytest.raises(OSError, match=f"can't listen on 127.0.0.1:{port} .* process {kit_process().pid} .another test"),
     ):
         Broker(port=port).start()
     with Broker(port=port) as second:
@@ -277,3 +277,11 @@ def test_a_data_folder_is_ignored_with_a_warning(tmp_path, caplog):
     with Broker(data_dir=tmp_path / "kept"):
         assert "data_dir is ignored" in caplog.text
     assert not (tmp_path / "kept").exists()
+
+
+def test_a_topic_may_have_the_tiny_segments_of_kafka_3(walrus: Broker) -> None:
+    walrus.create_topic("orders", segment_bytes=1024)
+    for _ in range(3):
+        walrus.send("orders", bytes(900))
+    walrus.restart()
+    assert len(walrus.records("orders")) == 3

@@ -155,7 +155,7 @@ def test_a_silent_child_is_killed(walrus: Broker, monkeypatch: pytest.MonkeyPatc
 
 
 def test_a_child_that_cannot_start_says_why(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(child, "_current", None)
+    monkeypatch.setattr(child, "_children", {})
     monkeypatch.setattr(child, "PROGRAM", "import no_such_library")
     with pytest.raises(RuntimeError, match=r"(?s)status 1 while it started.*No module named 'no_such_library'"):
         Broker().start()
@@ -244,7 +244,7 @@ def send_a_bad_frame(broker: Broker) -> None:
 
 def test_caplog_has_the_brokers_log_even_if_that_arrives_late(walrus: Broker, caplog, monkeypatch) -> None:
     add_record = child.LOG.add_record
-    monkeypatch.setattr(child.LOG, "add_record", lambda *entry: (time.sleep(0.05), add_record(*entry)))
+    monkeypatch.setattr(child.LOG, "add_record", lambda *entry, **how: (time.sleep(0.05), add_record(*entry, **how)))
     caplog.set_level(logging.INFO, "walrusmq")
     send_a_bad_frame(walrus)
     assert any(each.name.startswith("walrusmq.") and "127.0.0.1" in each.message for each in caplog.records)

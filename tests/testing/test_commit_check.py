@@ -5,6 +5,7 @@ import threading
 
 import pytest
 from confluent_kafka import Producer
+from kafka import KafkaProducer
 from support.services import AUTO_COMMIT, Service, running_service
 from support.waiting import PATIENCE_S
 
@@ -245,3 +246,18 @@ async def test_a_service_in_the_tests_event_loop_is_checked(broker):
 def test_a_wrong_argument_is_refused_at_once(walrus, wrong):
     with pytest.raises(ValueError, match=next(iter(wrong))):
         walrus.assert_at_least_once("billing", **wrong)
+
+
+@pytest.mark.parametrize("config", [{"enable_idempotence": False}, {"max_in_flight_requests_per_connection": 1}])
+def test_a_producer_that_asks_for_metadata_behind_its_held_output_does_not_look_safe(broker, config):
+    producer = KafkaProducer(bootstrap_servers=broker.bootstrap_servers, **config)
+
+    def handle(service, record):
+        producer.send("invoices", record.value())
+        service.is_over.wait(SHORT_S)  # the invoice is on its way
+        producer.send("audit", record.value())  # this blocks until the broker has described the topic
+        service.commit(record)
+
+    with running_service(broker, handle), pytest.raises(AssertionError, match="loses records"):
+        check(broker, hold_for=4)
+    producer.close()

@@ -47,6 +47,41 @@ def test_records_stay(walrus_session, walrus, topic, count):
     walrus_session.send(topic, b"42")
     assert (len(walrus_session.records(topic)), walrus.records(topic)) == (count, [])
 """
+CHECKS_FOR_DOCKER = """
+import docker, pytest
+from testcontainers.core.container import DockerContainer
+
+@pytest.mark.parametrize("number", [1, 2])
+def test_it(number):
+    if not ({check}):
+        pytest.skip("needs Docker")
+    DockerContainer("apache/kafka").start().stop()
+"""
+FRAMEWORK = """
+import atexit, socket, pytest
+
+def connect():
+    socket.create_connection(("127.0.0.1", {port})).close()
+    print("connected")
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests():
+    connect()
+    atexit.register(connect)
+"""
+LOGS_IN = """
+import logging
+from confluent_kafka import Producer
+
+def test_it(caplog, walrus_session):
+    caplog.set_level(logging.INFO)
+    login = {{"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": "bob"}}
+    producer = Producer({{"bootstrap.servers": "127.0.0.1:{port}", "sasl.password": "a:b", **login}})
+    producer.produce("orders", b"42")
+    assert producer.flush(30) == 0
+    assert "created topic orders" in walrus_session.log
+    assert caplog.messages == []
+"""
 
 
 @pytest.fixture
@@ -82,6 +117,33 @@ def test_one_broker_serves_the_whole_run_from_the_first_conftest_on(report, tmp_
     assert f"\n{count} passed" in report(tests, f"--walrus-port {port} {flags}", ini)
     with pytest.raises(ConnectionRefusedError):
         socket.create_connection(("127.0.0.1", port))
+
+
+def test_the_broker_is_there_for_plugins_and_exit_handlers_and_logs_elsewhere(report, tmp_path):
+    port = free_port()
+    (tmp_path / "framework.py").write_text(FRAMEWORK.format(port=port))
+    flags = f"-s -p walrusmq.pytest_plugin -p framework --walrus-port {port}"
+    told = report(LOGS_IN.format(port=port), flags, "walrus_settings = users=alice:secret, bob:a:b")
+    assert ("1 passed" in told, told.count("connected\n")) == (True, 2), told
+
+
+@pytest.mark.parametrize(
+    ("check", "flags", "line"),
+    [
+        ("docker.from_env().ping()", "-n 2", "served 2 brokers\n2 passed"),
+        ("False", "", "served no broker, and pytest skipped 2 tests. If they are your Kafka tests"),
+    ],
+)
+def test_the_report_counts_the_brokers_and_explains_a_run_without_any(report, check, flags, line):
+    assert f"--walrus-containers {line}" in report(
+        CHECKS_FOR_DOCKER.format(check=check), f"--walrus-containers {flags}"
+    )
+
+
+def test_tests_are_collected_while_another_run_has_the_port(report):
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        told = report("def test_it(): pass", "--collect-only", f"walrus_port = {taken.getsockname()[1]}")
+    assert "1 test collected" in told
 
 
 def test_the_session_fixture_serves_wider_fixtures(report):

@@ -2,8 +2,11 @@
 
 import gc
 import socket
+import subprocess
 from pathlib import Path
+from unittest.mock import patch
 
+import docker
 import pytest
 from confluent_kafka import Consumer, KafkaException, Producer
 from confluent_kafka.admin import AdminClient, ConfigResource
@@ -178,6 +181,7 @@ def test_a_container_that_nobody_keeps_lasts_until_the_end_of_the_run():
         ("export A='a;\nb && c'&&/etc/confluent/docker/run", "A", "a;\nb && c"),
         ('bash -c "export A=1; /etc/confluent/docker/run"', "A", "1"),
         ("rpk redpanda start --schema-registry-addr 0.0.0.0:18081", "WALRUS_SCHEMA_REGISTRY_LISTEN", "18081"),
+        ("redpanda start --set redpanda.default_topic_partitions=3", "KAFKA_NUM_PARTITIONS", "3"),
     ],
 )
 def test_no_setting_of_a_start_script_is_lost(script, name, value):
@@ -222,7 +226,91 @@ def test_a_call_that_needs_docker_is_refused():
                 call()
 
 
-@pytest.mark.parametrize("build", [Network, lambda: DockerContainer("postgres")])
-def test_networks_and_other_containers_still_ask_docker(build):
+@pytest.mark.parametrize(
+    "start", [lambda: Network().create(), lambda: DockerContainer("provectuslabs/kafka-ui").start()]
+)
+def test_checks_for_docker_pass_but_networks_and_other_containers_still_need_it(start):
+    client = docker.from_env()
+    assert (client.ping(), client.info()["ServerVersion"]) == (True, "walrusmq")
     with pytest.raises(DockerException, match="still needs Docker"):
-        build()
+        start()
+
+
+@pytest.mark.posix("the stand-in for the docker command is a shell script")
+@pytest.mark.parametrize("real", [None, "exit 3", 'echo "real $1"'])
+def test_the_docker_command_passes_checks_and_leaves_the_rest_to_the_real_one(monkeypatch, tmp_path, real):
+    monkeypatch.setenv("PATH", str(tmp_path))
+    if real:
+        (tmp_path / "docker").write_text(f"#!/bin/sh\n{real}\n")
+        (tmp_path / "docker").chmod(0o755)
+    with replacing_docker():
+        info, run = (subprocess.run(["docker", word], capture_output=True, text=True) for word in ("info", "run"))
+    assert (info.returncode, run.returncode) == (0, {None: 1, "exit 3": 3}.get(real, 0))
+    assert ("real info" in info.stdout, "still needs Docker" in run.stderr) == ("echo" in str(real), real is None)
+
+
+def kraft(port, inner=9092):
+    return {
+        "KAFKA_NODE_ID": "1",
+        "KAFKA_PROCESS_ROLES": "broker,controller",
+        "KAFKA_LISTENERS": f"HOST://:{inner},CONTROLLER://:9093",
+        "KAFKA_ADVERTISED_LISTENERS": f"HOST://localhost:{port}",
+        "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "HOST:PLAINTEXT,CONTROLLER:PLAINTEXT",
+        "KAFKA_INTER_BROKER_LISTENER_NAME": "HOST",
+        "KAFKA_CONTROLLER_LISTENER_NAMES": "CONTROLLER",
+        "KAFKA_CONTROLLER_QUORUM_VOTERS": "1@localhost:9093",
+    }
+
+
+class Own(DockerContainer):
+    def __init__(self, port):
+        super().__init__("registry.example:5000/apache/kafka-native:4.1.0@sha256:0a")
+        self.with_bind_ports(9092, port)
+
+    def start(self):
+        super().start()
+        self.address = self.get_container_host_ip(), self.get_exposed_port(9092)
+        return self
+
+
+@pytest.mark.parametrize(
+    "build",
+    [
+        lambda port: DockerContainer("apache/kafka:4.0.0", env=kraft(port)).with_bind_ports(9092, port),
+        lambda port: DockerContainer("confluentinc/cp-kafka", env=kraft(port, port), network_mode="host"),
+        lambda port: (
+            DockerContainer("confluentinc/cp-kafka:7.3.0")
+            .with_envs(
+                KAFKA_ADVERTISED_LISTENERS="PLAINTEXT://localhost:29092", KAFKA_ZOOKEEPER_CONNECT="zookeeper:2181"
+            )
+            .with_bind_ports(29092, port)
+        ),
+        lambda port: DockerContainer("redpandadata/redpanda").with_bind_ports(9092, port),
+        lambda port: (
+            DockerContainer("docker.redpanda.com/redpandadata/redpanda:v24.2.7")
+            .with_command(["start", "--kafka-addr=OUT://0.0.0.0:19092", "--set", "redpanda.enable_transactions=true"])
+            .with_bind_ports(19092, port)
+        ),
+        Own,
+    ],
+)
+def test_a_plain_container_with_a_brokers_image_gets_a_broker(build):
+    port = free_port()
+    with build(port) as container:
+        assert b"Kafka Server started" in container.get_logs()[0]
+        container.get_bootstrap_server = lambda: f"localhost:{port}"
+        send(container)
+        assert first_value(container) == b"42"
+    with pytest.raises(ConnectionRefusedError):
+        socket.create_connection(("127.0.0.1", port))
+
+
+def test_a_plain_container_whose_set_up_needs_docker_gets_it_if_it_is_there(monkeypatch):
+    started = []
+    with patch.object(DockerContainer, "start", started.append), replacing_docker():
+        container = DockerContainer("apache/kafka", network=Network())
+        with pytest.raises(NeedsDocker, match="join a Docker network"):
+            container.start()
+        monkeypatch.setattr("walrusmq.testing.without_docker.library.has_engine", lambda _: True)
+        container.start()
+    assert (started, type(container)) == ([container], DockerContainer)

@@ -138,7 +138,9 @@ def _settings(given: Sequence[tuple[str, str]]) -> dict[str, str]:
 
 def _new_broker(ports: Sequence[int], settings: Mapping[str, Any]) -> Broker | Cluster:
     from walrusmq.testing import Broker, Cluster
+    from walrusmq.testing.arguments import arguments_from_text
 
+    settings = arguments_from_text(settings)
     return Broker(port=ports[0], **settings) if len(ports) == 1 else Cluster(len(ports), ports=ports, **settings)
 
 

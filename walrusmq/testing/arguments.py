@@ -20,6 +20,23 @@ def checked_users(users: Mapping[str, str] | None) -> dict[str, str] | None:
     return None if users is None else {name: checked_password(name, password) for name, password in users.items()}
 
 
+def arguments_from_text(settings: Mapping[str, str]) -> dict[str, Any]:
+    """A broker's arguments from an ini file or a command line, where all values are text. Raises ValueError."""
+    arguments: dict[str, Any] = dict(settings)
+    if "users" in settings:
+        logins = [each.strip().partition(":") for each in settings["users"].split(",")]
+        if not all(name and password and name[0] != "{" for name, _, password in logins):
+            raise ValueError("users lists names with their passwords: users=alice:secret,bob:other")
+        arguments["users"] = {name: password for name, _, password in logins}
+    if "tls" in settings:
+        if settings["tls"].lower() not in ("true", "false"):
+            raise ValueError(f"tls must be true or false, not {settings['tls']!r}")
+        arguments["tls"] = settings["tls"].lower() == "true"
+    if "acls" in settings:
+        raise ValueError("acls can't be given as text: set authorizer=standard and super.users, and add rules later")
+    return arguments
+
+
 def checked_password(name: object, password: object) -> str:
     """A user's password. Raises ValueError."""
     if not (isinstance(name, str) and isinstance(password, str) and name and password):

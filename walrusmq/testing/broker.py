@@ -5,7 +5,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from walrusmq.testing.arguments import checked_acls, checked_users
 from walrusmq.testing.controls import Controls, warn_of_data_dir
@@ -109,3 +109,10 @@ class Broker(Controls):
     def _forget(self) -> None:
         super()._forget()
         self._addresses = {}
+
+
+def stand_in(**arguments: Any) -> Broker:
+    """A broker in place of a server outside the test's process. So the test's log handlers don't get its log."""
+    broker = Broker(**arguments)
+    broker._handle.is_quiet = True
+    return broker

@@ -43,6 +43,7 @@ MAX_START_OUTPUT_BYTES = 4000
 """How much of a child's startup output is kept."""
 
 PROGRAM = """\
+# the test brokers of walrusmq.testing
 import gc, sys
 gc.disable()
 sys.path.insert(0, sys.argv[1])
@@ -52,7 +53,7 @@ from walrusmq.testing.child_main import main
 main()
 """
 """The child's program. It imports the same WalrusMQ as the parent. The parent's ``sys.path`` entries come last, so that
-a test's files can't shadow a library.
+a test's files can't shadow a library. Its first line is for those who look up who has a port.
 """
 _PYTHON, _ENVIRONMENT = sys.executable, dict(os.environ)  # a test may have patched them by the time a child starts
 _IS_FROZEN = getattr(sys, "frozen", False)
@@ -69,14 +70,14 @@ class Log:
         self.position = 0
         """The number of entries so far."""
 
-    def add_record(self, record: LogRecord, text: str) -> None:
-        """Pass a broker's log record to this process's handlers, as if it had been logged here, and keep its text."""
+    def add_record(self, record: LogRecord, text: str, *, is_quiet: bool = False) -> None:
+        """Keep a record's text. Unless its broker is quiet, also pass it to this process's log handlers."""
         is_wanted, is_handled = record.levelno >= WARNING, False
         try:
             logger = getLogger(record.name)
             if logger.isEnabledFor(record.levelno):
                 is_wanted = True
-                if logger.hasHandlers():
+                if logger.hasHandlers() and not is_quiet:
                     logger.handle(record)
                     is_handled = True
         except Exception as error:  # the test's handler must not end the thread that reads the child's messages
@@ -109,7 +110,8 @@ LOG = Log()
 class Child:
     """Starts the process, and calls the methods of its `Hosted` from any thread."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_quiet: bool = False) -> None:
+        self._is_quiet = is_quiet
         self.fate: str | None = None
         """How the process has ended, once it has."""
         self.is_foreign = False
@@ -213,7 +215,7 @@ class Child:
         elif kind is Kind.LOG:
             LOG.add(body.decode())
         elif kind is Kind.LOG_RECORD:
-            LOG.add_record(*loads(body))
+            LOG.add_record(*loads(body), is_quiet=self._is_quiet)
         elif kind is Kind.FOLDERS:
             self._folder_patterns.add(loads(body))
 
@@ -263,30 +265,32 @@ def remove_folders(patterns: Iterable[str]) -> None:
             shutil.rmtree(folder, ignore_errors=True)
 
 
-_current: Child | NoChild | None = None
+_children: dict[bool, Child | NoChild] = {}
 _lock = RLock()
 
 
-def current_child() -> Child | NoChild:
-    """The child of this process. A new one starts if there is none, or if the last one has died."""
-    global _current
+def current_child(*, is_quiet: bool = False) -> Child | NoChild:
+    """The child of this process. A new one starts if there is none, or if the last one has died.
+
+    Quiet brokers, whose log the test's handlers don't get, have a second child: a log record doesn't name its broker.
+    """
     with _lock:
-        if _current is None or _current.fate is not None:
-            _current = NoChild() if _IS_FROZEN or not _PYTHON else Child()
-        return _current
+        if is_quiet not in _children or _children[is_quiet].fate is not None:
+            _children[is_quiet] = NoChild() if _IS_FROZEN or not _PYTHON else Child(is_quiet=is_quiet)
+        return _children[is_quiet]
 
 
 @atexit.register
 def _dismiss() -> None:
-    if _current is not None:
-        _current.dismiss()
+    for child in _children.copy().values():
+        child.dismiss()
 
 
 def _after_fork() -> None:
-    global _current, _lock
-    if _current is not None:
-        _current.disown()
-    _current, _lock = None, RLock()
+    global _lock
+    while _children:
+        _children.popitem()[1].disown()
+    _lock = RLock()
 
 
 if hasattr(os, "register_at_fork"):

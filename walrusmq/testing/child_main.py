@@ -194,7 +194,14 @@ class Server:
     def _start(self, start: Callable[[], None]) -> None:
         with self._surroundings_lock, suppress(OSError):  # if the folder is gone, a relative path fails later
             os.chdir(self._working_folder or os.sep)
-        start()
+        try:
+            start()
+        except OSError as error:
+            taken, is_own, _ = (error.strerror or "").partition(holder := f" by process {os.getpid()} ")
+            if not is_own:
+                raise
+            advice = "(another test broker of this program): call its stop(), or drop each variable that refers to it"
+            raise OSError(error.errno, f"{taken}{holder}{advice}") from None
 
     def _stop(self, stop: Callable[[], None], start: Future[None] | None) -> None:
         if start is not None:  # startup may be unfinished if Ctrl-C interrupted the test

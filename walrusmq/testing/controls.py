@@ -387,6 +387,21 @@ class Controls(Waits):
         """Make all members of a consumer group rejoin. Raises LookupError if there is no such group."""
         self._handle.call("rebalance", group)
 
+    def redeliver(self, group: str, count: int | None = 1, *, timeout: float = 10) -> list[Record]:
+        """Give a running consumer group the last ``count`` records of each partition again, or with None all records.
+
+        This first waits up to ``timeout`` seconds until the group has caught up. It returns the records at once, and
+        the members get them after their next heartbeat. `wait_until_caught_up` waits until they are handled again.
+
+        Raises LookupError if the group has read nothing, and BrokerError if a member can't follow.
+        """
+        with advising():
+            return self._handle.call("redeliver", group, count, timeout=timeout)
+
+    async def redeliver_async(self, group: str, count: int | None = 1, *, timeout: float = 10) -> list[Record]:
+        """Like ``redeliver``, but the event loop keeps running."""
+        return await InThread(partial(self.redeliver, group, count, timeout=timeout))
+
     def expire_locks(self, group: str, record: Record | None = None) -> int:
         """End a share group's lock on a record, or all of the group's locks, as if they had expired.
 

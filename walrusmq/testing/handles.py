@@ -37,6 +37,8 @@ class Handle:
         self._child: Child | NoChild | None = None
         self._has_reported_death = False
         self.reference: Reference | None = None
+        self.is_quiet = False
+        """Whether the object's log is kept from the test's log handlers."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         return _restored, (self._recipe, self.reference)
@@ -85,7 +87,7 @@ class Handle:
     def _ask(self, method: str, *arguments: object) -> Any:
         if self.reference is None:
             assert self._recipe is not None, "a handle has an object, or can create one"
-            child = current_child()
+            child = current_child(is_quiet=self.is_quiet)
             self._bind(child, child.call("create", *self._recipe))
         if self._child is None:
             raise Forked

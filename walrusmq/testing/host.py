@@ -236,7 +236,7 @@ class Host:
         self._disk = TemporaryDisk()
         given = self.security.settings({**self.settings, **self.addresses, "data.dir": folder})
         settings = Settings.load(given, self._environment)
-        settings.hosts_listener = OWN_LISTENER
+        settings.hosts_listener, settings.allows_tiny_segments = OWN_LISTENER, True
         if self.registry_address is not None:
             settings.schema_registry, settings.schema_registry_listen = True, self.registry_address
         is_founder = self.last_node is None and not settings.join

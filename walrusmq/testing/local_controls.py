@@ -30,7 +30,7 @@ from walrusmq.segments.leader.partition import Partition
 from walrusmq.testing import faults, maintenance, shares
 from walrusmq.testing.aims import Aim
 from walrusmq.testing.commit_check import CommitCheck
-from walrusmq.testing.contents import Contents, Span, View, no_group
+from walrusmq.testing.contents import OWN_CLIENT_ID, Contents, Span, View, no_group
 from walrusmq.testing.groups import delete_group_configs, delete_groups, expire_session, groups_in, rebalance
 from walrusmq.testing.host import Host
 from walrusmq.testing.network import Network, at_once
@@ -257,6 +257,31 @@ class LocalControls(Contents):
 
     def rebalance(self, group: str) -> None:
         self._ask_coordinator(group, lambda node, _: rebalance(node, group))
+
+    def redeliver(self, group: str, count: int | None = 1, *, timeout: float = 10) -> list[Record]:
+        from walrusmq.client import Admin
+
+        if count is not None and (type(count) is not int or count < 1):
+            raise ValueError(f"count must be at least 1, or None for all records, not {count!r}")
+        if (found := self.groups.get(group)) is not None and found.is_share_group:
+            raise LookupError(f"{group!r} is a share group: use expire_locks to deliver a record again")
+        self.wait_until_caught_up(group, timeout=timeout)
+        found = self.groups[group]
+        read: dict[TopicPartition, list[Record]] = defaultdict(list)
+        for record in (each for topic in sorted(found.topics) for each in self.records(topic)):
+            if record.offset < found.offsets.get(where := TopicPartition(record.topic, record.partition), 0):
+                read[where].append(record)
+        if not read:
+            raise LookupError(f"the group {group!r} hasn't read any record yet")
+        last = {where: records[-(count or 0) :] for where, records in read.items()}
+        servers = self._servers_for(OFFSETS_TOPIC)
+
+        async def reset() -> None:
+            async with Admin(servers, client_id=OWN_CLIENT_ID) as admin:
+                await admin.reset_group(group, {where: each[0].offset for where, each in last.items()}, live=True)
+
+        self._run(reset)
+        return [record for records in last.values() for record in records]
 
     def expire_locks(self, group: str, record: Record | None = None) -> int:
         self._check_is_share_group(group)

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import atexit
 import errno
 import os
+import sys
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
+from pathlib import Path
 from typing import Any, cast
 
 import pytest
 
 from walrusmq.runtime.address import MAX_PORT, REGISTRY_PORT
-from walrusmq.testing.broker import Broker
+from walrusmq.testing.arguments import arguments_from_text
+from walrusmq.testing.broker import Broker, stand_in
 
 #: Tells child processes, such as xdist's workers, that their parent already serves this port.
 SERVED_PORT_VARIABLE = "_WALRUS_PYTEST_PORT"
@@ -21,24 +25,30 @@ _PORTS = pytest.StashKey[tuple[int, int | None]]()
 _BROKER = pytest.StashKey[Broker]()
 
 
-def apply_options(config: pytest.Config, options: Mapping[str, object]) -> None:
+def apply_options(config: pytest.Config, options: Mapping[str, object], *, only_collects: bool) -> None:
     """Start what the plugin's options ask for, until the run ends. A second call does nothing. Raises UsageError."""
     if _IS_APPLIED in config.stash:
         return
     config.stash[_IS_APPLIED] = True
     cleanup = ExitStack()
-    config.add_cleanup(cleanup.close)
+    # The user's threads and exit handlers may outlast pytest. But a program that has called pytest goes on without it.
+    (atexit.register if _is_the_program(config) else config.add_cleanup)(cleanup.close)
     port, registry_port = _port(options, "walrus_port"), _port(options, "walrus_schema_registry_port")
     if registry_port is None and options["walrus_schema_registry"]:
         registry_port = REGISTRY_PORT
     if registry_port is not None and port is None:
         raise pytest.UsageError("a schema registry on a fixed port needs --walrus-port, such as --walrus-port 9092")
     if options["walrus_containers"]:
-        _replace_docker(cleanup)
+        _replace_docker(config, cleanup)
     if port is not None:
         config.stash[_PORTS] = port, registry_port
         if os.environ.get(SERVED_PORT_VARIABLE) != str(port):
-            config.stash[_BROKER] = _serve(port, registry_port, _settings(config), cleanup)
+            try:
+                config.stash[_BROKER] = _serve(port, registry_port, _settings(config), cleanup)
+            except Exception as error:  # pytest would show any other type as an internal error, with a traceback
+                # An editor looks for tests while they run. Whoever has the port then serves the imports.
+                if not (only_collects and getattr(error, "errno", None) == errno.EADDRINUSE):
+                    raise pytest.UsageError(f"--walrus-port {port}: the broker can't start: {error}") from error
 
 
 @contextmanager
@@ -57,7 +67,14 @@ def session_broker(config: pytest.Config) -> Iterator[Broker]:
             yield cast(Broker, other)
 
 
-def _replace_docker(cleanup: ExitStack) -> None:
+def _is_the_program(config: pytest.Config) -> bool:
+    """Whether this process was started as ``pytest`` or ``python -m pytest``, for this very run."""
+    program = Path(sys.argv[0])
+    is_pytest = "pytest" in (program.stem, program.parent.stem) or program.name == "py.test"
+    return is_pytest and config.invocation_params.args == tuple(sys.argv[1:])
+
+
+def _replace_docker(config: pytest.Config, cleanup: ExitStack) -> None:
     try:
         from walrusmq.testing.without_docker.library import replacing_docker
 
@@ -66,17 +83,17 @@ def _replace_docker(cleanup: ExitStack) -> None:
         raise pytest.UsageError(
             f"--walrus-containers needs the package testcontainers, and can't import it: {error}"
         ) from None
+    from walrusmq.testing.without_docker.summary import Summary
+
+    config.pluginmanager.register(Summary())
 
 
 def _serve(port: int, registry_port: int | None, settings: dict[str, Any], cleanup: ExitStack) -> Broker:
     if registry_port is not None:
         settings = {**settings, "schema_registry_listen": f"127.0.0.1:{registry_port}"}
-    try:
-        for each in filter(None, (port, registry_port)):
-            _check_is_free_in_ipv6(each)
-        broker = cleanup.enter_context(Broker(port=port, **settings))
-    except Exception as error:  # pytest would show any other type as an internal error, with a traceback
-        raise pytest.UsageError(f"--walrus-port {port}: the broker can't start: {error}") from error
+    for each in filter(None, (port, registry_port)):
+        _check_is_free_in_ipv6(each)
+    broker = cleanup.enter_context(stand_in(port=port, **settings))
     cleanup.enter_context(pytest.MonkeyPatch.context()).setenv(SERVED_PORT_VARIABLE, str(port))
     return broker
 
@@ -89,7 +106,8 @@ def _check_is_free_in_ipv6(port: int) -> None:
         bound_socket(IPV6_LOOPBACK, port).close()
     except OSError as error:
         if error.errno == errno.EADDRINUSE:  # any other error means no IPv6, or the broker reports it too
-            raise OSError(f"localhost:{port} is already in use: stop the server that listens there") from None
+            advice = "stop the server that listens there"
+            raise OSError(error.errno, f"localhost:{port} is already in use: {advice}") from None
 
 
 def _port(options: Mapping[str, object], name: str) -> int | None:
@@ -108,4 +126,7 @@ def _settings(config: pytest.Config) -> dict[str, Any]:
         if not has_value:
             raise pytest.UsageError(f"each line of walrus_settings must be NAME=VALUE, but one is {line!r}")
         settings[name.strip().replace(".", "_")] = value.strip()
-    return settings
+    try:
+        return arguments_from_text(settings)
+    except ValueError as error:
+        raise pytest.UsageError(f"walrus_settings: {error}") from None

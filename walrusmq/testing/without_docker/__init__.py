@@ -1,12 +1,18 @@
-"""``pytest --walrus-containers``: testcontainers' Kafka and Redpanda classes start a test broker instead of Docker.
+"""``pytest --walrus-containers``: testcontainers starts a test broker in place of a container of Kafka or Redpanda.
 
 The classes of testcontainers, and a test's subclasses of them, still run their own code. Only the layer that talks to
 Docker is replaced.
 
-- ``library`` puts that layer between the two classes and their base class.
+- ``library`` puts that layer between a container's class and ``DockerContainer``.
+- ``docker_checks`` lets a suite's check for Docker pass, and ``summary`` says at the end what was served.
 - ``local_container`` stands for Docker's container object, and owns the broker.
 - ``start_script``, ``ports`` and ``files`` turn a container's set-up into variables that fit this machine.
 """
+
+from collections import Counter
+
+#: How many containers of Kafka or Redpanda this process has ``served``, and how many it has ``left`` to Docker.
+COUNTS: Counter[str] = Counter()
 
 
 class NeedsDocker(RuntimeError):

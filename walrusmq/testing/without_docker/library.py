@@ -1,28 +1,32 @@
-"""Changes testcontainers, so that its two classes for Kafka use a `LocalContainer`. Other containers keep Docker."""
+"""Changes testcontainers, so that containers of Kafka and Redpanda use a `LocalContainer`. Others keep Docker."""
 
 from __future__ import annotations
 
 import importlib
+import re
 import shlex
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from contextvars import ContextVar
+from functools import cache
 from types import ModuleType
 from typing import Any, Self
 from unittest.mock import patch
 
-from docker.errors import DockerException  # type: ignore[import-untyped]
 from testcontainers.core.container import DockerContainer
 from testcontainers.core.docker_client import DockerClient
 from testcontainers.core.exceptions import ContainerStartException
 
 from walrusmq.testing.errors import ProcessDied
-from walrusmq.testing.without_docker import needs_docker
+from walrusmq.testing.without_docker import COUNTS, NeedsDocker, needs_docker
+from walrusmq.testing.without_docker.docker_checks import has_engine, passing_checks
 from walrusmq.testing.without_docker.local_container import UNREMOVED, LocalContainer
 from walrusmq.testing.without_docker.ports import HOST
 
 #: Arguments for Docker that would connect the container with other containers or with the host's files.
 REFUSED_ARGUMENTS = ("network", "network_mode", "networking_config", "links", "mounts", "volumes_from")
+#: The images of a broker, from any registry and with any tag. Tools such as kafka-ui and cp-kafka-connect don't match.
+BROKER_IMAGE = re.compile(r"(?:.*/)?(kafka|kafka-native|cp-kafka|cp-server|confluent-local|redpanda)(?:[:@][^/]*)?")
 
 _is_building_broker = ContextVar("is_building_broker", default=False)
 
@@ -33,8 +37,9 @@ def replacing_docker() -> Iterator[None]:
     kafka = _library_module("community.kafka") or importlib.import_module("testcontainers.kafka")
     with ExitStack() as undo:
         undo.callback(_remove_containers_except, set(UNREMOVED))
-        for module in filter(None, map(_library_module, ("core.container", "core.network"))):
-            undo.enter_context(patch.object(module, "DockerClient", _docker_client))
+        undo.enter_context(passing_checks())
+        undo.enter_context(patch("testcontainers.core.container.DockerClient", _docker_client))
+        undo.enter_context(patch.object(DockerContainer, "start", _starting_brokers(DockerContainer.start)))
         for name in ("KafkaContainer", "RedpandaContainer"):
             if (container_class := getattr(kafka, name, None)) is not None:
                 undo.callback(setattr, container_class, "__bases__", container_class.__bases__)
@@ -60,16 +65,44 @@ def _library_module(name: str) -> ModuleType | None:
 
 
 def _docker_client(**arguments: Any) -> DockerClient | NoDockerClient:
-    """The library connects to Docker in its constructors. Skip that for a broker, and explain a failure otherwise."""
-    if _is_building_broker.get():
-        return NoDockerClient()
-    try:
-        return DockerClient(**arguments)
-    except DockerException as error:
-        raise DockerException(
-            f"{error}. --walrus-containers replaces only KafkaContainer and RedpandaContainer: "
-            "a Docker network or any other container still needs Docker"
-        ) from error
+    """The library connects to Docker in its constructors. Skip that for a broker."""
+    return NoDockerClient() if _is_building_broker.get() else DockerClient(**arguments)
+
+
+def _server_in(image: str) -> str | None:
+    """The name of a broker's image without its registry and tag. None for any other image."""
+    found = BROKER_IMAGE.fullmatch(image)
+    return found[1] if found else None
+
+
+def _starting_brokers(start_in_docker: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    """A ``start`` for ``DockerContainer`` that gives a broker to each container with a broker's image.
+
+    Such a container is often one of several in a network. If its set-up needs Docker, and Docker is there, it gets it.
+    """
+
+    def start(container: Any) -> Any:
+        if _server_in(container.image) is None:
+            return start_in_docker(container)
+        original: type = type(container)
+        container.__class__ = _without_docker(original)
+        try:
+            return WithoutDocker.start(container)
+        except (NeedsDocker, ValueError):  # ValueError is for a setting that the broker doesn't support
+            WithoutDocker.stop(container)
+            container.__class__, container._container = original, None
+            if not has_engine(container.get_docker_client().client.api):
+                raise
+        COUNTS["left"] += 1
+        return start_in_docker(container)
+
+    return start
+
+
+@cache
+def _without_docker(original: type) -> type:
+    """A container's class with `WithoutDocker` just above ``DockerContainer``, so that its own methods still run."""
+    return WithoutDocker if original is DockerContainer else type(original.__name__, (original, WithoutDocker), {})
 
 
 class NoDockerClient:
@@ -104,22 +137,30 @@ class WithoutDocker(DockerContainer):
         """Create the container. As in Docker, its broker starts when ``tc_start`` has sent the start script."""
         if hasattr(self, "_configure"):  # the library's hook for subclasses, which older releases lack
             self._configure()
+        if getattr(self, "_network", None) is not None:
+            self.with_network(self._network)
+        is_host_network = self._kwargs.get("network_mode") == "host"
         for name in REFUSED_ARGUMENTS:
-            if self._kwargs.get(name):
+            if self._kwargs.get(name) and not (name == "network_mode" and is_host_network):
                 raise needs_docker(f"use Docker's argument {name}")
         script = getattr(self, "TC_START_SCRIPT", "")
-        command = self._command if isinstance(self._command, str) else shlex.join(self._command or ())
+        parts = self._kwargs.get("entrypoint"), self._command
+        command = " ".join(each if isinstance(each, str) else shlex.join(each) for each in parts if each)
+        is_redpanda = hasattr(self, "redpanda_port") or _server_in(self.image) == "redpanda"
+        if is_redpanda:  # the image's entry point is rpk
+            command = re.sub(r"\A\s*(?:start\b|\Z)", "redpanda start", command)
         self._container = LocalContainer(
             name=self._name,
+            image=self.image,
             variables={name: str(value) for name, value in self.env.items() if value is not None},
-            ports=self.ports,
+            ports=None if is_host_network else self.ports,
             volumes={mount["bind"]: str(source) for source, mount in self.volumes.items()},
             script_path=script,
-            is_redpanda=hasattr(self, "redpanda_port"),
+            is_redpanda=is_redpanda,
         )
         for transfer in getattr(self, "_transferable_specs", ()):
             self._transfer_into_container(*transfer)
-        if script not in command:  # a subclass has a command of its own, so no script will come
+        if not script or script not in command:  # no script will come
             self._container.run_script(command)
         return self
 

@@ -16,10 +16,10 @@ from typing import IO, Any, NamedTuple
 from walrusmq import __version__
 from walrusmq.runtime.address import REGISTRY_PORT
 from walrusmq.schemas.formats import require
-from walrusmq.testing.broker import Broker
-from walrusmq.testing.without_docker import needs_docker
+from walrusmq.testing.broker import Broker, stand_in
+from walrusmq.testing.without_docker import COUNTS, needs_docker
 from walrusmq.testing.without_docker.files import Files
-from walrusmq.testing.without_docker.ports import LOOPBACK, Ports, port_number
+from walrusmq.testing.without_docker.ports import LOOPBACK, Ports, port_number, with_listeners
 from walrusmq.testing.without_docker.start_script import variables_of
 
 #: The Kafka tools that ``exec_run`` imitates. They are safe to run here, because they only talk to the broker.
@@ -30,6 +30,7 @@ ENDING_SIGNALS = ("NONE", "KILL", "9", "TERM", "15", "INT", "2")
 #: Tests wait for one of these lines before they connect.
 READY_LINES = """\
 walrusmq {version} ready. It stands in for a server that would say:
+Awaiting socket connections on its listeners.
 [KafkaServer id={id}] started (kafka.server.KafkaServer)
 [BrokerServer id={id}] Transition from STARTING to STARTED
 [KafkaRaftServer nodeId={id}] Kafka Server started
@@ -54,8 +55,9 @@ class LocalContainer:
         self,
         *,
         name: str | None,
+        image: str,
         variables: Mapping[str, str],
-        ports: Mapping[str, int | None],
+        ports: Mapping[str, int | None] | None,
         volumes: Mapping[str, str],
         script_path: str,
         is_redpanda: bool,
@@ -65,6 +67,7 @@ class LocalContainer:
         self.short_id = self.id[:12]
         self.name = name or f"walrusmq-{self.short_id}"
         self.status = "running"
+        self._image = image
         self._variables = variables
         self._ports = Ports(ports)
         self._files = Files(volumes)
@@ -85,12 +88,13 @@ class LocalContainer:
             variables = {"WALRUS_KAFKA_VARIABLES": "true", **self._variables, **variables_of(script)}
             if "WALRUS_SCHEMA_REGISTRY" in variables or (self._is_redpanda and _can_serve_schemas()):
                 variables.setdefault("WALRUS_SCHEMA_REGISTRY_LISTEN", str(REGISTRY_PORT))
-            variables = self._ports.move_listeners(self._files.move_paths(variables))
-            self._broker = Broker(listen=variables.pop("WALRUS_LISTEN", f"{LOOPBACK}:0"), environment=variables)
+            variables = self._ports.move_listeners(self._files.move_paths(with_listeners(variables, self._image)))
+            self._broker = stand_in(listen=variables.pop("WALRUS_LISTEN", f"{LOOPBACK}:0"), environment=variables)
             self._broker.start()
         except BaseException:
             self.remove()
             raise
+        COUNTS["served"] += 1
         self._report_ready()
 
     def published_port(self, port: int | str) -> int:

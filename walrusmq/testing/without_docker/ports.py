@@ -11,11 +11,20 @@ from walrusmq.testing.without_docker import needs_docker
 #: The host that Docker reports for a local engine. Tests' certificates are made for this name.
 HOST = "localhost"
 LOOPBACK = "127.0.0.1"
+DEFAULT_LISTENER = "PLAINTEXT://:9092"
 
 _LISTENER = re.compile(r"(?<![\w-])([\w-]++)://[^,\s/]*:([0-9]{1,5})\b")
 _LISTENERS_VARIABLE = re.compile(r"(?:KAFKA|KAFKA_CFG|WALRUS)_LISTENERS")
 _ADVERTISED_VARIABLE = re.compile(r"(?:KAFKA|KAFKA_CFG|WALRUS)_ADVERTISED_LISTENERS?")
 _ADDRESS_VARIABLE = re.compile(r"WALRUS_(?:\w+_)?LISTEN")
+
+
+def with_listeners(variables: Mapping[str, str], image: str) -> Mapping[str, str]:
+    """Add the listeners that the image has if no variable names any. Confluent's takes those that it advertises."""
+    if any(_LISTENERS_VARIABLE.fullmatch(name) or name == "WALRUS_LISTEN" for name in variables):
+        return variables
+    advertised = variables.get("KAFKA_ADVERTISED_LISTENERS") if "confluent" in image else None
+    return {**variables, "KAFKA_LISTENERS": advertised or DEFAULT_LISTENER}
 
 
 def port_number(port: int | str) -> int:
@@ -24,10 +33,14 @@ def port_number(port: int | str) -> int:
 
 
 class Ports:
-    """Maps the container's ports to local ones. ``published`` has the fixed local port of each, or None for any."""
+    """Maps the container's ports to local ones. ``published`` has the fixed local port of each, or None for any.
 
-    def __init__(self, published: Mapping[str, int | None]) -> None:
-        self._local = {port_number(inner): port_number(outer) for inner, outer in published.items() if outer}
+    Without ``published``, the container is in the host's network, where each port keeps its number.
+    """
+
+    def __init__(self, published: Mapping[str, int | None] | None) -> None:
+        self._is_host_network = published is None
+        self._local = {port_number(inner): port_number(outer) for inner, outer in (published or {}).items() if outer}
         self._reserved = ReservedPorts()
         #: The container's ports on which the broker listens. Empty until `move_listeners` has run.
         self.served: set[int] = set()
@@ -35,7 +48,7 @@ class Ports:
     def local(self, port: int) -> int:
         """The local port. A free one is held until `release`, so that no other test gets it during a restart."""
         if port not in self._local:
-            self._local[port] = self._reserved.reserve().port
+            self._local[port] = port if self._is_host_network else self._reserved.reserve().port
         return self._local[port]
 
     def release(self) -> None:

@@ -12,9 +12,17 @@ import shlex
 from walrusmq.testing.without_docker import needs_docker
 
 REDPANDA_PORT = 9092
+#: The values of ``redpanda start --set`` that have a variable here. None is for a feature that is always on.
+REDPANDA_SETTINGS = {
+    "auto_create_topics_enabled": "KAFKA_AUTO_CREATE_TOPICS_ENABLE",
+    "default_topic_partitions": "KAFKA_NUM_PARTITIONS",
+    "enable_idempotence": None,
+    "enable_transactions": None,
+}
 
 #: Captures one shell command, which ends at a comment, a newline, ``;`` or ``&&`` outside of quotes.
 _COMMAND = re.compile(r"""#.*|&&|((?:'[^']*'|"(?:\\.|[^"\\])*"|\\.|(?!&&|(?<!\S)#)[^;\n])+)""")
+_REDPANDA_SETTING = re.compile(rf"--set[= ]+['\"]?redpanda\.({'|'.join(REDPANDA_SETTINGS)})=(\w+)['\"]?")
 _INNER_SHELL = re.compile(r"(?:\S*sh\s+)?-c\s")
 _ASSIGNMENT = re.compile(r"(export\s+)?(\w+)=(.*)", re.DOTALL)
 _STARTS_SERVER = re.compile(
@@ -49,7 +57,7 @@ def _variables_of_command(command: str) -> dict[str, str]:
         if len(words) > 1 or (re.search(r"[$`]", value) and not value.startswith("'")):
             raise needs_docker(f"work out {name} in a shell", "give the value to with_env")
         return {name: "".join(words)}
-    if not _CHANGES_SERVER.search(command):
+    if not _CHANGES_SERVER.search(_REDPANDA_SETTING.sub("", command)):
         if "redpanda start" in command:
             return _variables_of_redpanda(command)
         if not command or _STARTS_SERVER.search(command):
@@ -58,11 +66,12 @@ def _variables_of_command(command: str) -> dict[str, str]:
 
 
 def _variables_of_redpanda(command: str) -> dict[str, str]:
-    """Translate ``redpanda start``. Only the ports and the node id matter: the other flags tune Redpanda itself."""
+    """Translate ``redpanda start``. Beside its ports, node id and settings, the flags only tune Redpanda itself."""
     flags = dict(re.findall(r"(?<!\S)--([\w-]++)[= ]++([^\s-]\S*)", command))
     ports = re.findall(r":([0-9]+)", flags.get("kafka-addr", f":{REDPANDA_PORT}"))
     registry_ports = re.findall(r":([0-9]+)", flags.get("schema-registry-addr", ""))
     return {
+        **{name: value for key, value in _REDPANDA_SETTING.findall(command) if (name := REDPANDA_SETTINGS[key])},
         # The address for clients outside the container is listed last.
         **({"WALRUS_SCHEMA_REGISTRY_LISTEN": registry_ports[-1]} if registry_ports else {}),
         "KAFKA_NODE_ID": flags.get("node-id", "0"),
