@@ -259,5 +259,5 @@ def test_a_producer_that_asks_for_metadata_behind_its_held_output_does_not_look_
         service.commit(record)
 
     with running_service(broker, handle), pytest.raises(AssertionError, match="loses records"):
-        check(broker, hold_for=4)
+        check(broker, hold_for=5)
     producer.close()

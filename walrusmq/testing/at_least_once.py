@@ -7,9 +7,6 @@ from walrusmq.testing.unpatched import InThread, running_library
 
 __tracebackhide__ = True
 
-HOLD_S = 6.0
-"""How long output is held back by default. Clients commit every 5 seconds unless they are told otherwise."""
-
 
 class AtLeastOnce:
     """Begins the check when its block begins, and gives the verdict when it ends."""

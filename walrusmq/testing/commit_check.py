@@ -10,20 +10,16 @@ import math
 import time
 from collections.abc import Callable
 from contextlib import ExitStack
-from typing import TYPE_CHECKING
 
 from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import decode_batches
 from walrusmq.runtime.clock import perf_counter
-from walrusmq.testing.at_least_once import HOLD_S
 from walrusmq.testing.held_output import HeldOutput, Output
-from walrusmq.testing.readers import Readers
+from walrusmq.testing.readers import Readers, Watchable
 from walrusmq.testing.results import Group
-
-if TYPE_CHECKING:
-    from walrusmq.testing.local_controls import LocalControls
+from walrusmq.testing.waits import HOLD_S
 
 __tracebackhide__ = True
 
@@ -48,7 +44,7 @@ class CommitCheck:
     """One check. The test's process calls `begin`, `finish` unless its block has raised, and always `cancel`."""
 
     def __init__(
-        self, controls: LocalControls, group: str, topics: list[str] | None, hold_s: float, timeout_s: float
+        self, controls: Watchable, group: str, topics: list[str] | None, hold_s: float, timeout_s: float
     ) -> None:
         for name, seconds in (("hold_for", hold_s), ("timeout", timeout_s)):
             if not isinstance(seconds, int | float) or not 0 < seconds < math.inf:
@@ -84,7 +80,7 @@ class CommitCheck:
             self._until(lambda: not self._controls._why_behind(self._name), self._hold_s)
             self._ends = self._current_ends()
             inputs = {where.topic for member in self._group.members for where in member.partitions}
-            self._output = HeldOutput(inputs, self._topics)
+            self._output = HeldOutput(inputs, self._topics, self._hold_s)
             self._cleanup.callback(self._output.release)
             self._cleanup.enter_context(self._controls._watching(self._output))
         finally:

@@ -13,14 +13,14 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, Self, overload
 
 from walrusmq.client.records import HeadersLike, Record, encode_headers
-from walrusmq.testing.at_least_once import HOLD_S, AtLeastOnce
+from walrusmq.testing.at_least_once import AtLeastOnce
 from walrusmq.testing.child import LOG
 from walrusmq.testing.errors import ProcessDied
 from walrusmq.testing.handles import Handle, RemoteClock, RemoteFault, RemoteUndo
 from walrusmq.testing.planned_fault import Fault, Request
 from walrusmq.testing.results import Group, Member, with_ssl_context
 from walrusmq.testing.unpatched import InThread
-from walrusmq.testing.waits import Waits, advising
+from walrusmq.testing.waits import HOLD_S, Waits, advising
 
 if TYPE_CHECKING:
     from walrusmq.certificates import Certificates

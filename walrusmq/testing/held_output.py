@@ -1,20 +1,23 @@
 """Keeps a service's output from being stored, for ``assert_at_least_once``.
 
-A Produce request simply waits, so the service sees no error, whatever its settings for retries. A transaction's records
-are let through, because they count only once it commits. Its commit waits instead.
+A Produce request waits, so that even a producer without retries sees no error. A transaction's records are let through,
+because they count only once it commits. Its commit waits instead.
 
-Later requests of the same connection wait behind a held one. That would hold back other topics too. So if the test has
-chosen topics, their records get a retriable error instead.
+But a waiting request blocks its connection. A service that needs the connection for something else would stand still,
+and so look safe. A retriable error frees the connection. If the test has chosen topics, their records get that error at
+once. Otherwise they get it after a *turn*, if another request waits behind them, or if their producer is sure to retry.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Collection
 from typing import Any, NamedTuple
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.produce import copy_batches
+from walrusmq.broker.handlers.records.stale_clients import is_idempotent
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.server.handling import CLOSE_CONNECTION
 from walrusmq.protocol.errors import ErrorCode
@@ -26,6 +29,11 @@ from walrusmq.testing.refusals import refuse_part
 from walrusmq.testing.waits import POLL_S
 
 __tracebackhide__ = True
+
+TURN = 0.4
+"""A turn's share of the whole hold. So a producer needs no more than two retries."""
+FREEING_S = 0.05
+"""After a turn, output is refused for this long, which clears the connection. Clients wait longer before they retry."""
 
 
 class Output(NamedTuple):
@@ -44,13 +52,16 @@ class HeldOutput:
     Output is what goes to ``topics``, or with None to any topic but the inputs.
     """
 
-    def __init__(self, inputs: Collection[str], topics: Collection[str] | None) -> None:
+    def __init__(self, inputs: Collection[str], topics: Collection[str] | None, hold_s: float) -> None:
         self.first: dict[str, Output] = {}
         """The first batch that was held back for each topic."""
         self.passed: set[str] = set()
         """The other topics that were written meanwhile."""
         self.inputs = inputs
         self._topics = topics
+        self._turn_s = TURN * hold_s
+        self._freed: dict[int, float] = {}
+        """When each connection's last turn has ended, by its ``sender``."""
         self._transactions: set[str] = set()
         self._has_input = self._is_released = False
 
@@ -79,19 +90,34 @@ class HeldOutput:
         if request.transactional_id is not None:
             self._transactions.add(request.transactional_id)
             return serve(request, context)
-        if request.acks and (self._topics is not None or not all(map(self._is_output, written))):
-            error = ErrorCode.NOT_ENOUGH_REPLICAS
-            return refuse_part(serve, request, context, api_named("Produce"), error, self._is_output)
+        is_freeing = perf_counter() < self._freed.get(context.connection.sender, -math.inf) + FREEING_S
+        if request.acks and (self._topics is not None or is_freeing or not all(map(self._is_output, written))):
+            return self._refuse(serve, request, context)
         copy_batches(request)
-        return self._held(serve, request, context)
+        may_block = asyncio.Event()
+        if request.acks and is_idempotent(output.topic_data[0].partition_data[0].records):
+            may_block.set()  # its client may keep further requests to itself
+        elif request.acks:
+            context.connection.on_next_request(may_block.set)
+        return self._held(serve, request, context, may_block)
+
+    def _refuse(self, serve: Handler, request: Any, context: Context) -> Any:
+        error = ErrorCode.NOT_ENOUGH_REPLICAS
+        return refuse_part(serve, request, context, api_named("Produce"), error, self._is_output)
 
     def _is_output(self, topic: str, _: int | None = None) -> bool:
         if self._topics is not None:
             return topic in self._topics
         return bool(topic) and topic not in self.inputs and not is_internal(topic)
 
-    async def _held(self, serve: Handler, request: Any, context: Context) -> Any:
+    async def _held(
+        self, serve: Handler, request: Any, context: Context, may_block: asyncio.Event | None = None
+    ) -> Any:
+        turn_ends_s = perf_counter() + self._turn_s
         while not self._is_released:  # another thread sets this, for the nodes of a whole cluster
+            if may_block is not None and may_block.is_set() and perf_counter() > turn_ends_s:
+                self._freed[context.connection.sender] = perf_counter()
+                return self._refuse(serve, request, context)
             await asyncio.sleep(POLL_S)
             if context.connection.is_closing:
                 return CLOSE_CONNECTION

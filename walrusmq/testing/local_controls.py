@@ -30,12 +30,12 @@ from walrusmq.segments.leader.partition import Partition
 from walrusmq.testing import faults, maintenance, shares
 from walrusmq.testing.aims import Aim
 from walrusmq.testing.commit_check import CommitCheck
-from walrusmq.testing.contents import OWN_CLIENT_ID, Contents, Span, View, no_group
+from walrusmq.testing.contents import OWN_CLIENT_ID, Span, View, no_group
 from walrusmq.testing.groups import delete_group_configs, delete_groups, expire_session, groups_in, rebalance
 from walrusmq.testing.host import Host
 from walrusmq.testing.network import Network, at_once
 from walrusmq.testing.planned_fault import Fault, Request
-from walrusmq.testing.readers import Readers
+from walrusmq.testing.readers import Readers, Watchable
 from walrusmq.testing.records import records_in, span_of
 from walrusmq.testing.results import Group, Member, with_ssl_context
 from walrusmq.testing.topics import create_topic, delete_quotas, delete_topics, plain_configs
@@ -55,7 +55,7 @@ Question = Callable[[Services, Partition], Awaitable[T]]
 """Runs on a partition's leader."""
 
 
-class LocalControls(Contents):
+class LocalControls(Watchable):
     """What `LocalBroker` and `LocalCluster` share. `Controls` describes the public methods."""
 
     _hosts: Sequence[Host]
@@ -238,7 +238,6 @@ class LocalControls(Contents):
 
     @contextmanager
     def _watching(self, watcher: faults.Watcher) -> Iterator[None]:
-        """Show each request of every node to a watcher, until the end of the ``with`` block."""
         hosts = self._open_hosts()
         if len(hosts) < len(self._network.hosts):
             raise RuntimeError("a group's clients use all nodes: call this on the cluster, not on one of its nodes")
@@ -251,6 +250,13 @@ class LocalControls(Contents):
         finally:
             for host in hosts:
                 host.plan.watchers.remove(watcher)
+
+    def _end_waiting_fetches(self) -> None:
+        async def end(node: Node) -> None:
+            for fetch in list(node.services.waiting_fetches):
+                fetch.end()
+
+        self._ask_each(end)
 
     def expire_session(self, member: Member) -> None:
         self._ask_coordinator(member.group, lambda node, _: expire_session(node, member))

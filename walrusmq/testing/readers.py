@@ -6,21 +6,22 @@ A Fetch request names no group. So it is matched with a member by its client id 
 from __future__ import annotations
 
 import time
+from abc import abstractmethod
 from collections.abc import Callable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, NamedTuple
+from contextlib import AbstractContextManager
+from typing import Any, NamedTuple
 
-from walrusmq.broker.handlers.context import Context, Services
+from walrusmq.broker.groups.share.share_state import ShareState
+from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.server.connection import Connection
+from walrusmq.client.metadata import TopicPartition
 from walrusmq.client.records import Record
 from walrusmq.runtime.clock import perf_counter
 from walrusmq.testing.aims import api_name, fetch_offsets, partitions_of
-from walrusmq.testing.contents import no_group
-from walrusmq.testing.faults import Handler
+from walrusmq.testing.contents import Contents, no_group
+from walrusmq.testing.faults import Handler, Watcher
 from walrusmq.testing.results import Group, Member
 from walrusmq.testing.waits import POLL_S
-
-if TYPE_CHECKING:
-    from walrusmq.testing.local_controls import LocalControls
 
 __tracebackhide__ = True
 
@@ -31,6 +32,22 @@ until they all fetch. After this long, it assumes that the missing ones are the 
 MAX_READERS = 1000
 """The limit on remembered connections. The one that has been silent longest is forgotten first."""
 CREATE_FIRST = "If the service runs, create its topics before it starts: clients may take minutes to notice a new topic"
+
+
+class Watchable(Contents):
+    """A broker or a cluster in this process, whose requests can be watched."""
+
+    @abstractmethod
+    def _watching(self, watcher: Watcher) -> AbstractContextManager[None]:
+        """Show each request of every node to a watcher, until the end of the ``with`` block."""
+
+    @abstractmethod
+    def _end_waiting_fetches(self) -> None:
+        """Answer the fetches that wait for records."""
+
+    @abstractmethod
+    def _share_states(self, group: str) -> dict[TopicPartition, ShareState]:
+        """A share group's stored progress in each partition."""
 
 
 class Reader(NamedTuple):
@@ -47,7 +64,7 @@ class Reader(NamedTuple):
 class Readers:
     """A `Watcher` that remembers each connection's last fetch. The nodes' threads write, and the test's call reads."""
 
-    def __init__(self, controls: LocalControls, group: str) -> None:
+    def __init__(self, controls: Watchable, group: str) -> None:
         if not isinstance(group, str):
             raise TypeError(f"a group's name is text, not {group!r}")
         self._controls = controls
@@ -86,7 +103,7 @@ class Readers:
             else:
                 if group.members != members:  # an earlier fetch may be that of a partition's former owner
                     members, since_s = group.members, perf_counter()
-                    self._controls._ask_each(lambda node: _end_waiting_fetches(node.services))
+                    self._controls._end_waiting_fetches()  # live consumers then show themselves at once
                 if not (why := next(self._unread(group, groups, since_s), "")):
                     return group
             if is_cancelled() or not perf_counter() <= ends_s:
@@ -130,9 +147,3 @@ class Readers:
 def _fetches(reader: Reader, group: Group, member: Member, where: tuple[str, int]) -> bool:
     is_same_kind = reader.share_group == (group.name if group.is_share_group else None)
     return is_same_kind and reader.client_id == member.client_id and where in reader.offsets
-
-
-async def _end_waiting_fetches(node: Services) -> None:
-    """Answer the fetches that wait for records, so that live consumers show themselves at once with the next."""
-    for fetch in list(node.waiting_fetches):
-        fetch.end()

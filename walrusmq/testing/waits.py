@@ -20,6 +20,8 @@ T = TypeVar("T")
 
 POLL_S = 0.005
 """The polling interval of `Waits.wait_for`."""
+HOLD_S = 6.0
+"""How long ``assert_at_least_once`` holds output back. Clients commit every 5 seconds by default."""
 SHOWN_RECORDS = 10
 
 
