@@ -21,7 +21,8 @@ from walrusmq.runtime.files import Files
 from walrusmq.runtime.saved_text import decode
 from walrusmq.runtime.system import PLAIN, native, system
 from walrusmq.runtime.whole_files import UNFINISHED, read_file, write_durably
-from walrusmq.segments.restarts.folder_use import USE_FILE, FolderStamps, add_empty_logs
+from walrusmq.segments.restarts.folder_use import USE_FILE, FolderStamps
+from walrusmq.segments.restarts.old_logs import add_empty_logs, mark_old_gaps
 from walrusmq.segments.stamps import STAMP_FILE
 
 #: The format that this version writes, and the newest that it reads.
@@ -49,6 +50,8 @@ HARMLESS_NAMES = frozenset({LOCK_NAME, IDENTITY_NAME + UNFINISHED, RESTORING_NAM
 }
 #: Start scripts for Kafka keep the cluster's id in a file like this, beside the data.
 SCRIPTS_NAME = re.compile(r"(?:kafka[._-]?)?(?:cluster[._-]?)?(?:uu)?id(?:\.txt)?", re.IGNORECASE)
+#: The fields of `NodeIdentity` that node.json has only if they are set.
+OPTIONAL_FIELDS = ("has_joined", "has_zero_epochs", "replaces", "given_node_id", "restored_from", "lost_nodes")
 
 
 class DataFolderError(Exception):
@@ -108,10 +111,8 @@ class NodeIdentity:
 
     def adopt(self, found: NodeIdentity) -> None:
         """Adopt the opened folder's identity in place, because the node's components already hold this object."""
-        self.node_id, self.cluster_id, self.has_joined = found.node_id, found.cluster_id, found.has_joined
-        self.has_zero_epochs, self.replaces = found.has_zero_epochs, found.replaces
-        self.given_node_id, self.restored_from = found.given_node_id, found.restored_from
-        self.lost_nodes = found.lost_nodes
+        for name in ("node_id", "cluster_id", *OPTIONAL_FIELDS):
+            setattr(self, name, getattr(found, name))
 
 
 class DataFolder:
@@ -209,8 +210,6 @@ class DataFolder:
 
     def _mark_old_gaps(self, identity: NodeIdentity) -> None:
         if not identity.marks_gaps:
-            from walrusmq.segments.restarts.old_gaps import mark_old_gaps
-
             mark_old_gaps(self._files, str(self.path))
             try:
                 self._write_identity(identity)
@@ -309,18 +308,8 @@ class DataFolder:
             "format_version": FORMAT_VERSION, "node_id": identity.node_id, "cluster_id": identity.cluster_id,
             "marks_gaps": True,
         }  # fmt: skip
-        if identity.has_joined:
-            stored["has_joined"] = True
-        if identity.has_zero_epochs:
-            stored["has_zero_epochs"] = True
-        if identity.replaces is not None:
-            stored["replaces"] = identity.replaces
-        if identity.given_node_id is not None:
-            stored["given_node_id"] = identity.given_node_id
-        if identity.restored_from is not None:
-            stored["restored_from"] = identity.restored_from
-        if identity.lost_nodes:
-            stored["lost_nodes"] = identity.lost_nodes
+        unset = NodeIdentity(identity.node_id, identity.cluster_id)
+        stored |= {key: value for key in OPTIONAL_FIELDS if (value := getattr(identity, key)) != getattr(unset, key)}
         stored["checksum"] = _checksum(stored)
         write_durably(self._files, str(self.path / name), json.dumps(stored).encode() + b"\n")
         with contextlib.suppress(OSError):  # the parent may belong to somebody else

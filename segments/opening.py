@@ -49,14 +49,12 @@ class LogOpener:
 
     def __init__(
         self, resources: StoreResources, folders: PartitionFolders, offers: Offers,
-        new_producers: Callable[[], Producers], holds: Callable[[SealedSegment], bool],
-        holds_alone: Callable[[SealedSegment], bool],
+        holds: Callable[[SealedSegment], bool], holds_alone: Callable[[SealedSegment], bool],
     ) -> None:  # fmt: skip
         self._resources = resources
         self._files = resources.files
         self._folders = folders
         self._offers = offers
-        self._new_producers = new_producers
         self._holds, self._holds_alone = holds, holds_alone
         self._expected = resources.commit.journal.expected
         self.verdict = FolderVerdict()
@@ -72,16 +70,14 @@ class LogOpener:
         """
         files, folders, journal = self._files, self._folders, self._resources.commit.journal
         self.verdict = verdict
-        files.mkdir(folders.path)
-        files.sync_folder(data_folder)
-        is_clean, is_outdated = not verdict.demands(Action.SCAN), verdict.demands(Action.SKIP_OFFSETS)
+        is_clean, is_restored = not verdict.demands(Action.SCAN), verdict.demands(Action.SKIP_OFFSETS)
         # A clean shutdown removes the journal. If the clean marker and a journal both exist, a release without a
         # journal has run in between, and the journal is outdated.
         has_lost_journal = journal.start(
-            folders.path, is_outdated=is_clean, is_copy=is_outdated, on_loss=self._record_lost_journal,
+            folders.path, is_outdated=is_clean, is_copy=is_restored, on_loss=self._record_lost_journal,
             has_lost_power=verdict.demands(Action.EXPECT_HOLES),
         )  # fmt: skip
-        self.clean_points = {} if is_outdated else read_marker(files, data_folder)
+        self.clean_points = {} if is_restored else read_marker(files, data_folder)
         for key, point in self.clean_points.items():
             keep_end_of_short_log(files, folders.folder_of("", *key), point)
         remove_marker(files, data_folder)
@@ -197,7 +193,7 @@ class LogOpener:
         self, log: OpenLog, sealed: Sequence[SealedSegment], point: RecoveryPoint | None, log_start_offset: int
     ) -> Callable[[], OpenedLog]:
         """Return a function that any thread may call to scan the log."""
-        producers, now_ms = self._new_producers(), self._resources.clock.now_ms()
+        producers, now_ms = Producers(self._resources.producer_expiration_ms), self._resources.clock.now_ms()
         scan = self._scan_of(sealed, point, log, producers, log_start_offset)
 
         def run() -> OpenedLog:
@@ -229,9 +225,8 @@ class LogOpener:
         may_have_lost = log.position > 0 and config.effective_durability is not Durability.BATCH
         recovery.needs_rollover |= may_have_lost or recovery.damaged_bytes > 0 or recovery.has_lost
         if recovery.scanned_bytes or recovery.rebuilt:
-            level = (
-                logging.WARNING if recovery.cut_bytes or recovery.damaged_bytes or recovery.rebuilt else logging.INFO
-            )
+            was_repaired = recovery.cut_bytes or recovery.damaged_bytes or recovery.rebuilt
+            level = logging.WARNING if was_repaired else logging.INFO
             text = "%s (%s) recovered after an unclean stop: ends at offset %d; %s"
             logger.log(level, text, log.file.path, log.folder.topic, log.end_offset, recovery)
 

@@ -16,6 +16,7 @@ from walrusmq.segments.lease import Lease
 from walrusmq.segments.log.handles import HandlePool, LogFile
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
+from walrusmq.segments.log.producers import DEFAULT_EXPIRATION_MS
 from walrusmq.segments.log.sealed_log import IndexCache, ReportDamage, SealedLog
 from walrusmq.segments.log.verification import ReadVerifier
 from walrusmq.segments.removals import Removals
@@ -95,6 +96,8 @@ class StoreResources:
         self.lease = Lease(clock.monotonic)
         """The right to append to any partition."""
         self.counters = counters
+        self.producer_expiration_ms = DEFAULT_EXPIRATION_MS
+        """How long an idle producer is remembered."""
         self.handles = HandlePool(files, max_open_files or DEFAULT_OPEN_FILES)
         self.commit = CommitThread(files, fsync_interval_ms, self.counters, slicer)
         self.background = BackgroundPool("walrus-files", FILE_THREADS)

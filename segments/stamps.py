@@ -10,7 +10,7 @@ from __future__ import annotations
 from enum import Enum
 
 from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import UNFINISHED, read_whole, write_exactly, write_whole
+from walrusmq.runtime.whole_files import UNFINISHED, opened, read_whole, write_exactly, write_whole
 
 STAMP_FILE = "stamp"
 STAMP_FILES = frozenset({STAMP_FILE, STAMP_FILE + UNFINISHED})
@@ -65,15 +65,12 @@ def stamp(files: Files, folder: str) -> None:
 
 
 def _write_own_id(files: Files, path: str) -> int:
-    fd = files.open(path, create=True)
-    try:
+    with opened(files, path, create=True) as fd:
         own_id = files.folder_id(path)
         content = b"%d\n" % own_id
         write_exactly(files, fd, content, 0)
         files.ftruncate(fd, len(content))
         files.fdatasync(fd)
-    finally:
-        files.close(fd)
     return own_id
 
 

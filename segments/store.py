@@ -109,24 +109,16 @@ class SegmentStore:
             folders.own_folder,
             folders.names_set_aside,
         )
-        self._producer_id_expiration_ms = producer_id_expiration_ms
+        self.resources.producer_expiration_ms = producer_id_expiration_ms
         self._producer_totals = ProducerTotals()
         self._paused_s = paused_s
         self._offers = Offers(resources)
-        self.opener = LogOpener(resources, folders, self._offers, self._new_producers, self.holds, self.holds_alone)
-        self.followed = FollowerLogs(
-            resources,
-            lambda key: folders.register_folder(*key),
-            lambda: self._producer_id_expiration_ms,
-            callbacks.follower,
-        )
+        self.opener = LogOpener(resources, folders, self._offers, self.holds, self.holds_alone)
+        self.followed = FollowerLogs(resources, folders.register_folder, callbacks.follower)
 
     def set_node_id(self, node_id: int) -> None:
         """Tell the store its node's id. A new node learns the id only when it joins, after the store is built."""
         self.node_id = node_id
-
-    def _new_producers(self) -> Producers:
-        return Producers(self._producer_id_expiration_ms)
 
     @property
     def is_restored(self) -> bool:
@@ -194,7 +186,7 @@ class SegmentStore:
         """Open a partition with the segments that the image lists, and recover its log if needed. Raises OSError."""
         key = (topic_id, index)
         assert key not in self._partitions, "a partition is opened once"
-        producers = Producers(self._producer_id_expiration_ms, self._producer_totals, self._paused_s)
+        producers = Producers(self.resources.producer_expiration_ms, self._producer_totals, self._paused_s)
         log, recovery, _, unloaded, is_missing = self.opener.open(
             topic, key, config, sealed, open_segment, log_start_offset, producers, scanned
         )
@@ -337,7 +329,7 @@ class SegmentStore:
 
     def forget_producers_after(self, expiration_ms: int) -> None:
         """Set how long the sequence numbers of idle producers are kept."""
-        self._producer_id_expiration_ms = expiration_ms
+        self.resources.producer_expiration_ms = expiration_ms
         for partition in self._partitions.values():
             partition.producers.expiration_ms = expiration_ms
 

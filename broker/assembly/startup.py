@@ -54,8 +54,9 @@ class Startup:
     ) -> None:  # fmt: skip
         self._parts, self._files, self._store, self._run = parts, files, store, run
         self._cluster, self._partitions, self._opened = cluster, partitions, opened
+        self._metadata = os.path.join(store.folder, METADATA_FOLDER)
         #: Frees reserved space if the disk is full, so that a starting node can always write its few small files.
-        self._urgent_files = Reserve(os.path.join(store.folder, METADATA_FOLDER), files).files
+        self._urgent_files = Reserve(self._metadata, files).files
         self.folder = DataFolder(store.folder, self._urgent_files)
         self._outvoted = OutvotedMarker(store.folder, self._urgent_files)
 
@@ -118,9 +119,7 @@ class Startup:
                 f"{self.folder.path} holds topics but no metadata for them: put its metadata folder back, or move "
                 "its topics folder away to start empty. If its cluster has other nodes, name one in join"
             )
-        logins.hide_credentials(
-            self._parts.settings, self._parts.image, os.path.join(self.folder.path, METADATA_FOLDER)
-        )
+        logins.hide_credentials(self._parts.settings, self._parts.image, self._metadata)
         return verdict
 
     async def register(self, addresses: dict[str, HostPort]) -> None:
@@ -140,19 +139,19 @@ class Startup:
         order of the steps for *listed* users, who come from Kafka's JAAS settings or Bitnami's variables. Users who are
         no longer listed are removed first, and the listed users are added last.
         """
-        settings = self._parts.settings
-        await listed_users.remove_unlisted(settings, self._parts.image, self._parts.proposer, self._files)
-        await prepared.make_formatted_users(settings, self._parts.proposer)
-        await logins.make_first_user(settings, self._parts.image, self._parts.proposer)
-        await listed_users.set_listed(settings, self._parts.image, self._parts.proposer, self._files)
-        await prepared.make_listed_topics(settings, self._parts.image, self._parts.proposer)
+        settings, image, proposer = self._parts.settings, self._parts.image, self._parts.proposer
+        await listed_users.remove_unlisted(settings, image, proposer, self._files)
+        await prepared.make_formatted_users(settings, proposer)
+        await logins.make_first_user(settings, image, proposer)
+        await listed_users.set_listed(settings, image, proposer, self._files)
+        await prepared.make_listed_topics(settings, image, proposer)
 
     def _new_log(self, *, is_copy: bool) -> MetadataLog:
         assert self._cluster.internal_address is not None, "the internal listener starts first"
         me = QuorumMember(self._parts.me.node_id, *self._cluster.internal_address, is_voter=True)
         founders = Configuration() if self._parts.me.has_joined else Configuration((me,))
         return MetadataLog(
-            os.path.join(self.folder.path, METADATA_FOLDER),
+            self._metadata,
             self._parts.disk.files,
             apply=self._parts.image.begin_entry,
             take_snapshot=self._parts.image.capture,

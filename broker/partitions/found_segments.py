@@ -287,15 +287,10 @@ class StartupRepair:
 
 
 def _warn_of_gaps(verdict: FolderVerdict, count: int) -> None:
-    parts = {"metadata": {Finding.COPIED_METADATA}, "topics": {Finding.COPIED_TOPICS, Finding.LOST_TOPICS}}
-    copies = " and ".join(name for name, findings in parts.items() if verdict & findings)
-    is_lost = Finding.LOST_JOURNAL in verdict
+    what = f"the data folder was restored or copied ({' and '.join(verdict.copied_parts)})"
+    what = "the journal has lost entries" if Finding.LOST_JOURNAL in verdict else what
+    gaps = f"each partition that only this node writes ({count}) continues after a gap in its offsets"
+    effect = f"{gaps}, in a new leader epoch" if count else "no partition depends on this node alone"
     logger.warning(
-        "%s: %s%s",
-        "the journal has lost entries" if is_lost else f"the data folder was restored or copied ({copies})",
-        f"each partition that only this node writes ({count}) continues after a gap in its offsets, in a new "
-        "leader epoch"
-        if count
-        else "no partition depends on this node alone",
-        "" if is_lost or Finding.LOST_TOPICS in verdict else MOVE_ADVICE,
+        "%s: %s%s", what, effect, "" if verdict & {Finding.LOST_JOURNAL, Finding.LOST_TOPICS} else MOVE_ADVICE
     )

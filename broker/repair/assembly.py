@@ -40,7 +40,7 @@ class RepairServices:
         self.changes = HolderChanges(parts, self.transfers, self._before_copies, call_peer)
         self.reconciler = Reconciler(parts, self.changes, log_config)
         self.inventory = Inventory(parts, store, self.changes, copy_reads, log_config)
-        self.is_running = self._was_started = False
+        self._was_started = False
 
     def peer_handlers(self) -> dict[type, PeerHandler]:
         """The handlers, by request type."""
@@ -50,7 +50,7 @@ class RepairServices:
         """Start repairs, after the node has registered and recovered its partitions. A second call does nothing."""
         if self._was_started:
             return
-        self._was_started = self.is_running = self.transfers.is_serving = True
+        self._was_started = self.transfers.is_serving = True
         self._image.subscribe(self._follow)
         self.check_all()
 
@@ -61,9 +61,9 @@ class RepairServices:
 
     async def stop(self) -> None:
         """Abandon all work."""
-        if self.is_running:
+        if self.transfers.is_serving:
             self._image.unsubscribe(self._follow)
-        self._was_started, self.is_running = True, False
+        self._was_started = True
         for part in (self.reconciler, self.inventory, self.transfers):
             await part.stop()
 

@@ -21,6 +21,7 @@ from walrusmq.broker.repair.copy_reads import CopyReads, LogName
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
+from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.log.scanner import LogPlace
 from walrusmq.segments.sealed.copied_files import first_offsets_in, is_intact
@@ -57,15 +58,11 @@ class Mending:
         They stay in the metadata, because an operator may restore the file.
         """
         self._not_adopted: set[LogName] = set()
-        self._minute = self._lines = 0
+        self._lines = LogBudget(MAX_LINES_PER_MINUTE, 60)
 
     def log(self, level: int, text: str, *values: object) -> None:
         """Log a line, unless `MAX_LINES_PER_MINUTE` has been reached."""
-        if (minute := int(self._parts.clock.monotonic() // 60)) != self._minute:
-            self._minute, self._lines = minute, 0
-        self._lines += 1
-        if self._lines <= MAX_LINES_PER_MINUTE:
-            more = "; more such lines are left out for a minute" if self._lines == MAX_LINES_PER_MINUTE else ""
+        if (more := self._lines.admit(self._parts.clock.monotonic())) is not None:
             logger.log(level, f"{text}%s", *values, more)
 
     def is_given_up(self, name: SegmentName, segment: SealedSegment) -> bool:

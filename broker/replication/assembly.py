@@ -159,7 +159,4 @@ class ReplicationServices:
     def report_failed_sync(self) -> None:
         """Tell the cluster, in the background, that this node may have lost records."""
         if not self._tasks:
-            self._tasks.run(self._report_loss(), "reporting a failed sync")
-
-    async def _report_loss(self) -> None:
-        await self._cluster.report_loss()
+            self._tasks.run(self._cluster.report_loss(), "reporting a failed sync")

@@ -65,11 +65,7 @@ class FollowerLogs:
     """A store's `FollowerLog`s, one for each partition. A copy that was never written has no object and no file."""
 
     def __init__(
-        self,
-        resources: StoreResources,
-        register_folder: Callable[[PartitionKey], None],
-        expiration_ms: Callable[[], int],
-        callbacks: FollowerCallbacks,
+        self, resources: StoreResources, register_folder: Callable[[bytes, int], None], callbacks: FollowerCallbacks
     ) -> None:
         """``register_folder`` tells the store that a partition has a folder now."""
         self._resources = resources
@@ -85,7 +81,6 @@ class FollowerLogs:
         self._report_count = 0
         self._has_reported_all = False
         self.get = self._logs.get
-        self._expiration_ms = expiration_ms
         self._callbacks = callbacks
 
     def __iter__(self) -> Iterator[tuple[PartitionKey, FollowerLog]]:
@@ -98,7 +93,7 @@ class FollowerLogs:
     def add(self, key: PartitionKey, log: OpenLog, snapshot: Snapshot, config: LogConfig) -> FollowerLog:
         """Continue a log whose end and producer state are known."""
         assert key not in self._logs, "a partition has one open segment"
-        producers = Producers(self._expiration_ms(), self._totals)
+        producers = Producers(self._resources.producer_expiration_ms, self._totals)
         producers.restore(snapshot)
         follower = self._logs[key] = FollowerLog(
             self._resources, log, producers, config, self._callbacks.on_failed_sync
@@ -134,7 +129,7 @@ class FollowerLogs:
         self, key: PartitionKey, segment: OpenSegment, find: Callable[[], StoredCopy], config: LogConfig, *,
         is_member: bool,
     ) -> FollowerLog:  # fmt: skip
-        resources, producers = self._resources, Producers(self._expiration_ms())
+        resources, producers = self._resources, Producers(self._resources.producer_expiration_ms)
         try:
             stored = find()
             thread = resources.file_thread(stored.folder)
@@ -168,7 +163,7 @@ class FollowerLogs:
 
     async def producers_at_end(self, key: PartitionKey, log: OpenLog, at_start: Snapshot) -> Snapshot:
         """Compute the producer state at a copy's end from that at its start. Raises KafkaStorageError."""
-        resources, producers = self._resources, Producers(self._expiration_ms())
+        resources, producers = self._resources, Producers(self._resources.producer_expiration_ms)
         producers.restore(at_start)
         now_ms = resources.clock.now_ms()
         try:
@@ -234,7 +229,7 @@ class FollowerLogs:
         follower.close()
         folder = follower.log.folder
         if folder.is_made:
-            self._register_folder(key)
+            self._register_folder(*key)
         if folder.is_made and not folder.is_durable:  # from now on, the store assumes that the folder is durable
             self._resources.file_thread(folder).start(f"syncing the name of {folder.path}", folder.sync_name)
 

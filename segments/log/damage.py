@@ -18,7 +18,7 @@ from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_he
 from walrusmq.protocol.records.legacy import CRC_COVERS_FROM, CURRENT_MAGIC, MIN_BATCH_LENGTH
 from walrusmq.protocol.records.scan import DamagedLog, Read, scan_verified
 from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import UNFINISHED, write_exactly
+from walrusmq.runtime.whole_files import UNFINISHED, opened, write_exactly
 from walrusmq.segments.log.indexes import MAX_RELATIVE_OFFSET
 from walrusmq.segments.log.scanner import LogPlace, header_at, scan_log
 
@@ -55,11 +55,8 @@ def find_damage(read: Read, position: int, end: int, next_offset: int, place: Lo
     If there are none, the log ends in a torn tail. Raises OSError.
     """
     ranges: list[ByteRange] = []
-    following = next_whole_batch(read, position, end, next_offset, place)
-    if following is not None:
-        ranges.append(ByteRange(position, following))
-        for _ in _scan_past_damage(read, following, end, next_offset, place, ranges):
-            pass
+    for _ in _scan_past_damage(read, position, end, next_offset, place, ranges):
+        pass
     return ranges
 
 
@@ -209,8 +206,7 @@ def remove_ranges(files: Files, path: str, ranges: Sequence[ByteRange], kept_pat
 
     A crash leaves either the old log or the new one. If the disk has no room for the copies, they are removed again.
     """
-    fd = files.open(path)
-    try:
+    with opened(files, path) as fd:
         size = files.size(fd)
         is_tail = ranges[0].end == size
         starts = [0, *(batch_range.end for batch_range in ranges)]
@@ -227,23 +223,17 @@ def remove_ranges(files: Files, path: str, ranges: Sequence[ByteRange], kept_pat
         if is_tail:
             files.ftruncate(fd, ranges[0].start)
             return
-    finally:
-        files.close(fd)
     files.replace(path + UNFINISHED, path)
 
 
 def copy_out(files: Files, path: str, ranges: Sequence[ByteRange], kept_path: str) -> None:
     """Save these ranges of a file to `kept_path`. Raises OSError."""
-    fd = files.open(path)
-    try:
+    with opened(files, path) as fd:
         _copy(files, fd, ranges, kept_path)
-    finally:
-        files.close(fd)
 
 
 def _copy(files: Files, source: int, ranges: Sequence[ByteRange], path: str) -> None:
-    fd = files.open(path, create=True)
-    try:
+    with opened(files, path, create=True) as fd:
         position = 0
         for start, end in ranges:
             for at in range(start, end, COPY_BYTES):
@@ -252,6 +242,4 @@ def _copy(files: Files, source: int, ranges: Sequence[ByteRange], path: str) -> 
                 position += len(piece)
         files.ftruncate(fd, position)
         files.fdatasync(fd)
-    finally:
-        files.close(fd)
     files.sync_folder(path.rpartition("/")[0])  # the copy's name must be durable before the original loses the bytes

@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Collection, Mapping
 
 from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import read_whole, write_durably, write_exactly, write_whole
+from walrusmq.runtime.whole_files import opened, read_whole, write_durably, write_exactly, write_whole
 
 logger = logging.getLogger("walrusmq.segments")
 
@@ -86,11 +86,8 @@ class ExpectedFiles:
         try:
             if len(self._deleted) >= MAX_DELETED:
                 self._drop_deleted()
-            fd = self._files.open(self._path, create=True)
-            try:
+            with opened(self._files, self._path, create=True) as fd:
                 write_exactly(self._files, fd, lines, self._end)
-            finally:
-                self._files.close(fd)
         except OSError as error:
             self._warn_once(error)
         else:

@@ -32,7 +32,7 @@ class SegmentIndexes:
         self.times = TimeIndex(first_offset)
         self.max_timestamp = NO_TIMESTAMP
         self.aborts: Aborts | None = None
-        """A sealed log's aborted transactions. None until a reader needs them."""
+        """A sealed log's aborted transactions. None if it has none."""
         self.gaps: Gaps | None = None
         """The gaps in a sealed log's offsets. None if they aren't known."""
 

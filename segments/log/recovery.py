@@ -18,7 +18,7 @@ from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_he
 from walrusmq.protocol.records.scan import DamagedLog, Read, scan_headers
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.recovery_table import Verdict, judge
-from walrusmq.runtime.whole_files import write_exactly
+from walrusmq.runtime.whole_files import opened, write_exactly
 from walrusmq.segments.log.abort_files import find_aborts, read_aborts
 from walrusmq.segments.log.checkpoint import RecoveryPoint, read_checkpoint
 from walrusmq.segments.log.damage import (
@@ -125,11 +125,8 @@ class LogRecovery:
         if not point.position:
             self._producers.restore(decode_snapshot(point.producers))
             return
-        fd = self._files.open(self._path)
-        try:
+        with opened(self._files, self._path) as fd:
             self._begin_at(point, partial(self._files.pread, fd))
-        finally:
-            self._files.close(fd)
 
     def check_size(self) -> Verdict:
         """Whether the log is missing or short. The log's content isn't read. Raises OSError."""
@@ -184,8 +181,7 @@ class LogRecovery:
             self._files.sync_folder(self._folder.path)
             log.skip_to(0 if log.segment.is_replicated else self._synced_offset)
             return
-        fd = self._files.open(self._path)
-        try:
+        with opened(self._files, self._path) as fd:
             read = partial(self._files.pread, fd)
             if point is None or point.position > end or from_start:
                 self._load_producers()
@@ -204,8 +200,6 @@ class LogRecovery:
                 self._prepare_gap(self._synced_offset)
             if limit is None and not damage:
                 self._finish(fd, begin, size)
-        finally:
-            self._files.close(fd)
         if damage:
             self._scan_without(damage, begin, missing)
         log.synced_to(log.end_offset, log.position, log.indexes.max_timestamp)
@@ -225,11 +219,9 @@ class LogRecovery:
         left = self.recovery.cut_bytes
         if left < HEADER_BYTES or self._has_lost_power:
             return False
-        fd = self._files.open(self._path)
-        try:  # a killed process leaves only a partial batch, so a bad one of full length counts as a loss
+        # A killed process leaves only a partial batch, so a bad one of full length counts as a loss.
+        with opened(self._files, self._path) as fd:
             return parse_header(self._files.pread(fd, HEADER_BYTES, log.position)).size_bytes <= left
-        finally:
-            self._files.close(fd)
 
     def cut_to_prefix(self, *, is_kept: bool) -> None:
         """Truncate the log where `scan_prefix` stopped, and sync it.
@@ -243,11 +235,8 @@ class LogRecovery:
             return
         if is_kept and log.position < size:
             remove_ranges(self._files, self._path, [ByteRange(log.position, size)], self._folder.path_aside(self._path))
-        fd = self._files.open(self._path)
-        try:
+        with opened(self._files, self._path) as fd:
             self._finish(fd, log.checkpoint_position, size)
-        finally:
-            self._files.close(fd)
 
     def _remove_proofs(self) -> None:
         """Remove the checkpoint and the indexes, because they describe bytes that the log no longer has."""
@@ -334,13 +323,10 @@ class LogRecovery:
             self._remove_proofs()
         recovery.cut_bytes, recovery.cut_reason = 0, ""
         self._log_start_offset = sys.maxsize  # the mark that allows the new gaps may be missing on a full disk
-        fd = files.open(self._path)
-        try:
+        with opened(files, self._path) as fd:
             size = files.size(fd)
             self._scan_from_here(partial(files.pread, fd), size)
             self._finish(fd, begin, size)
-        finally:
-            files.close(fd)
         recovery.damaged_bytes = sum(batch_range.end - batch_range.start for batch_range in damage)
         logger.error(
             "%s (%s) is damaged at byte %d, after offset %d (%s): %d bytes can't be read and are kept in %s; %s. %s",

@@ -19,7 +19,8 @@ from walrusmq.protocol.errors import KafkaStorageError
 from walrusmq.protocol.records.scan import DamagedLog, Read
 from walrusmq.runtime.background import Background, Pace
 from walrusmq.runtime.files import Files
-from walrusmq.segments.log.abort_files import find_aborts, read_aborts, write_aborts
+from walrusmq.runtime.whole_files import opened
+from walrusmq.segments.log.abort_files import read_aborts, write_aborts
 from walrusmq.segments.log.damage import describe_missing, scan_intact
 from walrusmq.segments.log.gaps import load_gaps
 from walrusmq.segments.log.handles import LogFile
@@ -28,7 +29,7 @@ from walrusmq.segments.log.indexes import SegmentIndexes
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import ABORTS, PartitionFolder
 from walrusmq.segments.log.scanner import LogPlace, scan_log
-from walrusmq.segments.log.transactions import NO_ABORTS, Aborts
+from walrusmq.segments.log.transactions import NO_ABORTS, AbortFinder, Aborts, marker_at
 from walrusmq.segments.segment import SealedSegment
 
 logger = logging.getLogger("walrusmq.segments")
@@ -76,9 +77,7 @@ class SealedLog:
         "_cache",
         "_damage",
         "_files",
-        "_finding_aborts",
         "_folder",
-        "_is_checked",
         "_is_closed",
         "_is_rebuilding",
         "_is_suspect",
@@ -113,13 +112,10 @@ class SealedLog:
         self._skips_damage = False
         self._runs: list[Run] | None = None
         self._must_verify = is_suspect
-        self._is_checked = self._is_closed = False
-        self._is_rebuilding = False
-        self._is_suspect = False
-        self._finding_aborts: asyncio.Future[Aborts] | None = None
+        self._is_closed = self._is_rebuilding = self._is_suspect = False
 
     def indexes(self) -> SegmentIndexes:
-        """Load the indexes.
+        """Load the indexes, and the aborted transactions.
 
         Raises IndexBeingRebuilt during a long rebuild, and OSError for disk errors.
         """
@@ -146,11 +142,7 @@ class SealedLog:
         indexes = self.indexes()
         if self._runs is not None:  # without its abort marker, a client would skip the producer's later records too
             raise KafkaStorageError(f"{self.file.path} is damaged, and its aborted transactions wait for its salvage")
-        if indexes.aborts is None:
-            aborts = self._load_aborts()
-            self._cache.remove(self)  # its size changes
-            indexes.aborts = aborts
-            self._cache.put(self, indexes)
+        assert indexes.aborts is not None, "they are loaded with the indexes"
         return indexes.aborts
 
     def mark_suspect(self) -> None:
@@ -162,7 +154,7 @@ class SealedLog:
     def repair(self) -> None:
         """After a scan has found damage, verify the whole log and request its repair. Raises OSError."""
         if not (self._is_rebuilding or self._is_closed):
-            self._must_verify, self._is_checked = True, False
+            self._must_verify = True
             self._cache.remove(self)
             with suppress(IndexBeingRebuilt):
                 self.indexes()
@@ -170,11 +162,10 @@ class SealedLog:
     def adopt(self, log: OpenLog) -> None:
         """Adopt a newly sealed segment's open file and in-memory indexes, which match its metadata."""
         self.file = log.file
-        self._is_checked = True
         log.indexes.gaps = log.place().gaps
         if log.transactions.has_all_aborts:
             log.indexes.aborts = log.transactions.aborts
-        self._cache.put(self, log.indexes)
+            self._cache.put(self, log.indexes)
 
     def close(self) -> None:
         """Release the segment, which is no longer read."""
@@ -185,83 +176,63 @@ class SealedLog:
     def _load(self) -> SegmentIndexes:
         if self._is_rebuilding:
             raise IndexBeingRebuilt(f"the index of {self.file.path} is being rebuilt")
-        if self._damage is None and not self._is_checked:
-            size = self._files.size_of(self.file.path) or 0
-            if size < self.segment.size_bytes:
-                self._damage = f"only {size} of its {self.segment.size_bytes} bytes are there"
-            self._is_checked = True
+        segment, files = self.segment, self._files
+        if self._damage is None and (size := files.size_of(self.file.path) or 0) < segment.size_bytes:
+            self._damage = f"only {size} of its {segment.size_bytes} bytes are there"
         if self._damage is not None and not self._skips_damage:
             if self._report_damage(self._folder, self.segment, self._damage):
                 raise IndexBeingRebuilt(f"{self.file.path} is being mended: {self._damage}")
             self._skips_damage = True
-        segment = self.segment
-        index_files = IndexFiles(self._files, self._folder, segment.id, segment.generation)
+        index_files = IndexFiles(files, self._folder, segment.id, segment.generation)
         indexes, covered = SegmentIndexes(segment.first_offset), 0
         if not (self._must_verify or self._skips_damage):
-            indexes, covered = index_files.load(segment.first_offset, segment.size_bytes)
-            if index_files.are_behind(segment.size_bytes):
-                logger.warning("%s: rebuilding its index from the log", self.file.path)
-        indexes.gaps = load_gaps(self._files, self.file.path, segment)
+            end = segment.size_bytes, segment.end_offset
+            aborts = read_aborts(files, self._aborts_path(), *end) if segment.abort_count else None
+            lacks_aborts = segment.abort_count and aborts is None
+            if not lacks_aborts:
+                indexes, covered = index_files.load(segment.first_offset, segment.size_bytes)
+                indexes.aborts = aborts
+            if lacks_aborts or index_files.are_behind(segment.size_bytes):
+                what = "aborted transactions" if lacks_aborts else "index"
+                logger.warning("%s: rebuilding its %s from the log", self.file.path, what)
+        indexes.gaps = load_gaps(files, self.file.path, segment)
         if covered == segment.size_bytes:
             indexes.max_timestamp = segment.max_timestamp
             return indexes
-        rebuild = (
-            partial(self._find_runs, indexes) if self._skips_damage else partial(self._rebuild, index_files, indexes)
-        )
+        rebuild = partial(self._find_runs if self._skips_damage else partial(self._rebuild, index_files), indexes)
         if segment.size_bytes - covered > INLINE_REBUILD_BYTES:
             self._is_rebuilding = True
             self._background.run(rebuild).add_done_callback(self._rebuild_ended)
             raise IndexBeingRebuilt(f"the index of {self.file.path} is being rebuilt")
         return self._apply_rebuild(rebuild()) or self._load()
 
-    def _load_aborts(self) -> Aborts:
-        segment = self.segment
-        path = self._folder.file(segment.id, ABORTS, segment.generation)
-        try:
-            if self._finding_aborts is None:
-                aborts = read_aborts(self._files, path, segment.size_bytes, segment.end_offset)
-                if aborts is not None:
-                    return aborts
-                logger.warning("%s: rebuilding its aborted transactions from the log", self.file.path)
-                if segment.size_bytes <= INLINE_REBUILD_BYTES:
-                    return self._rebuild_aborts(path, self.place())
-                self._finding_aborts = self._background.run(partial(self._rebuild_aborts, path, self.place()))
-            if not self._finding_aborts.done():
-                raise IndexBeingRebuilt(f"the aborted transactions of {self.file.path} are being rebuilt")
-            finding, self._finding_aborts = self._finding_aborts, None
-            return finding.result()
-        except DamagedLog as damage:
-            self.mark_suspect()
-            raise KafkaStorageError(f"{self.file.path} is damaged: {damage}") from damage
-
-    def _rebuild_aborts(self, path: str, place: LogPlace) -> Aborts:
-        """Rebuild the `.aborts` file from the log. Safe on any thread. Raises DamagedLog, OSError."""
-        segment = self.segment
-        with self._reading() as read:
-            aborts = find_aborts(read, segment.size_bytes, place, segment.crossing_aborts)
-        try:
-            write_aborts(self._files, path, aborts, segment.size_bytes, segment.end_offset)
-        except OSError as error:
-            logger.warning("%s couldn't be written: %s", path, error)
-        return aborts
-
     def _rebuild(self, index_files: IndexFiles, indexes: SegmentIndexes) -> _Rebuilt:
         """Verify and index the rest of the log, and write its index files. Any thread may call this. Raises OSError."""
         place, pace = LogPlace.of_sealed(self.segment, indexes.gaps), Pace()
         offset, begin = indexes.offsets.floor_position(place.size_bytes)
+        lacks_aborts = self.segment.abort_count and indexes.aborts is None
+        finder = AbortFinder(self.segment.crossing_aborts)
         try:
             with self._reading() as read:
                 for position, header in scan_log(read, begin, place.size_bytes, offset, place):
                     indexes.add_batch(header.base_offset, position, header.max_timestamp)
+                    if lacks_aborts:
+                        finder.observe(header, marker_at(read, position, header))
                     self._yield_to_loop(pace)
         except DamagedLog as damage:
             return _Rebuilt(indexes, str(damage))
         try:
+            if lacks_aborts:
+                indexes.aborts = finder.aborts
+                write_aborts(self._files, self._aborts_path(), finder.aborts, place.size_bytes, place.end_offset)
             if index_files.are_behind(place.size_bytes):
                 index_files.write(index_files.next_blocks(indexes, place.size_bytes, place.end_offset))
         except OSError as error:
             logger.warning("%s: its index couldn't be written: %s", self.file.path, error)
         return _Rebuilt(indexes)
+
+    def _aborts_path(self) -> str:
+        return self._folder.file(self.segment.id, ABORTS, self.segment.generation)
 
     def _find_runs(self, indexes: SegmentIndexes) -> _Rebuilt:
         """Index the intact batches of a damaged log, in memory only. Any thread may call this. Raises OSError."""
@@ -294,11 +265,8 @@ class SealedLog:
     @contextmanager
     def _reading(self) -> Iterator[Read]:
         """Open the log with a separate descriptor, so that any thread can read it."""
-        fd = self._files.open(self.file.path)
-        try:
+        with opened(self._files, self.file.path) as fd:
             yield partial(self._files.pread, fd)
-        finally:
-            self._files.close(fd)
 
     def _apply_rebuild(self, rebuilt: _Rebuilt) -> SegmentIndexes | None:
         if rebuilt.damage is not None:

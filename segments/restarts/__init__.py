@@ -3,5 +3,5 @@
 - ``clean_stop`` records where each log ends, so that the next start needn't scan.
 - ``folder_use`` gathers the evidence of a power loss or a restored backup, and ``verdict`` judges it.
 - ``unrecorded`` finds segments that the metadata lacks.
-- ``old_gaps`` prepares the logs of earlier releases for recovery.
+- ``old_logs`` prepares the logs of earlier releases for recovery.
 """

@@ -10,6 +10,7 @@ import logging
 from collections.abc import Iterable
 
 from walrusmq.runtime.files import Files
+from walrusmq.runtime.whole_files import opened
 from walrusmq.segments.log.checkpoint import Points, RecoveryPoint, leave_marker
 from walrusmq.segments.log.index_files import IndexBlocks, IndexFiles
 from walrusmq.segments.log.open_log import OpenLog
@@ -64,11 +65,8 @@ class CleanStop:
 
 def _sync_last_log(files: Files, folder: PartitionFolder) -> None:
     for segment_id, generation in sorted(folder.logs() if files.exists(folder.path) else ())[-1:]:
-        fd = files.open(folder.file(segment_id, LOG, generation))
-        try:
+        with opened(files, folder.file(segment_id, LOG, generation)) as fd:
             folder.sync_log(fd, segment_id)
-        finally:
-            files.close(fd)
         folder.sync()
 
 

@@ -10,9 +10,8 @@ import logging
 
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import UNFINISHED, read_whole, write_whole
-from walrusmq.segments.log.checkpoint import MARKER_FILE, read_marker
-from walrusmq.segments.log.partition_folder import LOG, PartitionFolder, parse_folder_name
-from walrusmq.segments.restarts.verdict import Action, Evidence, Finding, FolderVerdict, judge
+from walrusmq.segments.log.checkpoint import MARKER_FILE
+from walrusmq.segments.restarts.verdict import Action, Evidence, FolderVerdict, judge
 from walrusmq.segments.stamps import Stamp, is_other_id, read_stamp, stamp, void_stamp
 
 logger = logging.getLogger("walrusmq.segments")
@@ -34,25 +33,6 @@ def record_use(files: Files, folder: str, boot_id: str | None = None) -> None:
     use = files.boot_id() if boot_id is None else boot_id, str(files.folder_id(f"{folder}/{TOPICS_FOLDER}"))
     if use != _last_use(files, folder):
         write_whole(files, f"{folder}/{USE_FILE}", " ".join(use).encode())
-
-
-def add_empty_logs(files: Files, folder: str) -> None:
-    """Create the log files of empty open segments, in a folder from the first release.
-
-    That release didn't create them, and recovery would now report them as lost. Raises OSError.
-    """
-    topics, points = f"{folder}/{TOPICS_FOLDER}", read_marker(files, folder)
-    for key in map(parse_folder_name, files.listdir(topics) if files.exists(topics) else ()):
-        if key is None or (key in points and points[key].position):
-            continue
-        partition = PartitionFolder(files, topics, "", *key)
-        try:
-            last = max(partition.segment_ids(), default=1)
-            if partition.had_log(last) and last not in dict(partition.logs()):
-                files.close(files.open(partition.file(last, LOG), create=True))
-                files.sync_folder(partition.path)
-        except OSError as error:  # one partition's bad folder must not stop the node
-            logger.warning("%s couldn't be given an empty log: %s", partition.path, error)
 
 
 def is_new_boot(files: Files, folder: str) -> bool:
@@ -99,13 +79,8 @@ class FolderStamps:
 
     def keep(self, verdict: FolderVerdict) -> None:
         """Make the outdated parts count as such until `renew`, because a start removes evidence. Raises OSError."""
-        parts = (
-            (self._metadata, {Finding.COPIED_METADATA}),
-            (self._topics, {Finding.COPIED_TOPICS, Finding.LOST_TOPICS}),
-        )
-        for path, findings in parts:
-            may_stay = verdict.demands(Action.ALLOW_MOVE) and read_stamp(self._files, path) is Stamp.FOREIGN
-            if verdict & findings and not may_stay:
+        for path in (f"{self._folder}/{name}" for name in verdict.copied_parts):
+            if not (verdict.demands(Action.ALLOW_MOVE) and read_stamp(self._files, path) is Stamp.FOREIGN):
                 void_stamp(self._files, path)
 
     def renew(self, verdict: FolderVerdict | None = None) -> None:

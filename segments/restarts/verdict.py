@@ -1,7 +1,7 @@
 """What has happened to a data folder since its last use, and what a starting node does about it. No I/O.
 
-`judge` turns the `Evidence` into findings, and `TABLE` gives each finding its actions. Several findings may apply, and
-the node takes the actions of all of them. ``docs/data-folder.md`` explains each row.
+`judge` turns the `Evidence` into rows of the table `Finding`. Several rows may apply, and the node takes the actions
+of all of them. ``docs/data-folder.md`` explains each row.
 
 Some evidence arrives only when the journal and the metadata log are read. So a start judges twice: the first verdict
 says how to read those two, and everything else gets the second.
@@ -42,24 +42,6 @@ class Evidence(NamedTuple):
     has_peers: bool = False
 
 
-class Finding(Enum):
-    """A row of the table. The value is what the node concludes."""
-
-    CLEAN_STOP = "the end of each log is known"
-    CRASH = "a log may end in a torn write"
-    REBOOT = "unsynced sectors may be missing, in any order"
-    POWER_LOSS = "records that weren't synced may be lost"
-    NO_RUN = "the records may not be those of the last run"
-    COPIED_METADATA = "the metadata may be outdated"
-    COPIED_TOPICS = "any log may be outdated"
-    MAYBE_MOVED = "the copy may be the node's latest state"
-    LOST_JOURNAL = "any log may lack its last records"
-    UNMOUNTED_TOPICS = "the topics' volume may not be mounted"
-    LOST_TOPICS = "the records are gone, and other nodes have copies"
-    FORGOTTEN_METADATA = "the node has forgotten its votes"
-    MISSING_METADATA = "nobody can say what the records belong to"
-
-
 class Action(Flag):
     """What a start does besides opening each log at its recorded end."""
 
@@ -87,29 +69,37 @@ class Action(Flag):
 
 _OUTDATED = Action.SCAN | Action.SKIP_OFFSETS | Action.REPORT_LOSS
 
-TABLE = {
-    Finding.CLEAN_STOP: Action.NONE,
-    Finding.CRASH: Action.SCAN,
-    Finding.REBOOT: Action.EXPECT_HOLES,
-    Finding.POWER_LOSS: Action.REPORT_UNSYNCED,
-    Finding.NO_RUN: Action.REPORT_LOSS,
-    Finding.COPIED_METADATA: _OUTDATED | Action.RAISE_FLOORS | Action.ABSTAIN,
-    Finding.COPIED_TOPICS: _OUTDATED,
-    Finding.MAYBE_MOVED: Action.ALLOW_MOVE,
-    Finding.LOST_JOURNAL: _OUTDATED,
-    Finding.UNMOUNTED_TOPICS: Action.AWAIT_TOPICS,
-    Finding.LOST_TOPICS: _OUTDATED,
-    Finding.FORGOTTEN_METADATA: Action.ABSTAIN,
-    Finding.MISSING_METADATA: Action.REFUSE,
-}
+
+class Finding(Enum):
+    """The table: each row has what the node concludes, and what it does. `judge` says what was found."""
+
+    CLEAN_STOP = "the end of each log is known", Action.NONE
+    CRASH = "a log may end in a torn write", Action.SCAN
+    REBOOT = "unsynced sectors may be missing, in any order", Action.EXPECT_HOLES
+    POWER_LOSS = "records that weren't synced may be lost", Action.REPORT_UNSYNCED
+    NO_RUN = "the records may not be those of the last run", Action.REPORT_LOSS
+    COPIED_METADATA = "the metadata may be outdated", _OUTDATED | Action.RAISE_FLOORS | Action.ABSTAIN
+    COPIED_TOPICS = "any log may be outdated", _OUTDATED
+    MAYBE_MOVED = "the copy may be the node's latest state", Action.ALLOW_MOVE
+    LOST_JOURNAL = "any log may lack its last records", _OUTDATED
+    UNMOUNTED_TOPICS = "the topics' volume may not be mounted", Action.AWAIT_TOPICS
+    LOST_TOPICS = "the records are gone, and other nodes have copies", _OUTDATED
+    FORGOTTEN_METADATA = "the node has forgotten its votes", Action.ABSTAIN
+    MISSING_METADATA = "nobody can say what the records belong to", Action.REFUSE
 
 
 class FolderVerdict(frozenset[Finding]):
     """The findings of one start."""
 
+    @property
+    def copied_parts(self) -> list[str]:
+        """The names of the data folder's parts that count as copies."""
+        rows = {"metadata": {Finding.COPIED_METADATA}, "topics": {Finding.COPIED_TOPICS, Finding.LOST_TOPICS}}
+        return [name for name, findings in rows.items() if self & findings]
+
     def demands(self, action: Action) -> bool:
         """Whether any of the findings has this action."""
-        return any(action in TABLE[finding] for finding in self)
+        return any(action in finding.value[1] for finding in self)
 
 
 def judge(found: Evidence) -> FolderVerdict:

@@ -7,8 +7,7 @@ from __future__ import annotations
 
 import errno
 import logging
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 
@@ -16,7 +15,7 @@ from walrusmq.protocol.records.header import HEADER_BYTES, parse_header
 from walrusmq.protocol.records.scan import DamagedLog, Read, scan_headers
 from walrusmq.runtime.background import Pace
 from walrusmq.runtime.files import Files
-from walrusmq.runtime.whole_files import read_exactly, write_exactly, write_whole
+from walrusmq.runtime.whole_files import opened, read_exactly, write_exactly, write_whole
 from walrusmq.segments.log.abort_files import write_aborts
 from walrusmq.segments.log.damage import ByteRange, remove_ranges
 from walrusmq.segments.log.gaps import Gaps, decode_gaps, load_gaps
@@ -47,7 +46,7 @@ def read_part(files: Files, path: str, position: int, end: int | None) -> bytes:
     """The next part of a file, up to ``end`` if given. Empty past the end, or if the file doesn't exist."""
     size = PART_BYTES if end is None else min(PART_BYTES, end - position)
     try:
-        with _opened(files, path) as fd:
+        with opened(files, path) as fd:
             return read_exactly(files, fd, size, position)
     except FileNotFoundError:
         return b""
@@ -65,7 +64,7 @@ def first_offsets_in(files: Files, path: str) -> list[int]:
     """
     headers = []
     try:
-        with suppress(DamagedLog), _opened(files, path) as fd:
+        with suppress(DamagedLog), opened(files, path) as fd:
             for _, header in islice(scan_log(partial(files.pread, fd), 0, files.size(fd), 0, LogPlace(0, None)), 2):
                 headers.append(header)
     except OSError as error:
@@ -83,7 +82,7 @@ def is_of_another_segment(first_offsets: list[int], segment: SealedSegment) -> b
 def cut(files: Files, path: str, size_bytes: int) -> None:
     """Truncate a log to its sealed size. Its modification time is kept, because retention may depend on it."""
     written_ms = files.modified_ms(path)
-    with _opened(files, path) as fd:
+    with opened(files, path) as fd:
         files.ftruncate(fd, size_bytes)
     files.set_modified_ms(path, written_ms)
 
@@ -94,7 +93,7 @@ def set_aside_surplus(files: Files, folder: PartitionFolder, segment_id: int, en
     The first ``size_bytes`` are known to be sealed, and stay whatever their offsets say.
     """
     path, start = folder.file(segment_id, LOG), None
-    with suppress(FileNotFoundError, DamagedLog), _opened(files, path) as fd:
+    with suppress(FileNotFoundError, DamagedLog), opened(files, path) as fd:
         size = files.size(fd)
         headers = scan_headers(partial(files.pread, fd), size_bytes, size)
         start = next((at for at, header in headers if header.base_offset >= end_offset), None)
@@ -112,7 +111,7 @@ def set_aside_surplus(files: Files, folder: PartitionFolder, segment_id: int, en
 def is_intact(files: Files, path: str, place: LogPlace) -> bool:
     """Whether a log can be read and verified up to `place.size_bytes`. Raises OSError unless the file is to blame."""
     try:
-        with _opened(files, path) as fd:
+        with opened(files, path) as fd:
             pace, end = Pace(), min(place.size_bytes, files.size(fd))
             for _ in scan_log(partial(files.pread, fd), 0, end, place.first_offset, place):
                 pace.step()
@@ -123,15 +122,6 @@ def is_intact(files: Files, path: str, place: LogPlace) -> bool:
             raise
         end = 0
     return end == place.size_bytes
-
-
-@contextmanager
-def _opened(files: Files, path: str, *, create: bool = False) -> Iterator[int]:
-    fd = files.open(path, create=create)
-    try:
-        yield fd
-    finally:
-        files.close(fd)
 
 
 class LogCopy:
@@ -191,7 +181,7 @@ class LogCopy:
         """Store bytes that `check` must verify later."""
         if not position and not self._files.exists(self._folder.path):
             self._folder.create(self.path)
-        with _opened(self._files, self.path, create=not position) as fd:
+        with opened(self._files, self.path, create=not position) as fd:
             write_exactly(self._files, fd, data, position)
 
     def check(self) -> str | None:
@@ -199,7 +189,7 @@ class LogCopy:
         files, begin = self._files, self.position
         self._pending.clear()
         try:
-            with _opened(files, self.path) as fd:
+            with opened(files, self.path) as fd:
                 end = min(files.size(fd), self._segment.size_bytes)
                 damage = self._advance(partial(files.pread, fd), end, begin + PART_BYTES)
                 self.was_damaged |= damage is not None and end == self._segment.size_bytes
@@ -244,7 +234,7 @@ class LogCopy:
             cut(files, self.path, segment.size_bytes)
         if written_ms >= 0:
             files.set_modified_ms(self.path, written_ms)
-        with _opened(files, self.path) as fd:
+        with opened(files, self.path) as fd:
             folder.sync_log(fd, segment.id)
         index_files = IndexFiles(files, folder, segment.id, segment.generation)
         if index_files.are_behind(self.position):

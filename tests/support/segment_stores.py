@@ -76,6 +76,8 @@ def a_store(
 
 def start_store(store: SegmentStore, *, is_restored: bool = False) -> None:
     """Start a store that has no node, and so no stamps."""
+    store.files.mkdir(store.folders.path)
+    store.files.sync_folder(store.folder)
     found = Evidence(
         topics=Stamp.VOID if is_restored else Stamp.OWN,
         is_new_boot=is_new_boot(store.files, store.folder),

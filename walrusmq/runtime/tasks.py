@@ -47,9 +47,9 @@ class Tasks:
 
     def __init__(self, logger: logging.Logger) -> None:
         self._logger = logger
-        self._running: set[asyncio.Task[None]] = set()
+        self._running: set[asyncio.Task[object]] = set()
 
-    def run(self, work: Coroutine[Any, Any, None], name: str) -> None:
+    def run(self, work: Coroutine[Any, Any, object], name: str) -> None:
         """Start a task. ``name`` identifies it in the log if it fails."""
         task = asyncio.get_running_loop().create_task(work, name=name)
         self._running.add(task)
@@ -83,7 +83,7 @@ class Tasks:
             task.cancel()
         await asyncio.gather(*self._running, return_exceptions=True)
 
-    def _ended(self, task: asyncio.Task[None]) -> None:
+    def _ended(self, task: asyncio.Task[object]) -> None:
         self._running.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
             self._logger.error("%s failed", task.get_name(), exc_info=error)

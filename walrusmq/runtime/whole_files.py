@@ -6,6 +6,7 @@ import contextlib
 import errno
 import os
 import sys
+from collections.abc import Iterator
 
 from walrusmq.runtime.files import Buffer, Files
 
@@ -14,6 +15,16 @@ UNFINISHED = ".new"
 
 MAX_SMALL_FILE_BYTES = 1 << 30
 """The most that `read_whole` reads. None of our metadata or index files is that large."""
+
+
+@contextlib.contextmanager
+def opened(files: Files, path: str, *, create: bool = False) -> Iterator[int]:
+    """Keep a file open for a block. Raises OSError."""
+    fd = files.open(path, create=create)
+    try:
+        yield fd
+    finally:
+        files.close(fd)
 
 
 def write_exactly(files: Files, fd: int, data: Buffer, position: int) -> None:

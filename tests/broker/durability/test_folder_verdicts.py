@@ -20,7 +20,7 @@ from walrusmq.broker.metadata.commands import Loss
 from walrusmq.broker.node import Node
 from walrusmq.broker.partitions.found_segments import StartupRepair
 from walrusmq.cli.recover import recover
-from walrusmq.segments.restarts.verdict import TABLE, Finding
+from walrusmq.segments.restarts.verdict import Finding
 
 PAGE = Path(__file__).parents[3] / "docs" / "data-folder.md"
 JUMPED = 10**12
@@ -74,7 +74,7 @@ def confirm_move(path, capsys):
 def test_the_page_has_the_codes_table_and_each_row_has_a_test():
     rows = [line.strip("| ").split(" | ") for line in PAGE.read_text().splitlines() if line.startswith("| `")]
     shown = [(name.strip("`"), concluded, re.findall("`(.*?)`", done)) for name, _, concluded, done in rows]
-    assert shown == [(each.name, each.value, [action.name for action in TABLE[each]]) for each in Finding]
+    assert shown == [(each.name, each.value[0], [action.name for action in each.value[1]]) for each in Finding]
     assert [each for each in Finding if not any(f"test_row_{each.name.lower()}_" in name for name in globals())] == []
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from support.crash_disk import CrashDisk
 from support.sealed_copies import flip
-from support.segment_stores import Image, a_partition, a_store, acknowledged, append, read_bytes, roll
+from support.segment_stores import Image, a_partition, a_store, acknowledged, append, roll
 from support.transactional_log import abort, commit, committed, write
 from support.waiting import until
 
@@ -155,7 +155,6 @@ async def test_readers_wait_while_the_aborts_of_a_large_log_are_rebuilt(
     await log.stop()
     log.files("*.aborts")[0].unlink()
     partition = log.start()
-    assert read_bytes(partition, 0)
     monkeypatch.setattr(sealed_log, "INLINE_REBUILD_BYTES", 0)
     assert read_committed(partition, 0, 1000, minimum_one=True).records is None
     await until(lambda: committed(partition) == [b"committed"])
