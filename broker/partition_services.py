@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 from walrusmq.broker.cluster.cluster import Cluster
 from walrusmq.broker.compaction.cleaner import Cleaner
 from walrusmq.broker.data_folder import DataFolder
+from walrusmq.broker.metadata.commands import AGEING_LEVEL
 from walrusmq.broker.metadata.placement import is_compacted
 from walrusmq.broker.partitions.earlier_batches import EarlierBatches
 from walrusmq.broker.partitions.found_segments import StartupRepair
@@ -97,6 +98,7 @@ class PartitionServices:
             ask_about_earlier=lambda partition, batch, retry: services().led.earlier.ask_nodes(partition, batch, retry),
             remote_reader=lambda: services()._remote_reads,
             mender=lambda folder, segment, why: services()._report_damage(folder, segment, why),
+            journals_starts=lambda: services()._parts.image.feature_level >= AGEING_LEVEL,
             follower=FollowerCallbacks(
                 report_loss=lambda only: services()._cluster.report_loss(only),
                 on_failed_sync=lambda: replication().report_failed_sync(),

@@ -53,7 +53,7 @@ class StoreCounters:
         self.syncs = 0
         """Calls of fdatasync that the commit thread makes for batches, in their logs or in the journal."""
         self.sync_seconds = 0.0
-        """The time spent in those syncs, including syncs of folders."""
+        """The time spent in those syncs."""
         self.sync_began_at = 0.0
         """When the running sync began; 0 if there is none."""
         self.recent_syncs: RecentSyncs | None = None

@@ -85,6 +85,7 @@ class StoreResources:
         remote_reader: Callable[[], RemoteReader] | None,
         mender: ReportDamage | None,
         clients_now_ms: Callable[[], int] | None,
+        journals_starts: Callable[[], bool],
     ) -> None:
         self.files = files
         self.clock = clock
@@ -93,6 +94,8 @@ class StoreResources:
 
         The test kit passes it, because tests may freeze their clients' time.
         """
+        self.journals_starts = journals_starts
+        """Says whether the journal may hold a segment's first files, which earlier releases can't replay."""
         self.lease = Lease(clock.monotonic)
         """The right to append to any partition."""
         self.counters = counters

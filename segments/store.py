@@ -47,6 +47,8 @@ class NodeCallbacks(NamedTuple):
     """Returns the reader for sealed segments of which this node has no copy."""
     mender: ReportDamage | None = None
     """Requests the repair of a damaged sealed log."""
+    journals_starts: Callable[[], bool] = lambda: False
+    """See `StoreResources.journals_starts`."""
     follower: FollowerCallbacks = FollowerCallbacks()
 
 
@@ -90,7 +92,7 @@ class SegmentStore:
         self.resources = resources = StoreResources(
             files, clock, max_open_files, fsync_interval_ms, slicer, counters=self.counters,
             slow_writes=self.slow_writes, remote_reader=callbacks.remote_reader, mender=callbacks.mender,
-            clients_now_ms=clients_now_ms,
+            clients_now_ms=clients_now_ms, journals_starts=callbacks.journals_starts,
         )  # fmt: skip
         self.background = resources.background
         self.appends = AppendQueue(

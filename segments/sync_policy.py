@@ -8,6 +8,7 @@ from functools import partial
 from walrusmq.segments.log.checkpoint import RecoveryPoint
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.producers import Producers
+from walrusmq.segments.log.segment_start import SegmentStart
 from walrusmq.segments.log_config import FOREVER, Durability, LogConfig
 from walrusmq.segments.resources import StoreResources
 from walrusmq.segments.segment import OpenSegment
@@ -46,6 +47,32 @@ def sync_later(commit: CommitThread, log: OpenLog, config: LogConfig, done: Sync
     if config.flush_ms != FOREVER:
         commit.request_within(log, done, config.flush_ms)
     return True
+
+
+async def store_start(resources: StoreResources, start: SegmentStart, prepare: Callable[[], bool]) -> None:
+    """Make a segment's first files durable, if possible with a sync that many partitions share. Raises OSError.
+
+    ``prepare`` runs first, on the same thread, and returns whether the files are needed.
+    """
+    thread, commit = resources.file_thread(start.folder), resources.commit
+    is_shared = resources.journals_starts()
+
+    def write() -> bool:
+        """Returns whether the files still have to be made durable."""
+        if not prepare():
+            return False
+        if start.write() and is_shared:
+            return True
+        sync()
+        return False
+
+    def sync() -> None:
+        start.sync()
+        if len(start.folders) == 1 and commit.journal.has_starts:  # an earlier offer may have made the folder
+            start.folder.sync_name()
+
+    if await thread.run(write) and not await commit.keep_start(start):
+        await thread.run(sync)
 
 
 def begin_checkpoint(

@@ -97,7 +97,7 @@ class Monitor:
             if partition.is_open:
                 reason = partition.rollover_due(now_ms)
                 if reason is not None:
-                    self._rollovers.begin(partition, reason)
+                    self._rollovers.begin(partition, reason, can_wait=True)
             if count % PARTITIONS_PER_TURN == 0:
                 await asyncio.sleep(0)
 

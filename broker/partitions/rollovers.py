@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
+from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from enum import IntEnum
 from functools import partial
@@ -24,7 +26,7 @@ from walrusmq.protocol.errors import KafkaError, NotEnoughReplicas, NotEnoughRep
 from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentRequest
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.ranked_slots import RankedSlots
-from walrusmq.segments.leader.sealing import SegmentGone, seal
+from walrusmq.segments.leader.sealing import SegmentGone, outline, seal
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
 
 if TYPE_CHECKING:
@@ -48,6 +50,8 @@ OFFER_TIMEOUT_MS = 500
 ROTATING = frozenset({"entries", "bytes", "age", "manual", "rebalance"})
 #: How many segments a node closes at once. More would only queue at the disks, in front of the urgent ones.
 CLOSES_AT_ONCE = 64
+#: A rollover that can wait begins only while fewer than this many are under way. With more, each would take longer.
+TURNS_AT_ONCE = 16
 #: When a node fails, thousands of partitions may have the same problem.
 WARNINGS_PER_S = 5
 
@@ -60,6 +64,23 @@ class Urgency(IntEnum):
     IDLE = 2
     SPARE = 3
     """A failover that another node is probably already handling."""
+
+
+_Key = tuple["Partition", int]
+"""A partition, and the id of the segment that is being sealed."""
+
+
+class _Rollover:
+    """The rollover of one segment, from its request to its end."""
+
+    __slots__ = ("has_turn", "next_leader", "reason", "stopped_s", "task")
+
+    def __init__(self, reason: str, next_leader: int | None) -> None:
+        self.reason = reason
+        self.next_leader = next_leader
+        self.has_turn = asyncio.Event()
+        self.stopped_s = math.inf
+        self.task: asyncio.Task[None]
 
 
 class ReplicatedSeals(Protocol):
@@ -85,31 +106,63 @@ class Rollovers:
         self._appends = appends
         self._call_peer = call_peer
         self._seals = seals
-        self._running: dict[tuple[Partition, int], asyncio.Task[None]] = {}
-        self._began_s: dict[tuple[Partition, int], float] = {}
+        self._running: dict[_Key, _Rollover] = {}
+        self._waiting: OrderedDict[_Key, _Rollover] = OrderedDict()
+        """Those of `_running` whose turn hasn't come: the coordinators' partitions, and then the oldest first."""
+        self._working: set[_Key] = set()
+        """Those that have their turn, and haven't failed. One that keeps retrying must not hold up the rest."""
         self._is_finishing = False
         self.slots = RankedSlots(CLOSES_AT_ONCE)
         """Limits how many segments are being closed at once, by rollovers and failovers together."""
         self._warnings = LogBudget(WARNINGS_PER_S)
 
-    def begin(self, partition: Partition, reason: str, next_leader: int | None = None) -> asyncio.Task[None]:
+    def begin(
+        self, partition: Partition, reason: str, next_leader: int | None = None, *, can_wait: bool = False
+    ) -> asyncio.Task[None]:
         """Seal the partition's open segment, unless that is under way; ``reason`` is a value of RolloverReason.
 
         The next segment opens on ``next_leader`` if that node accepts it. None means the next node in the ring.
+
+        With ``can_wait``, and for a segment's age, the partition takes records until its turn has come. Any other call
+        stops it at once, and replaces the reason of a rollover that still waits.
         """
         key = partition, partition.log.segment.id
-        task = self._running.get(key)
-        if task is None:
-            partition.stop()
-            task = asyncio.get_running_loop().create_task(
-                self._roll(partition, reason, next_leader), name=f"rollover {partition}"
-            )
-            self._running[key], self._began_s[key] = task, asyncio.get_running_loop().time()
-            task.add_done_callback(partial(self._ended, key))
-        return task
+        if (rollover := self._running.get(key)) is None:
+            rollover = self._running[key] = self._waiting[key] = _Rollover(reason, next_leader)
+            rollover.task = asyncio.get_running_loop().create_task(self._run(key), name=f"rollover {partition}")
+            rollover.task.add_done_callback(partial(self._ended, key))
+            self._waiting.move_to_end(key, last=not partition.config.is_reserved)
+        if key in self._waiting and not (can_wait or reason == "age"):
+            rollover.reason, rollover.next_leader = reason, next_leader
+            self._give_turn(key)
+        self._give_turns()
+        return rollover.task
 
-    def _ended(self, key: tuple[Partition, int], task: asyncio.Task[None]) -> None:
-        del self._running[key], self._began_s[key]
+    def _give_turns(self) -> None:
+        while self._waiting and len(self._working) < TURNS_AT_ONCE:
+            self._give_turn(next(iter(self._waiting)))
+
+    def _give_turn(self, key: _Key) -> None:
+        rollover, (partition, segment_id) = self._waiting.pop(key), key
+        if partition.log.segment.id == segment_id:
+            partition.stop()
+        self._working.add(key)
+        rollover.stopped_s = asyncio.get_running_loop().time()
+        rollover.has_turn.set()
+
+    def _end_turn(self, key: _Key) -> None:
+        self._working.discard(key)
+        self._give_turns()
+
+    async def _run(self, key: _Key) -> None:
+        rollover = self._running[key]
+        await rollover.has_turn.wait()
+        await self._roll(*key, rollover.reason, rollover.next_leader)
+
+    def _ended(self, key: _Key, task: asyncio.Task[None]) -> None:
+        del self._running[key]
+        self._waiting.pop(key, None)
+        self._end_turn(key)
         error = None if task.cancelled() else task.exception()
         if error is not None:
             partition, segment_id = key
@@ -123,25 +176,30 @@ class Rollovers:
     def count_older(self, age_s: float) -> int:
         """How many rollovers have been under way for longer than this. Their partitions take no records meanwhile."""
         before_s = asyncio.get_running_loop().time() - age_s
-        return sum(began_s < before_s and not key[0].is_gone for key, began_s in self._began_s.items())
+        return sum(each.stopped_s < before_s and not key[0].is_gone for key, each in self._running.items())
 
     async def finish(self, grace_s: float) -> None:
         """Wait up to ``grace_s`` for running rollovers. The next start finishes the rest."""
         self._is_finishing = True
+        while self._waiting:
+            self._waiting.popitem()[1].task.cancel()
         if self._running:
-            _, late = await asyncio.wait(list(self._running.values()), timeout=grace_s)
+            _, late = await asyncio.wait([each.task for each in self._running.values()], timeout=grace_s)
             for task in late:
                 task.cancel()
 
-    async def _roll(self, partition: Partition, reason: str, requested: int | None) -> None:
-        segment_id, urgency = partition.log.segment.id, _urgency(partition, reason)
+    async def _roll(self, partition: Partition, segment_id: int, reason: str, requested: int | None) -> None:
+        urgency = _urgency(partition, reason)
         has_failed, stale_tries = False, 0
         while self._is_wanted(partition, segment_id):
             try:
                 async with self.slots.hold(urgency):
                     if not self._is_wanted(partition, segment_id):
                         return
-                    sealed = await seal(partition)
+                    if partition.log.segment.is_replicated:
+                        sealed = await outline(partition)  # `Seals` does the rest, at the same time on all members
+                    else:
+                        sealed = await seal(partition)
                     # a sync has failed: a new epoch tells consumers that records they saw may be lost
                     if partition.log.is_rewound:
                         reason = "recovery"
@@ -158,6 +216,7 @@ class Rollovers:
                 if not has_failed:
                     has_failed = True
                     self._report_failure(partition, error)
+                    self._end_turn((partition, segment_id))
                 if self._is_finishing:
                     return
                 await asyncio.sleep(RETRY_S)

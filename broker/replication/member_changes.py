@@ -15,7 +15,7 @@ from walrusmq.broker.metadata.members import is_draining, min_insync, possible_c
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
-from walrusmq.broker.partitions.rollovers import Rollovers, Urgency
+from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.broker.replication.rejoins import Rejoins
 from walrusmq.broker.replication.stream import ReplicatedSegment
 from walrusmq.runtime.work_queue import WorkQueue
@@ -25,9 +25,6 @@ logger = logging.getLogger("walrusmq.rollovers")
 
 CHECK_AGAIN_S = 0.5
 """The pause between checks while a partition waits for a node that has just started or failed."""
-ROLLOVERS_AT_ONCE = 50
-PATIENCE_S = 1.0
-"""How long to wait for one group of rollovers before the next group starts."""
 
 Change = tuple[str, int | None]
 """The reason for a rollover, and the node that should lead next, if it matters."""
@@ -122,7 +119,6 @@ class MemberChanges:
 
     async def _check_all(self) -> None:
         parts, image = self._parts, self._image
-        begun: list[asyncio.Task[None]] = []
         known: dict[object, tuple[Change | None, bool]] = {}
         """The results of `_judge`, cached by members, assignment and settings. Many partitions have the same ones."""
         applied_index = image.applied_index
@@ -150,16 +146,8 @@ class MemberChanges:
             change, waits = known[key]
             if waits:
                 self.check_later()
-            if change is not None and (rollover := self._begin(topic.id, index, change)) is not None:
-                begun.append(rollover)
-            if len(begun) >= ROLLOVERS_AT_ONCE:
-                # a partition that has lost a member acknowledges nothing until it rolls over, so don't wait
-                is_stalled = change is not None and change[0] == "replica_lost"
-                await asyncio.wait(begun, timeout=0 if is_stalled else PATIENCE_S)
-                # Wait for a free slot before starting more. A rollover that waits for a slot has already stopped its
-                # partition's appends, and its priority doesn't rise when a producer sends records.
-                async with self._rollovers.slots.hold(Urgency.IDLE):
-                    begun.clear()
+            if change is not None:
+                self._begin(topic.id, index, change)
 
     def _judge(self, partition: PartitionImage, config: LogConfig) -> tuple[Change | None, bool]:
         """The change that is due, and whether one may be due later."""
@@ -167,12 +155,16 @@ class MemberChanges:
         later = wanted_change(self._image, partition, config, frozenset())
         return wanted_change(self._image, partition, config, unproven), later is not None
 
-    def _begin(self, topic_id: bytes, index: int, change: Change) -> asyncio.Task[None] | None:
+    def _begin(self, topic_id: bytes, index: int, change: Change) -> None:
+        """The rollover waits for its turn, unless records wait for it. `Stream` hurries it if some come later."""
         partition = self._led.get(topic_id, index)
         if partition is None:
-            return None
+            return
+        known = self._image.partition(topic_id, index)
+        is_urgent = len(known.open.members) < min_insync(self._image, known, partition.config)
         if isinstance(followers := partition.followers, ReplicatedSegment):
-            known = self._image.partition(topic_id, index)
             for node_id in set(known.open.members) - set(self._image.current_members(known)):
                 followers.lose(node_id)
-        return self._rollovers.begin(partition, *change) if partition.is_open else None
+                is_urgent |= partition.high_watermark < partition.log_end_offset
+        if partition.is_open:
+            self._rollovers.begin(partition, *change, can_wait=not is_urgent)

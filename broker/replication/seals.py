@@ -1,6 +1,6 @@
 """Seals a segment of a replicated partition, and chooses the replicas (*members*) of the next segment.
 
-A leader and a failover both use these steps:
+A leader and a failover both use these steps. The first two overlap, since each waits for the members' disks.
 
 1. Gather holders: enough nodes confirm that they have the whole segment on their disks.
 2. Offer the next segment. Those that accept are its members.
@@ -32,6 +32,8 @@ from walrusmq.broker.replication.rejoins import Rejoins
 from walrusmq.broker.replication.stream import ReplicatedSegment
 from walrusmq.protocol.errors import NotEnoughReplicas, NotLeaderOrFollower
 from walrusmq.protocol.messages.internal.close_segments import Answer, Question, Step
+from walrusmq.runtime.tasks import all_of
+from walrusmq.segments.leader import sealing
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
 from walrusmq.segments.log_config import Durability, LogConfig
@@ -70,7 +72,17 @@ class Seal:
     relies_on: Sequence[int] = ()
     """In a failover, the nodes whose answers determined the segment's end."""
     failed: dict[int, str] = field(default_factory=dict)
-    """The nodes that have refused or timed out in this attempt, with the reason."""
+    """The nodes that haven't confirmed their copies in this attempt, with the reason."""
+
+    accepted: dict[int, Answer] = field(default_factory=dict)
+    """The answers of the nodes that have accepted the next segment."""
+    refused: dict[int, str] = field(default_factory=dict)
+    """The nodes that have refused the next segment, or timed out. They may still hold this one."""
+
+    @property
+    def unable(self) -> dict[int, str]:
+        """The nodes that can't be members of the next segment, with the reason."""
+        return self.refused | self.failed
 
     def question(self, step: Step) -> Question:
         """Build the part of a CloseSegments request that asks a node to perform this step."""
@@ -119,7 +131,7 @@ class Seals:
     async def record(self, seal: Seal, led: Partition | None = None) -> None:
         """Gather holders, offer the next segment, and propose. Raises NotEnoughReplicas and other KafkaErrors.
 
-        ``led`` is the partition, if this node leads it.
+        ``led`` is the partition, if this node leads it. Its own log is sealed meanwhile, which may raise SegmentGone.
         """
         image = self._image
         partition = image.partition(seal.topic_id, seal.index)
@@ -128,7 +140,9 @@ class Seals:
             raise NotEnoughReplicas(
                 f"too few nodes are live: {len(seal.confirmed)}, and min.insync.replicas is {needed}"
             )
-        holders = await self._gather_holders(seal, min(needed, len(old.members)))
+        work = [self._gather_holders(seal, min(needed, len(old.members))), self._offer_early(seal, partition, needed)]
+        holders, _, *own = await all_of(*work, *([] if led is None else [sealing.seal(led)]))
+        seal.sealed = own[0] if own else seal.sealed
         members, is_synced = await self._offer(seal, partition, needed)
         command = rollover_command(
             self._me, seal.topic_id, seal.index, seal.sealed, seal.still_open, seal.reason, members[0]
@@ -157,31 +171,50 @@ class Seals:
             raise NotEnoughReplicas(f"{len(holders)} of {needed} nodes have its last segment{_because(seal.failed)}")
         return holders
 
+    async def _offer_early(self, seal: Seal, partition: PartitionImage, needed: int) -> None:
+        """Make the first offers while the holders sync.
+
+        A member that is behind gets none yet: files of the next segment would make its missing log look lost.
+        """
+        leader = self._next_leader(seal)
+        behind = set(partition.open.members) - set(seal.members)
+        members = self._members(seal, partition, leader, needed)
+        await self._offer_to(seal, leader, [each for each in self._unasked(seal, members) if each not in behind])
+
     async def _offer(self, seal: Seal, partition: PartitionImage, needed: int) -> tuple[list[int], bool]:
         """Offer the next segment until enough nodes accept.
 
         Returns those nodes, leader first, and whether they sync each batch.
         """
-        me, answers = self._me.node_id, dict[int, Answer]()
-        stays = seal.reason is not RolloverReason.LEADER_LOST
         while True:
-            leader = self._next_leader(seal, answers)
+            leader = self._next_leader(seal)
             members = self._members(seal, partition, leader, needed)
-            if len(members) < needed or (leader in seal.failed and not (stays and leader == me)):
-                raise NotEnoughReplicas(f"fewer than {needed} nodes can take its next segment{_because(seal.failed)}")
-            unasked = [each for each in members if each not in answers and not (stays and each == leader == me)]
-            if not unasked:
+            if len(members) < needed or (leader in seal.unable and not self._stays(seal, leader)):
+                raise NotEnoughReplicas(f"fewer than {needed} nodes can take its next segment{_because(seal.unable)}")
+            if not (unasked := self._unasked(seal, members)):
                 is_synced = seal.config.effective_durability is Durability.BATCH
-                return members, answers[leader].is_synced if leader in answers else is_synced
-            answers |= await self._ask(seal, Step.OFFER, unasked)
-            if leader != me and leader in answers and not answers[leader].may_lead:
-                if leader not in self._rejoins.resting(self._parts.clock.monotonic()):
-                    logger.info("node %d won't lead a next segment: it is draining, or its disk is nearly full", leader)
-                self._rest(leader)
+                return members, seal.accepted[leader].is_synced if leader in seal.accepted else is_synced
+            await self._offer_to(seal, leader, unasked)
 
-    def _next_leader(self, seal: Seal, answers: Mapping[int, Answer]) -> int:
-        me, resting = self._me.node_id, self._resting(seal)
-        able = [each for each in seal.leaders if each in seal.confirmed and each not in seal.failed]
+    def _stays(self, seal: Seal, leader: int) -> bool:
+        """Whether this node leads both segments. It then needs no offer."""
+        return leader == self._me.node_id and seal.reason is not RolloverReason.LEADER_LOST
+
+    def _unasked(self, seal: Seal, members: list[int]) -> list[int]:
+        asked = members[1:] if members and self._stays(seal, members[0]) else members
+        return [each for each in asked if each not in seal.accepted]
+
+    async def _offer_to(self, seal: Seal, leader: int, node_ids: list[int]) -> None:
+        answers = await self._ask(seal, Step.OFFER, node_ids)
+        seal.accepted |= answers
+        if leader != self._me.node_id and leader in answers and not answers[leader].may_lead:
+            if leader not in self._rejoins.resting(self._parts.clock.monotonic()):
+                logger.info("node %d won't lead a next segment: it is draining, or its disk is nearly full", leader)
+            self._rest(leader)
+
+    def _next_leader(self, seal: Seal) -> int:
+        me, resting, answers = self._me.node_id, self._resting(seal), seal.accepted
+        able = [each for each in seal.leaders if each in seal.confirmed and each not in seal.unable]
         for node_id in able:
             is_willing = answers[node_id].may_lead if node_id in answers else not is_draining(self._image, node_id)
             if is_willing and (node_id not in resting or len(seal.leaders) == 1):
@@ -193,7 +226,7 @@ class Seals:
         if leader not in image.nodes:
             return []
         preferred = () if seal.rotates else (*assigned_with(image, partition, leader), *seal.members)
-        unable = {*seal.failed, *(image.nodes.keys() - seal.confirmed.keys())}
+        unable = {*seal.unable, *(image.nodes.keys() - seal.confirmed.keys())}
         count = possible_copies(image, partition.copies)
         members = wanted_members(image, leader, count, preferred, unable | self._resting(seal))
         return members if len(members) >= needed else wanted_members(image, leader, needed, members, unable)
@@ -217,12 +250,13 @@ class Seals:
         return list(dict.fromkeys(nodes))[:count]
 
     async def _ask(self, seal: Seal, step: Step, node_ids: Iterable[int]) -> dict[int, Answer]:
-        """Ask nodes to perform a step, and return the successful answers. Failures are added to `seal.failed`."""
+        """Ask nodes to perform a step, and return the successful answers. Failures are recorded in ``seal``."""
+        failed = seal.refused if step is Step.OFFER else seal.failed
         asked, question = list(node_ids), seal.question(step)
         answers = await asyncio.gather(*(self._requests.ask(node_id, question) for node_id in asked))
         for node_id, answer in zip(asked, answers, strict=True):
             if answer.error_code:
-                seal.failed[node_id] = answer.error_message or "it refuses"
+                failed[node_id] = answer.error_message or "it refuses"
                 if self._is_still_open(seal) and self._image.is_current(node_id, seal.confirmed[node_id].incarnation):
                     self._rest(node_id)
         return {node_id: answer for node_id, answer in zip(asked, answers, strict=True) if not answer.error_code}

@@ -64,6 +64,8 @@ class ReplicatedSegment:
                 self.partition.hold()
                 follower.held[self] = None
         self._stream.send_soon()
+        for node_id in self.lost:  # its rollover may still wait for its turn, and now a producer waits too
+            self._stream.on_lost(self.partition, node_id)
 
     def acknowledged(self, node_id: int, end: Mark) -> None:
         """Record that a follower has stored the log up to ``end``, and advance the high watermark if possible."""
@@ -133,7 +135,7 @@ class Follower:
 class Stream:
     """Sends the batches of all replicated segments that this node leads, and notices followers that fail or lag.
 
-    A follower that is lost for a segment gets no more of it, and ``on_lost`` is told once.
+    A follower that is lost for a segment gets no more of it, and ``on_lost`` is told.
     """
 
     def __init__(
@@ -147,7 +149,7 @@ class Stream:
         self._metrics = parts.metrics
         self._appends = appends
         self._connection_to = connection_to
-        self._on_lost = on_lost
+        self.on_lost = on_lost
         self._followers: dict[int, Follower] = {}
         self._loop = asyncio.get_running_loop()
         self._is_due = False
@@ -281,7 +283,7 @@ class Stream:
             named = f"{lost[0]}{f' and {len(lost) - 1} more' if len(lost) > 1 else ''}"
             logger.warning("node %d no longer follows %s: %s%s", follower.node_id, named, why, others)
         for partition in lost:
-            self._on_lost(partition, follower.node_id)
+            self.on_lost(partition, follower.node_id)
 
     def _release(self, follower: Follower) -> None:
         if follower.progress.is_full:

@@ -9,12 +9,13 @@ from __future__ import annotations
 from functools import partial
 
 from walrusmq.segments.log.checkpoint import RecoveryPoint
-from walrusmq.segments.log.partition_folder import LOG, PartitionFolder
+from walrusmq.segments.log.partition_folder import PartitionFolder
 from walrusmq.segments.log.producer_files import write_producers
 from walrusmq.segments.log.producer_snapshots import decode_snapshot
-from walrusmq.segments.log.producers import Snapshot
+from walrusmq.segments.log.segment_start import SegmentStart
 from walrusmq.segments.resources import StoreResources
 from walrusmq.segments.segment import NO_TIMESTAMP, OpenSegment, PartitionKey
+from walrusmq.segments.sync_policy import store_start
 
 MAX_OFFERS = 16
 """The limit on offers for one segment. In a failover, several nodes may offer it with different first offsets."""
@@ -40,9 +41,8 @@ class Offers:
         if snapshot and self._offers.get(key, [])[-1:] == [offer]:
             return  # a repeat of the last offer, whose sender timed out
         if snapshot or folder.is_made:
-            await self._resources.file_thread(folder).run(
-                partial(self._write, folder, segment_id, first_offset, snapshot)
-            )
+            start = SegmentStart(self._resources.files, folder, segment_id, first_offset, producers)
+            await store_start(self._resources, start, partial(self._prepare, start))
         known = self._offers.get(key, [])
         if known and known[0].segment_id > segment_id:
             raise FileExistsError(f"segment {segment_id} has been followed by another")
@@ -71,13 +71,11 @@ class Offers:
         """Drop the offers for a deleted partition."""
         self._offers.pop(key, None)
 
-    def _write(self, folder: PartitionFolder, segment_id: int, first_offset: int, snapshot: Snapshot) -> None:
-        files, path = self._resources.files, folder.file(segment_id, LOG)
-        if files.size_of(path):
-            raise FileExistsError(f"{path} already has records")
+    def _prepare(self, start: SegmentStart) -> bool:
+        folder = start.folder
+        if self._resources.files.size_of(start.log_path):
+            raise FileExistsError(f"{start.log_path} already has records")
         if folder.is_durable:
             folder.make_again()
-        parents = folder.create(path)
-        write_producers(files, folder, segment_id, first_offset, snapshot)
-        for parent in parents if snapshot else parents[1:]:
-            files.sync_folder(parent)
+        start.folders = folder.create(start.log_path)
+        return True

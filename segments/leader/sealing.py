@@ -15,16 +15,18 @@ from typing import TypeVar
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
 from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.files import Files
+from walrusmq.runtime.tasks import all_of
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log.index_files import IndexBlocks
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.producer_files import write_producers
-from walrusmq.segments.log.producer_snapshots import decode_snapshot, up_to
+from walrusmq.segments.log.producer_snapshots import decode_snapshot, encode_snapshot, up_to
 from walrusmq.segments.log.producers import Producers, Snapshot
 from walrusmq.segments.log.recovery import LogRecovery
+from walrusmq.segments.log.segment_start import SegmentStart
 from walrusmq.segments.reads.lookups import batch_with_max_timestamp
 from walrusmq.segments.segment import NO_TIMESTAMP, SealedSegment
-from walrusmq.segments.sync_policy import ever_syncs
+from walrusmq.segments.sync_policy import ever_syncs, store_start
 
 T = TypeVar("T")
 
@@ -35,28 +37,51 @@ class SegmentGone(Exception):
     """The partition was removed, or its store stopped, before its segment was sealed."""
 
 
+async def outline(partition: Partition) -> SealedSegment:
+    """Return a stopped, replicated segment's end before it is synced. Raises SegmentGone.
+
+    No failed sync changes that end, so the other members can do their part while `seal` runs here. Only the offset of
+    the largest timestamp is missing.
+    """
+    assert partition.log.segment.is_replicated, "a failed sync shortens a segment that has a single member"
+    await _settle(partition)
+    return partition.sealed or _metadata(partition.log, NO_TIMESTAMP)
+
+
 async def seal(partition: Partition) -> SealedSegment:
     """Sync the stopped segment (unless `fsync` is `never`), and return its final metadata.
 
     If a sync has failed, the segment ends where it was last synced. Raises SegmentGone.
     """
+    if partition.sealed is not None:
+        return partition.sealed
+    await _settle(partition)
+    sealed: SealedSegment
+    if partition.log.segment.is_replicated:
+        sealed, unwritten = await all_of(_finish_log(partition), _start_next(partition))
+    else:
+        sealed, unwritten = await _finish_log(partition), await _start_next(partition)
+    _check_present(partition)
+    partition.finish_seal(sealed, unwritten)
+    return sealed
+
+
+async def _settle(partition: Partition) -> None:
+    """Wait for the last write, and load the producer state."""
     assert not partition.is_open, "a segment is stopped before it is sealed"
-    if partition.sealed is None:
-        await partition.resources.slow_writes.settle(partition)
-        return await _seal(partition)
-    return partition.sealed
-
-
-async def _seal(partition: Partition) -> SealedSegment:
-    if partition.is_gone:
-        raise SegmentGone(f"{partition} is gone")
-    log, resources = partition.log, partition.resources
+    await partition.resources.slow_writes.settle(partition)
+    _check_present(partition)
     try:
         partition.load()
     except KafkaStorageError as error:
         logger.error("%s is sealed without its indexes: %s", partition, error)
         assert partition.unloaded is not None
         partition.producers.restore(decode_snapshot(partition.unloaded.producers))
+
+
+async def _finish_log(partition: Partition) -> SealedSegment:
+    _check_present(partition)
+    log, resources = partition.log, partition.resources
     if ever_syncs(partition.config, log.segment) or partition.acknowledgements:
         await _wait_for_sync(partition)
     # Sync in the background, because a clean shutdown assumes that all sealed logs are on disk.
@@ -68,18 +93,34 @@ async def _seal(partition: Partition) -> SealedSegment:
     if log.segment.is_replicated and log.sync_error is not None:
         partition.sync_soon()  # its callback reports the failure, which the partition may not have seen yet
         raise SegmentGone(f"a sync of {partition} has failed, so another member seals it")
-    now_ms = resources.clock.now_ms()
     if log.is_rewound:
+        now_ms = resources.clock.now_ms()
         await _run(
             partition, partial(_rebuild, resources.files, log, partition.producers, partition.chain.sealed, now_ms)
         )
     blocks = None
     if log.index_files.are_behind(log.position):
         blocks = log.index_files.next_blocks(log.indexes, log.position, log.end_offset)
-    snapshot = partition.producers.snapshot(now_ms)
-    sealed, are_producers_written = await _run(partition, partial(finish, resources.files, log, blocks, snapshot))
-    partition.finish_seal(sealed, None if are_producers_written else snapshot)
-    return sealed
+    return await _run(partition, partial(_write_indexes, resources.files, log, blocks))
+
+
+async def _start_next(partition: Partition) -> Snapshot | None:
+    """Store the producer state for the next segment. Returns it if the disk refuses."""
+    _check_present(partition)
+    log, resources = partition.log, partition.resources
+    snapshot = partition.producers.snapshot(resources.clock.now_ms())
+    start = SegmentStart(resources.files, log.folder, log.segment.id + 1, log.end_offset, encode_snapshot(snapshot))
+    try:
+        await store_start(resources, start, partial(resources.files.exists, log.folder.path))
+    except OSError as error:
+        _warn_of_unwritten(log, error)
+        return snapshot
+    return None
+
+
+def _check_present(partition: Partition) -> None:
+    if partition.is_gone:
+        raise SegmentGone(f"{partition} is gone")
 
 
 async def _wait_for_sync(partition: Partition) -> None:
@@ -100,11 +141,9 @@ async def _wait_for_sync(partition: Partition) -> None:
 
 async def _run(partition: Partition, work: Callable[[], T]) -> T:
     """Run `work` on the file thread. Raises SegmentGone if the partition is gone before or after the work."""
-    if partition.is_gone:
-        raise SegmentGone(f"{partition} is gone")
+    _check_present(partition)
     result = await partition.resources.file_thread(partition.log.folder).run(work)
-    if partition.is_gone:
-        raise SegmentGone(f"{partition} is gone")
+    _check_present(partition)
     return result
 
 
@@ -136,27 +175,40 @@ def _cut(files: Files, path: str, size: int) -> None:
         files.close(fd)
 
 
-def finish(files: Files, log: OpenLog, blocks: IndexBlocks | None, producers: Snapshot) -> tuple[SealedSegment, bool]:
-    """Write a stopped log's indexes, and the producer state for the next segment.
+def finish(files: Files, log: OpenLog, blocks: IndexBlocks | None, producers: Snapshot) -> SealedSegment:
+    """On a thread, write the indexes of a log that has no partition, and the producer state for the next segment."""
+    sealed = _write_indexes(files, log, blocks)
+    try:
+        if files.exists(log.folder.path):
+            write_producers(files, log.folder, log.segment.id + 1, log.end_offset, producers)
+            files.sync_folder(log.folder.path)
+    except OSError as error:
+        _warn_of_unwritten(log, error)
+    return sealed
 
-    Returns the segment's metadata, and whether those files were written.
-    """
-    segment, sealed = log.segment, metadata_of(files, log)
+
+def _write_indexes(files: Files, log: OpenLog, blocks: IndexBlocks | None) -> SealedSegment:
+    """Write a synced log's indexes and aborted transactions, and return its metadata."""
+    sealed = metadata_of(files, log)
     try:
         if blocks is not None:
             log.index_files.write(blocks)
         log.write_aborts(log.position, log.end_offset)
-        if files.exists(log.folder.path):
-            write_producers(files, log.folder, segment.id + 1, log.end_offset, producers)
-            files.sync_folder(log.folder.path)
     except OSError as error:
-        logger.warning("%s is sealed, but its indexes or producers couldn't be written: %s", log.file.path, error)
-        return sealed, False
-    return sealed, True
+        _warn_of_unwritten(log, error)
+    return sealed
+
+
+def _warn_of_unwritten(log: OpenLog, error: OSError) -> None:
+    logger.warning("%s is sealed, but its indexes or producers couldn't be written: %s", log.file.path, error)
 
 
 def metadata_of(files: Files, log: OpenLog) -> SealedSegment:
     """Build the final metadata of a log that gets no more appends. It reads the file, so call it on a thread."""
+    return _metadata(log, max_timestamp_offset(files, log))
+
+
+def _metadata(log: OpenLog, max_timestamp_offset: int) -> SealedSegment:
     segment = log.segment
     return SealedSegment(
         id=segment.id,
@@ -166,7 +218,7 @@ def metadata_of(files: Files, log: OpenLog) -> SealedSegment:
         end_offset=log.end_offset,
         size_bytes=log.position,
         max_timestamp=log.indexes.max_timestamp,
-        max_timestamp_offset=max_timestamp_offset(files, log),
+        max_timestamp_offset=max_timestamp_offset,
         holders=segment.members,
         abort_count=log.transactions.abort_count,
         crossing_aborts=tuple(log.transactions.crossing),

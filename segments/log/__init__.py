@@ -10,4 +10,5 @@
   finds bad bytes, ``set_aside`` keeps them, and ``expected_files`` detects missing files. ``offset_floors`` keeps the
   offsets of lost records from being reused.
 - Files: ``partition_folder`` names them, ``handles`` keeps them open, and ``small_files`` adds checksums.
+  ``segment_start`` writes a new segment's first files.
 """

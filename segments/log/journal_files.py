@@ -23,8 +23,9 @@ from typing import NamedTuple
 from walrusmq.protocol.records.crc import crc32c
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.recovery_table import Verdict, judge
-from walrusmq.runtime.whole_files import read_exactly, read_whole, write_exactly
-from walrusmq.segments.log.partition_folder import LOG, TOPIC_ID_BYTES, PartitionFolder
+from walrusmq.runtime.whole_files import read_exactly, read_whole, write_exactly, write_whole
+from walrusmq.segments.log.partition_folder import LOG, PRODUCERS, TOPIC_ID_BYTES, PartitionFolder
+from walrusmq.segments.log.small_files import is_whole_file, read_derived
 
 logger = logging.getLogger("walrusmq.segments")
 
@@ -38,6 +39,11 @@ BATCHES, CREATED, SYNCED = 1, 2, 3
 
 BATCHES holds bytes of a log. CREATED says that the log file is new, and holds its topic's name. SYNCED says that the
 log file itself was synced, so its earlier entries are obsolete.
+"""
+OF_PRODUCERS = 1
+"""A CREATED entry with this position holds the log's `.producers` file. The entry with the topic's name follows it.
+
+It has no kind of its own, because a release before feature level 6 would write an unknown kind into the log.
 """
 
 _KIND = b"WQj1"
@@ -223,6 +229,8 @@ class JournaledLog:
     If this is None, a missing file was deleted on purpose.
     """
     runs: list[ByteRun] = field(default_factory=list)
+    producers: bytes | None = None
+    """The content of its `.producers` file, if that isn't synced yet."""
 
     def place(self, files: Files, topics_folder: str) -> tuple[PartitionFolder, str]:
         """The log's folder and its path."""
@@ -235,7 +243,7 @@ class JournaledLog:
         try:
             fd = files.open(self.place(files, topics_folder)[1])
         except FileNotFoundError:
-            return self.topic is None
+            return self.topic is None or not self.runs
         try:
             return all(read_exactly(files, fd, len(data), position) == data for position, data in self.runs)
         finally:
@@ -270,9 +278,17 @@ class JournaledLog:
             files.fdatasync(fd)
         finally:
             files.close(fd)
+        if self.producers is not None:
+            _replay_producers(files, path.removesuffix(LOG) + PRODUCERS, self.producers)
         if self.topic is not None:
             files.sync_folder(folder.path)
             files.sync_folder(topics_folder)
+
+
+def _replay_producers(files: Files, path: str, content: bytes) -> None:
+    """An intact file keeps its content: it is the same, or a later offer has replaced it without the journal."""
+    found = read_derived(files, path)
+    write_whole(files, path, found if is_whole_file(found) else content)
 
 
 def journaled_logs(frames: Iterable[memoryview]) -> dict[bytes, JournaledLog]:
@@ -283,7 +299,9 @@ def journaled_logs(frames: Iterable[memoryview]) -> dict[bytes, JournaledLog]:
             logs.pop(log_id, None)
             continue
         log = logs.get(log_id) or logs.setdefault(log_id, JournaledLog(log_id))
-        if kind == CREATED:
+        if kind == CREATED and position == OF_PRODUCERS:
+            log.producers = bytes(data)
+        elif kind == CREATED:
             log.topic = str(data, errors="replace")
         elif log.runs and log.runs[-1].position + len(log.runs[-1].data) == position:
             log.runs[-1].data.extend(data)

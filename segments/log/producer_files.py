@@ -39,8 +39,12 @@ def write_producers(
     files.close(files.open(folder.file(segment_id, LOG), create=True))
     # Recovery takes this file as proof that the log existed. So a power loss must not keep the file and lose the log.
     files.sync_folder(folder.path)
-    payload = _FIRST_OFFSET.pack(first_offset) + encode_snapshot(snapshot)
-    write_whole(files, folder.file(segment_id, PRODUCERS), wrap(_KIND, _VERSION, payload))
+    write_whole(files, folder.file(segment_id, PRODUCERS), producers_file(first_offset, encode_snapshot(snapshot)))
+
+
+def producers_file(first_offset: int, encoded_snapshot: bytes) -> bytes:
+    """The content of a `.producers` file."""
+    return wrap(_KIND, _VERSION, _FIRST_OFFSET.pack(first_offset) + encoded_snapshot)
 
 
 def save_producers(files: Files, log: OpenLog, snapshot: Snapshot) -> None:

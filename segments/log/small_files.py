@@ -52,3 +52,11 @@ def unwrap(kind: bytes, version: int, data: Buffer) -> bytes | None:
     if (found_kind, found_version, size) != (kind, version, len(payload)) or crc32c(payload) != checksum:
         return None
     return payload
+
+
+def is_whole_file(data: bytes) -> bool:
+    """Whether the bytes are an intact file of any kind and version."""
+    if len(data) < _HEAD.size:
+        return False
+    kind, version, *_ = _HEAD.unpack_from(data)
+    return version > 0 and unwrap(kind, version, data) is not None

@@ -116,7 +116,7 @@ class FoundSegments:
             self._folder.allow_gaps(opened.id + 1)
         if following is None and (floor := read_floor(self._files, self._folder, opened.id)) > log.end_offset:
             raise_floor(self._files, self._folder, opened.id + 1, floor)  # only the next seal records the gap
-        return finish(self._files, log, None, producers.snapshot(self._now_ms))[0], log.transactions.still_open()
+        return finish(self._files, log, None, producers.snapshot(self._now_ms)), log.transactions.still_open()
 
     def other_generation(self, sealed: Sequence[SealedSegment], segment: SealedSegment) -> SealedSegment:
         """The metadata of the generation that is here, for a segment that `list_logs` has returned. Raises OSError."""

@@ -24,6 +24,7 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from enum import Enum, auto
+from functools import partial
 from queue import Empty, SimpleQueue
 
 from walrusmq.protocol.errors import KafkaError
@@ -31,7 +32,8 @@ from walrusmq.runtime.background import Background
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.counters import RecentSyncs, StoreCounters
-from walrusmq.segments.log.open_log import OpenLog
+from walrusmq.segments.log.open_log import MAX_JOURNALED_BYTES, OpenLog
+from walrusmq.segments.log.segment_start import SegmentStart
 from walrusmq.segments.sync.sync_rounds import LogSync as LogSync
 from walrusmq.segments.sync.sync_rounds import SyncDone, SyncRounds
 
@@ -56,6 +58,7 @@ class _Need(Enum):
     NOBODY = auto()
 
 
+_Start = tuple[SegmentStart, "asyncio.Future[bool]"]
 _Handed = tuple[list[LogSync], _Need]
 
 
@@ -79,6 +82,8 @@ class CommitThread:
         self._is_flushing = False
         self._queue: SimpleQueue[_Handed | None] = SimpleQueue()
         """Carries syncs to the thread. None is always the last item, and ends the thread."""
+        self._starts: deque[_Start] = deque()
+        """The files that wait for the journal. The thread takes them with its next round for producers."""
         self._requested: dict[OpenLog, SyncDone] = {}
         """The logs that were passed to `request`. While there are any, `_hand_over` is scheduled."""
         self._dirty: dict[OpenLog, SyncDone] = {}
@@ -141,6 +146,15 @@ class CommitThread:
         self._put({log: done}, _Need.SEAL, needs_file=True)
         return await ended
 
+    async def keep_start(self, start: SegmentStart) -> bool:
+        """Put a segment's written files into the journal. If this returns False, the caller must sync them itself."""
+        if self._is_stopping or not self.journal.is_in_use or len(start.content) > MAX_JOURNALED_BYTES:
+            return False
+        is_kept: asyncio.Future[bool] = self._running_loop().create_future()
+        self._starts.append((start, is_kept))
+        self._enqueue([], _Need.PRODUCER)
+        return await is_kept
+
     def forget(self, log: OpenLog) -> None:
         """Start no more syncs of a log that is being removed. The journal drops it soon."""
         self._requested.pop(log, None)
@@ -195,9 +209,6 @@ class CommitThread:
         """Record where each log ends now, and queue its sync. ``needs_file`` rules out the journal."""
         if self._is_closed or not logs:
             return
-        if self._thread is None:
-            self._thread = threading.Thread(target=self._run, name="walrus-commit", daemon=True)
-            self._thread.start()
         syncs = []
         for log, done in logs.items():
             handle = log.file.handle if self._pinned < MAX_PINNED else None
@@ -210,6 +221,12 @@ class CommitThread:
                 self._recent_bytes += len(log.recent)
             log.recent = None if sync.needs_file else bytearray()
             syncs.append(sync)
+        self._enqueue(syncs, need)
+
+    def _enqueue(self, syncs: list[LogSync], need: _Need) -> None:
+        if self._thread is None:
+            self._thread = threading.Thread(target=self._run, name="walrus-commit", daemon=True)
+            self._thread.start()
         self._queue.put((syncs, need))
 
     def _report(self, finished: list[LogSync], journal_s: float) -> None:
@@ -279,7 +296,10 @@ class CommitThread:
                 urgent = sorted([*later, *final, *urgent], key=lambda sync: sync.end_offset)
                 final.clear()
                 later.clear()
-            if urgent:
+            if starts := [self._starts.popleft() for _ in range(len(self._starts))]:
+                started = partial(self._report_starts_soon, starts)
+                self._rounds.run(urgent, [start for start, _ in starts], started)
+            elif urgent:
                 self._rounds.run(urgent)
             if final:
                 self._rounds.run([final.popleft() for _ in range(min(len(final), FINAL_SYNCS_AT_ONCE))])
@@ -290,6 +310,10 @@ class CommitThread:
     def _report_soon(self, finished: list[LogSync], journal_s: float) -> None:
         assert self._loop is not None
         self._loop.call_soon_threadsafe(self._report, finished, journal_s)
+
+    def _report_starts_soon(self, starts: list[_Start], are_kept: bool) -> None:
+        assert self._loop is not None
+        self._loop.call_soon_threadsafe(_report_starts, starts, are_kept)
 
     def _end(self) -> None:
         assert self._ended is not None
@@ -316,9 +340,15 @@ class CommitThread:
         return handed, False
 
 
+def _report_starts(starts: list[_Start], are_kept: bool) -> None:
+    for _, is_kept in starts:
+        if not is_kept.done():
+            is_kept.set_result(are_kept)
+
+
 def _count(recent: RecentSyncs, finished: list[LogSync], journal_s: float) -> None:
     """Count the syncs of a round. This must come before their callbacks, which advance each log's `synced_offset`."""
-    if journal_s:
+    if journal_s and finished:
         recent.add(journal_s, sum({sync.log: sync.end_offset - sync.log.synced_offset for sync in finished}.values()))
         return
     for sync in finished:

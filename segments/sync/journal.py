@@ -5,6 +5,8 @@ is synced. The journal has two files: while one gets new entries, `flush` syncs 
 then clears that file. After a crash, the node *replays* the journal: it writes the entries to their logs again, before
 any log is read.
 
+The first files of a new segment (`SegmentStart`) go the same way, so that many rollovers share one sync too.
+
 The journal only saves time. If it is full, or the disk refuses it, the commit thread syncs each file instead.
 """
 
@@ -44,6 +46,7 @@ from walrusmq.segments.log.journal_files import (
 )
 from walrusmq.segments.log.open_log import OpenLog
 from walrusmq.segments.log.partition_folder import PartitionFolder
+from walrusmq.segments.log.segment_start import SegmentStart
 from walrusmq.segments.log.set_aside import path_aside
 
 logger = logging.getLogger("walrusmq.segments")
@@ -102,6 +105,8 @@ class Journal:
         """The logs whose entries a replay would apply."""
         self._folders: dict[OpenLog, tuple[str, ...]] = {}
         """For each new log, the folders that aren't synced yet. Until they are, a replay would create the file."""
+        self._starts: dict[JournalFile, dict[bytes, SegmentStart]] = {}
+        """By log id, the segments whose first files a replay would make."""
         self._is_failing = False
         self._needs_replay = False
         self._flushes_until_s = math.inf
@@ -128,6 +133,7 @@ class Journal:
         self._folder = topics_folder
         self._turns = [JournalFile(self._files, f"{topics_folder}/{name}") for name in JOURNAL_FILES]
         self._logs = {file: set() for file in self._turns}
+        self._starts = {file: {} for file in self._turns}
         self._needs_replay = True
         self.expected.load(topics_folder, is_void=is_copy)
         found = load_journal(self._turns)
@@ -244,12 +250,24 @@ class Journal:
             waiting.is_queued = False
 
     def has(self, log: OpenLog) -> bool:
-        """Whether a replay would write to this log."""
-        return self.has_files and any(log in logs for logs in self._logs.values())
+        """Whether a replay would write to this log, or would make it again although it has records."""
+        if not self.has_files:
+            return False
+        return any(log in logs for logs in self._logs.values()) or bool(log.position and self.start_of(log))
+
+    def start_of(self, log: OpenLog) -> SegmentStart | None:
+        """The log's first files, if they are durable only in the journal."""
+        for starts in self._starts.values():
+            if (start := starts.get(log.id)) is not None:
+                return start
+        return None
 
     @property
     def is_empty(self) -> bool:
-        return not self.is_in_use or not any(file.position or logs for file, logs in self._logs.items())
+        return not self.is_in_use or not any(map(self._is_used, self._turns))
+
+    def _is_used(self, file: JournalFile) -> bool:
+        return bool(file.position or self._logs[file] or self._starts[file])
 
     @property
     def needs_flush(self) -> bool:
@@ -268,14 +286,17 @@ class Journal:
         size, file = batch_bytes + logs * ENTRY_BYTES, self._turns[1]
         return file.position + size <= MAX_FILE_BYTES and not (file.must_grow_for(size) and self._is_disk_tight())
 
-    def append(self, appended: Iterable[Appended]) -> bool:
-        """Make these appends durable with one sync. Returns False if the write or the sync failed.
+    def append(self, appended: Iterable[Appended], starts: Iterable[SegmentStart] = ()) -> bool:
+        """Make these appends and files durable with one sync. Returns False if the write or the sync failed.
 
         Each log must already be durable up to the position of its append.
         """
         parts: list[Buffer] = []
         with self._lock:
             logs, self.has_files = self._logs[self._turns[1]], True
+            for start in starts:
+                self._starts[self._turns[1]][start.log_id] = start
+                parts.append(start.entries())
             for log, position, data, folders in appended:
                 logs.add(log)  # add the log first, because its entry may be replayed even if the sync fails
                 if folders and not (log.has_file and log.folder.is_durable):
@@ -291,11 +312,17 @@ class Journal:
         self._listed.update(used)
         self.expected.add(dict.fromkeys([*(file.path for file in used), *(log.file.path for log in logs)], 1))
 
+    @property
+    def has_starts(self) -> bool:
+        """Whether any segment's first files are durable only in the journal."""
+        return any(self._starts.values())
+
     def folders_for(self, log: OpenLog, folders: tuple[str, ...]) -> tuple[str, ...]:
         """The folders to sync along with a log's file: these, and any that are durable only in the journal."""
-        if not self._folders:
+        if not (self._folders or self.has_starts):
             return folders
-        if folders or log in self._folders:  # an earlier log of the partition may have made the folder
+        # An earlier log of the partition may have made the folder.
+        if folders or log in self._folders or self.start_of(log) is not None:
             return log.folder.path, self._folder
         return ()
 
@@ -313,6 +340,8 @@ class Journal:
             if released and self._write(_synced_entries(log.id for log in released)):
                 for log in released:
                     self._folders.pop(log, None)
+                    for starts in self._starts.values():
+                        starts.pop(log.id, None)
                 for kept in self._logs.values():
                     kept.difference_update(released)
 
@@ -323,14 +352,15 @@ class Journal:
         """
         with self._lock:
             older, newer = self._turns
-            if not (older.position or self._logs[older]):
+            if not self._is_used(older):
                 older.begin(newer.number + 1)
                 self._turns = [newer, older]
                 older = newer
-            logs = list(self._logs[older])
+            logs, starts = list(self._logs[older]), list(self._starts[older].values())
         synced_folders: set[str] = set()  # new partitions share a parent folder, which needs only one sync
         try:
             in_parallel(lambda log: self._sync_file(log, synced_folders, self._check_time), logs)
+            in_parallel(lambda start: self._sync_start(start, synced_folders), starts)
         except _OutOfTime:
             return
         except _DriveFlushFailed as error:  # another sync might succeed without the bytes, so they are written again
@@ -343,9 +373,18 @@ class Journal:
             older.clear()
             for log in self._logs[older]:
                 self._folders.pop(log, None)
-            self._logs[older] = set()
+            self._logs[older], self._starts[older] = set(), {}
             if self._is_disk_tight():
                 older.shrink()
+
+    def _sync_start(self, start: SegmentStart, synced_folders: set[str]) -> None:
+        self._check_time()
+        start.sync_content()
+        for folder in start.folders:
+            if folder not in synced_folders:
+                with suppress(FileNotFoundError):  # its topic was deleted
+                    self._files.sync_folder(folder)
+                synced_folders.add(folder)
 
     def _check_time(self) -> None:
         if not self._has_time():
@@ -355,6 +394,9 @@ class Journal:
         """Sync the logs in a partition's folder before it is moved, since no replay would find them. Raises OSError."""
         for log in {log for logs in self._logs.values() for log in logs.copy() if log.folder.path == path}:
             self._sync_file(log, set())
+        for start in [each for starts in self._starts.values() for each in starts.copy().values()]:
+            if start.folder.path == path:
+                start.sync()
 
     def stop(self) -> bool:
         """Sync all logs and remove the files. Returns False if the next start has to replay them."""

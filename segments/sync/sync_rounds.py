@@ -8,17 +8,23 @@ from __future__ import annotations
 
 import errno
 import logging
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
+from operator import call
+from typing import TypeVar
 
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import read_exactly
 from walrusmq.segments.counters import StoreCounters
 from walrusmq.segments.log.handles import OpenFile
 from walrusmq.segments.log.open_log import MAX_JOURNALED_BYTES, OpenLog
+from walrusmq.segments.log.segment_start import SegmentStart
 from walrusmq.segments.sync.journal import LOGS_PER_SYNC_THREAD, MAX_FILE_BYTES, Appended, Journal, in_parallel
 
 logger = logging.getLogger("walrusmq.segments")
+
+T = TypeVar("T")
 
 SHORTEST_SYNC_S = 1e-9
 """The duration that is reported if the clock is too coarse to time a sync. A duration of 0 would mean failure."""
@@ -26,6 +32,8 @@ MAX_STOP_FILE_SYNCS = 32
 """Even a slow disk syncs this many logs within the time limit of a shutdown."""
 SLOW_SYNC_S = 0.005
 """If a sync takes this long, it is worth starting a thread for every two files."""
+CRAWLING_SYNC_S = 0.05
+"""From here on, each file and folder gets a thread."""
 
 
 class LogSync:
@@ -54,6 +62,7 @@ class LogSync:
 
 
 SyncDone = Callable[[LogSync], None]
+Started = Callable[[bool], object]
 Report = Callable[[list[LogSync], float], None]
 """Called with finished syncs, and the seconds that their shared sync of the journal took (0 if there was none)."""
 
@@ -77,8 +86,6 @@ class SyncRounds:
         self._report = report
         self.journal = Journal(files, self._record_failure)
         self._last_sync_s = 0.0
-        self._synced_folders: set[str] = set()
-        """The folders that this round has synced. New partitions share a parent folder, which needs only one sync."""
 
     def prefer_journal(self, last: list[LogSync], waiting: Iterable[LogSync]) -> None:
         """At shutdown, sync through the journal if there are many logs. There may be no time to sync each file."""
@@ -87,12 +94,20 @@ class SyncRounds:
             for sync in [*last, *(each for each in waiting if each.log in logs)]:
                 sync.needs_file, sync.recent = sync.log.needs_own_sync, None
 
-    def run(self, syncs: list[LogSync]) -> None:
-        """Sync each log once, even if it was requested several times. The last request has the furthest end."""
+    def run(self, syncs: list[LogSync], starts: Sequence[SegmentStart] = (), started: Started | None = None) -> None:
+        """Sync each log once, even if it was requested several times. The last request has the furthest end.
+
+        ``starts`` share the journal's sync, and ``started`` is told whether the journal has taken them.
+        """
         last = {sync.log: sync for sync in syncs}
-        if len(last) > 1 or self.journal.has(syncs[0].log):
+        if starts or len(last) > 1 or self.journal.has(syncs[0].log):
             small = self._small_appends(syncs, last)
-            if small and (seconds := self._sync_journal(small)):
+            if starts and not self._has_room(small, starts):
+                starts = ()
+            seconds = self._sync_journal(small, starts) if small or starts else 0.0
+            if started is not None:
+                started(bool(starts and seconds))
+            if seconds or not syncs:
                 if len(small) == len(last):
                     self._finish(syncs, seconds)
                     return
@@ -100,16 +115,33 @@ class SyncRounds:
                     del last[log]
                 self._finish([sync for sync in syncs if sync.log not in last], seconds)
                 syncs = [sync for sync in syncs if sync.log in last]
-        self._synced_folders.clear()
-        per_thread = 2 if self._last_sync_s >= SLOW_SYNC_S else LOGS_PER_SYNC_THREAD
         try:
-            in_parallel(self._sync_file, list(last.values()), per_thread)
+            self._sync_files(last)
         except OSError as error:  # the syncs share one flush of the drive's cache, and that flush has failed
             for log in last:
                 log.sync_error = log.sync_error or error
                 self._record_failure(log)
         self.journal.release(last)
         self._finish(syncs, 0.0)
+
+    def _has_room(self, small: list[Appended], starts: Sequence[SegmentStart]) -> bool:
+        size = sum(len(data) for _, _, data, _ in small) + sum(len(start.content) for start in starts)
+        return self.journal.has_room(size, len(small) + 2 * len(starts))
+
+    def _sync_files(self, last: dict[OpenLog, LogSync]) -> None:
+        """Sync the logs, and the other files and the folders that they need. Raises as `in_parallel`."""
+        work: list[Callable[[], None]] = []
+        folders: dict[str, list[OpenLog]] = {}  # new partitions share a parent folder, which needs only one sync
+        for log, sync in last.items():
+            if log.sync_error is None:
+                work.append(partial(self._for_logs, [log], self._sync_file, sync))
+                if (start := self.journal.start_of(log)) is not None:
+                    work.append(partial(self._for_logs, [log], SegmentStart.sync_content, start))
+                for folder in self.journal.folders_for(log, sync.folders):
+                    folders.setdefault(folder, []).append(log)
+        work += [partial(self._for_logs, logs, self._files.sync_folder, folder) for folder, logs in folders.items()]
+        per_thread = 2 if self._last_sync_s >= SLOW_SYNC_S else LOGS_PER_SYNC_THREAD
+        in_parallel(call, work, 1 if self._last_sync_s >= CRAWLING_SYNC_S else per_thread)
 
     def _finish(self, syncs: list[LogSync], journal_s: float) -> None:
         for sync in syncs:
@@ -153,36 +185,38 @@ class SyncRounds:
             return data if len(data) == size else None
         return None
 
-    def _sync_journal(self, appended: list[Appended]) -> float:
+    def _sync_journal(self, appended: list[Appended], starts: Sequence[SegmentStart]) -> float:
         """Write the appends to the journal, and sync it. Returns how many seconds that took, or 0 if it failed."""
         started = self._counters.begin_sync()
-        is_durable = self.journal.append(appended)
+        is_durable = self.journal.append(appended, starts)
         seconds = self._last_sync_s = self._counters.end_sync(started)
         return max(seconds, SHORTEST_SYNC_S) if is_durable else 0.0
 
     def _sync_file(self, sync: LogSync) -> None:
-        log = sync.log
-        if log.sync_error is not None:
-            return
         started = self._counters.begin_sync()
         try:
             if sync.handle is not None:
-                log.sync(sync.handle.fd)
+                sync.log.sync(sync.handle.fd)
             else:
                 with self._opened(sync) as fd:
-                    log.sync(fd)
-            for folder in self.journal.folders_for(log, sync.folders):
-                if folder not in self._synced_folders:
-                    self._files.sync_folder(folder)
-                    self._synced_folders.add(folder)
+                    sync.log.sync(fd)
+        finally:
+            sync.seconds = self._last_sync_s = self._counters.end_sync(started)
+
+    def _for_logs(self, logs: list[OpenLog], sync: Callable[[T], None], what: T) -> None:
+        """Make one sync. If it fails, so have the logs that need it."""
+        try:
+            sync(what)
+            return
         except OSError as error:
-            log.sync_error = error
-            self._record_failure(log)
+            failure = error
         except Exception as error:
-            logger.exception("syncing %s failed unexpectedly", log.file.path)
-            log.sync_error = OSError(errno.EIO, f"{type(error).__name__}: {error}")
-            self._record_failure(log)
-        sync.seconds = self._last_sync_s = self._counters.end_sync(started)
+            logger.exception("syncing %s failed unexpectedly", logs[0].file.path)
+            failure = OSError(errno.EIO, f"{type(error).__name__}: {error}")
+        for log in logs:
+            if log.sync_error is None or log.sync_error is failure:
+                log.sync_error = failure
+                self._record_failure(log)
 
     def _record_failure(self, log: OpenLog) -> None:
         """Count a failed sync, and record it for the next start, in case this process is killed."""

@@ -125,3 +125,12 @@ class SharedWork:
             del self._in_flight[of]
         if not task.cancelled():
             task.exception()  # waiters still get the error, but asyncio mustn't complain if there are none
+
+
+async def all_of(*work: Awaitable[Any]) -> list[Any]:
+    """Like ``asyncio.gather``, but the first error is raised only when all the work has ended."""
+    outcomes = await asyncio.gather(*work, return_exceptions=True)
+    for outcome in outcomes:
+        if isinstance(outcome, BaseException):
+            raise outcome
+    return outcomes

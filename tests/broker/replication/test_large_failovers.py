@@ -12,8 +12,8 @@ from support.waiting import until
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.close_segments import Question, Step
 from walrusmq.protocol.records.batch import Producer
-from walrusmq.segments.follower.offers import Offers
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
+from walrusmq.segments.log.segment_start import SegmentStart
 
 
 async def offer_to_node_two(nodes):
@@ -32,8 +32,8 @@ async def offer_to_node_two(nodes):
 async def test_a_node_with_a_long_queue_is_waited_for_and_does_the_work_once(tmp_path, monkeypatch):
     async with copied_topic(tmp_path) as nodes:
         ask, thread = await offer_to_node_two(nodes)
-        writes, write = [], Offers._write
-        monkeypatch.setattr(Offers, "_write", lambda *arguments: writes.append(write(*arguments)))
+        writes, write = [], SegmentStart.write
+        monkeypatch.setattr(SegmentStart, "write", lambda start: writes.append(start) or write(start))
         for _ in range(100):
             thread.run(lambda: time.sleep(0.025))
         assert not (await ask()).error_code
@@ -44,8 +44,8 @@ async def test_a_node_with_a_long_queue_is_waited_for_and_does_the_work_once(tmp
 async def test_a_node_that_makes_no_progress_is_given_up_and_its_late_work_is_used(tmp_path, monkeypatch):
     async with copied_topic(tmp_path) as nodes:
         ask, _ = await offer_to_node_two(nodes)
-        writes, write = [], Offers._write
-        monkeypatch.setattr(Offers, "_write", lambda *arguments: writes.append(write(*arguments)))
+        writes, write = [], SegmentStart.write
+        monkeypatch.setattr(SegmentStart, "write", lambda start: writes.append(start) or write(start))
         with nodes.disks[2].held("fdatasync"):
             assert (await ask()).error_code == ErrorCode.REQUEST_TIMED_OUT
         await until(lambda: writes)

@@ -1,0 +1,148 @@
+"""A new segment's first files share the journal's sync, and no power loss takes away a producer state."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+from contextlib import suppress
+from itertools import count
+
+import pytest
+from support.crash_disk import CrashDisk
+from support.journaled import Journaled
+from support.seeds import seeds
+from support.segment_stores import TOPIC_ID, acknowledged
+
+from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.records.batch import Producer, Record, encode_batch
+from walrusmq.segments.log import journal_files
+from walrusmq.segments.log.partition_folder import LOG
+from walrusmq.segments.log.producer_files import read_producers
+from walrusmq.segments.log.producer_snapshots import encode_snapshot
+from walrusmq.segments.log.producers import ProducerBatch, ProducerSnapshot
+from walrusmq.segments.store import NodeCallbacks
+
+SHARING = NodeCallbacks(journals_starts=lambda: True)
+
+
+@pytest.fixture(autouse=True)
+def small_journal(monkeypatch, caplog):
+    monkeypatch.setattr(journal_files, "GROWTH_BYTES", 1024)
+    caplog.set_level("CRITICAL", "walrusmq.segments")  # each cut makes every partition complain
+
+
+class Offered(Journaled):
+    """Tracks the producer states that the store has promised to keep."""
+
+    def __init__(self, folder, disk=None, callbacks=SHARING):
+        super().__init__(folder, disk, callbacks=callbacks)
+        self.promised = {}
+        """By partition and segment: the first offset, and the id of the producer."""
+
+    async def offer(self, index, first_offset=10):
+        self.promised.pop((index, 2), None)
+        producers = [ProducerSnapshot(first_offset, 0, 2**60, (ProducerBatch(0, 0, 0, 1, 0),))]
+        await self.store.accept_offer("t", TOPIC_ID, index, 2, first_offset, encode_snapshot(producers))
+        self.promised[index, 2] = first_offset, first_offset
+
+    async def send(self, index, sequence):
+        """Returns the batch's offset."""
+        now_ms = self.store.resources.clock.now_ms()
+        batch = encode_batch([Record(0, now_ms, None, b"x")], producer=Producer(7, 0, sequence))
+        appended = self[index].append(memoryview(bytearray(batch)), now_ms)
+        assert await acknowledged(self[index], appended.end_offset) is None
+        return appended.base_offset
+
+    async def roll(self, index):
+        await super().roll(index)
+        self.promised[index, self.images[index].open.id] = self.images[index].open.first_offset, 7
+
+    def check(self):
+        for (index, segment_id), (first_offset, producer_id) in self.promised.items():
+            folder = self.store.folder_of("t", TOPIC_ID, index)
+            found = read_producers(self.disk, folder, segment_id, first_offset)
+            assert [each.producer_id for each in found or ()] == [producer_id], f"partition {index} has lost its state"
+            assert self.disk.exists(folder.file(segment_id, LOG))
+
+
+async def tell(story):
+    story.start()
+    await story.offer(1)
+    await story.send(0, 0)
+    await story.roll(0)
+    await story.send(0, 1)
+    await story.roll(0)  # this cancels the entries of its second segment
+    await story.offer(2)
+    await story.offer(2, first_offset=20)
+    await story.flush()
+    await story.flush()
+    await story.offer(3)
+    await story.store.stop()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [None, *seeds(1, 20)])
+@pytest.mark.parametrize("callbacks", [SHARING, NodeCallbacks()], ids=["in the journal", "without the journal"])
+async def test_a_power_loss_at_any_step_keeps_each_promised_producer_state(tmp_path, seed, callbacks):
+    for cut_at in count(1):
+        (place := tmp_path / str(cut_at)).mkdir()
+        story = Offered(place, None if seed is None else CrashDisk(place, seed + cut_at), callbacks)
+        story.disk.power_off(after_calls=cut_at)
+        try:
+            await tell(story)
+        except (OSError, KafkaError, AssertionError):
+            if not story.disk.is_off:
+                raise
+        has_ended = not story.disk.is_off
+        await story.cut_power()
+        story.start().check()
+        await story.cut_power()
+        story.start().check()
+        await story.store.stop()
+        if has_ended:
+            assert len(story.promised) == 5
+            return
+
+
+async def test_a_retry_after_a_power_loss_is_recognised_without_the_sealed_segment(tmp_path):
+    story = Offered(tmp_path).start()
+    assert await story.send(0, 0) == 0
+    sealed_path = story[0].log.file.path
+    await story.roll(0)
+    await story.cut_power()
+    story.disk.unlink(sealed_path)
+    story.start()
+    assert await story.send(0, 0) == 0
+    assert story[0].log_end_offset == 1
+    await story.store.stop()
+
+
+async def test_the_offers_of_many_partitions_share_their_syncs(tmp_path):
+    story, syncs = Offered(tmp_path).start(), []
+    await story.offer(0)
+    sync_folder = story.disk.sync_folder
+    story.disk.sync_folder = lambda path: (syncs.append(path), sync_folder(path))
+    before = story.store.counters.syncs
+    with story.disk.held("fdatasync"):
+        offers = asyncio.gather(*(story.offer(index) for index in range(1, 50)))
+        for _ in range(5):  # until each offer has written its files, and waits for the journal
+            await story.store.background.drained()
+            await asyncio.sleep(0)
+    await offers
+    assert story.store.counters.syncs - before <= 2
+    assert not syncs
+    await story.cut_power()
+    story.start().check()
+    await story.store.stop()
+
+
+@pytest.mark.parametrize("path", ["journal", ".producers"])
+async def test_a_failed_sync_loses_no_producer_state(tmp_path, path):
+    story = Offered(tmp_path).start()
+    story.disk.fail("fdatasync", errno.EIO, path=path)
+    await story.offer(0)
+    with suppress(OSError):
+        await story.flush()
+    await story.cut_power()
+    story.start().check()
+    await story.store.stop()
