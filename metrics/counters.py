@@ -36,6 +36,8 @@ ROLLOVER_REASONS = (
 )
 LEASE_KINDS = ("granted", "revoked", "expired")
 
+PRODUCE_KEY = 0
+
 
 class Distribution:
     """A histogram: how many values are in each bucket and above the last, and their sum."""
@@ -144,6 +146,10 @@ class Metrics:
             catalogue.ROLLOVERS: lambda: by_one_label(dict.fromkeys(ROLLOVER_REASONS, 0) | self.rollovers),
             catalogue.LEASE_TRANSITIONS: lambda: by_one_label(dict.fromkeys(LEASE_KINDS, 0) | self.lease_transitions),
         }
+
+    def produce_requests(self) -> int:
+        """How many Produce requests have come."""
+        return self.requests.get(PRODUCE_KEY, 0)
 
     def count_phases(self, api: str, phases: Mapping[str, float]) -> None:
         """Count the seconds that a traced request spent in each phase."""

@@ -14,7 +14,6 @@ import asyncio
 import logging
 
 from walrusmq.broker.cluster.controller import Controller
-from walrusmq.broker.cluster.relays import CALL_TIMEOUT_MS
 from walrusmq.broker.metadata.commands import COPIES_LEVEL
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.consensus.transport.errors import TransportError
@@ -29,6 +28,8 @@ logger = logging.getLogger("walrusmq.cluster")
 FIRST_PAUSE_S = 0.005
 """A dying process closes its connections and its port one after the other, so the first probe may be too early."""
 MAX_PAUSE_S = 0.5
+PROBE_TIMEOUT_MS = 3_000
+"""How long another node may take for a probe. It is above `TransportTimes.probe_ms`."""
 
 
 class Crashes:
@@ -99,9 +100,13 @@ class Crashes:
 
     async def _declare_if_gone(self, node_id: int) -> None:
         incarnation = self._image.nodes[node_id].incarnation  # before the probes: the node may restart after them
-        if await self._transport.is_gone(node_id) and await self._is_confirmed(node_id):
-            self._declared.add(node_id)
-            self._controller.has_crashed(node_id, incarnation)
+        is_confirmed = asyncio.create_task(self._is_confirmed(node_id))  # meanwhile, since a refusal may take seconds
+        try:
+            if await self._transport.is_gone(node_id) and await is_confirmed:
+                self._declared.add(node_id)
+                self._controller.has_crashed(node_id, incarnation)
+        finally:
+            is_confirmed.cancel()
 
     async def _is_confirmed(self, node_id: int) -> bool:
         """Whether a second node confirms the crash, or no other node is live. The first confirmation is enough."""
@@ -119,7 +124,7 @@ class Crashes:
     async def _ask(self, other: int, node_id: int) -> bool:
         request = ProbeNodeRequest(node_id=node_id)
         try:
-            response: ProbeNodeResponse = await self._transport.request(other, request, CALL_TIMEOUT_MS)
+            response: ProbeNodeResponse = await self._transport.request(other, request, PROBE_TIMEOUT_MS)
         except TransportError as error:
             logger.debug("node %d couldn't probe node %d: %s", other, node_id, error)
             return False

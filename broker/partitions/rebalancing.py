@@ -51,6 +51,8 @@ class Rebalancing:
         first_s = max(SHORTEST_RETRY_S, 2 * settings.monitor_check_ms / 1000)
         self._backoff = Backoff(first_s, max(first_s, LONGEST_RETRY_S))
         self._retry_at_s = math.inf
+        self._is_paused = False
+        """Whether the last move has found no leader. The retries are then logged only at the debug level."""
         self._tasks = Tasks(logger)
 
     def start(self) -> None:
@@ -77,11 +79,19 @@ class Rebalancing:
             self._retry_at_s = math.inf
             self._balance.start_over()
         moves = await self._slicer.run(self._balance.plan_moves(self._image, self._settings))
-        if moves:
-            logger.info("nodes have joined or left: balancing the leaders (partitions to move: %d)", len(moves))
-            await self._move(self._balance, moves)
+        possible = [move for move in moves if not self._is_failing_over(move)]
+        if len(possible) < len(moves):
+            self._retry_later()
+        if possible:
+            text = "nodes have joined or left: balancing the leaders (partitions to move: %d)"
+            logger.log(logging.DEBUG if self._is_paused else logging.INFO, text, len(possible))
+            await self._move(self._balance, possible)
         elif self._retry_at_s == math.inf:
             self._backoff.reset()
+
+    def _is_failing_over(self, move: Move) -> bool:
+        topic = self._image.topics.get(move.topic_id)
+        return topic is not None and self._image.is_fenced(topic.partitions[move.partition])
 
     def _retry_later(self) -> None:
         if self._retry_at_s == math.inf:
@@ -99,8 +109,10 @@ class Rebalancing:
                 return
             # a node may be gone: the next check takes that into account
             except (NotLeaderOrFollower, RequestTimedOut) as error:
-                logger.info("rebalancing is paused: %s", error)
+                logger.log(logging.DEBUG if self._is_paused else logging.INFO, "rebalancing is paused: %s", error)
+                self._is_paused = True
                 self._retry_later()
                 return
             except KafkaError as error:
                 logger.info("a partition stays where it is: %s", error)
+            self._is_paused = False

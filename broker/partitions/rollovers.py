@@ -24,6 +24,7 @@ from walrusmq.broker.metadata.transaction_facts import command_aborts, command_t
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import KafkaError, NotEnoughReplicas, NotEnoughReplicasAfterAppend
 from walrusmq.protocol.messages.internal.offer_segment import OfferSegmentRequest
+from walrusmq.runtime.bursts import Bursts
 from walrusmq.runtime.log_budget import LogBudget
 from walrusmq.runtime.ranked_slots import RankedSlots
 from walrusmq.segments.leader.sealing import SegmentGone, outline, seal
@@ -51,7 +52,7 @@ ROTATING = frozenset({"entries", "bytes", "age", "manual", "rebalance"})
 #: How many segments a node closes at once. More would only queue at the disks, in front of the urgent ones.
 CLOSES_AT_ONCE = 64
 #: A rollover that can wait begins only while fewer than this many are under way. With more, each would take longer.
-TURNS_AT_ONCE = 16
+SPREAD_AT_ONCE = 16
 #: When a node fails, thousands of partitions may have the same problem.
 WARNINGS_PER_S = 5
 
@@ -62,7 +63,9 @@ class Urgency(IntEnum):
     COORDINATOR = 0
     BUSY = 1
     IDLE = 2
-    SPARE = 3
+    UNHURRIED = 3
+    """A partition that still takes records."""
+    SPARE = 4
     """A failover that another node is probably already handling."""
 
 
@@ -73,12 +76,13 @@ _Key = tuple["Partition", int]
 class _Rollover:
     """The rollover of one segment, from its request to its end."""
 
-    __slots__ = ("has_turn", "next_leader", "reason", "stopped_s", "task")
+    __slots__ = ("is_admitted", "next_leader", "reason", "stopped_s", "task")
 
     def __init__(self, reason: str, next_leader: int | None) -> None:
         self.reason = reason
         self.next_leader = next_leader
-        self.has_turn = asyncio.Event()
+        self.is_admitted = asyncio.Event()
+        """Set when it may ask for one of the `Rollovers.slots`."""
         self.stopped_s = math.inf
         self.task: asyncio.Task[None]
 
@@ -108,10 +112,11 @@ class Rollovers:
         self._seals = seals
         self._running: dict[_Key, _Rollover] = {}
         self._waiting: OrderedDict[_Key, _Rollover] = OrderedDict()
-        """Those of `_running` whose turn hasn't come: the coordinators' partitions, and then the oldest first."""
-        self._working: set[_Key] = set()
-        """Those that have their turn, and haven't failed. One that keeps retrying must not hold up the rest."""
-        self._is_finishing = False
+        """Those of `_running` that aren't admitted yet: the coordinators' partitions, and then the oldest first."""
+        self._admitted: set[_Key] = set()
+        """Those that are admitted, and haven't failed. One that keeps retrying must not hold up the rest."""
+        self._bursts = Bursts(parts.metrics.produce_requests)
+        self._is_resting = self._is_finishing = False
         self.slots = RankedSlots(CLOSES_AT_ONCE)
         """Limits how many segments are being closed at once, by rollovers and failovers together."""
         self._warnings = LogBudget(WARNINGS_PER_S)
@@ -129,40 +134,47 @@ class Rollovers:
         key = partition, partition.log.segment.id
         if (rollover := self._running.get(key)) is None:
             rollover = self._running[key] = self._waiting[key] = _Rollover(reason, next_leader)
-            rollover.task = asyncio.get_running_loop().create_task(self._run(key), name=f"rollover {partition}")
+            rollover.task = asyncio.get_running_loop().create_task(self._roll(key), name=f"rollover {partition}")
             rollover.task.add_done_callback(partial(self._ended, key))
             self._waiting.move_to_end(key, last=not partition.config.is_reserved)
-        if key in self._waiting and not (can_wait or reason == "age"):
+        if rollover.stopped_s == math.inf and not (can_wait or reason == "age"):
             rollover.reason, rollover.next_leader = reason, next_leader
-            self._give_turn(key)
-        self._give_turns()
+            self._stop(partition, rollover)
+            self.slots.promote(key, _urgency(partition, reason))
+        # Spreading out would gain nothing for a partition that has lost a member: it can't acknowledge records anyway.
+        if key in self._waiting and (reason == "replica_lost" or not partition.is_open):
+            self._admit(key)
+        self._admit_next()
         return rollover.task
 
-    def _give_turns(self) -> None:
-        while self._waiting and len(self._working) < TURNS_AT_ONCE:
-            self._give_turn(next(iter(self._waiting)))
+    def _admit_next(self) -> None:
+        while self._waiting and len(self._admitted) < SPREAD_AT_ONCE and not self._is_resting:
+            if wait_s := self._bursts.try_to_begin():
+                self._is_resting = True
+                asyncio.get_running_loop().call_later(wait_s, self._end_rest)
+            else:
+                self._admit(next(iter(self._waiting)))
 
-    def _give_turn(self, key: _Key) -> None:
-        rollover, (partition, segment_id) = self._waiting.pop(key), key
-        if partition.log.segment.id == segment_id:
-            partition.stop()
-        self._working.add(key)
-        rollover.stopped_s = asyncio.get_running_loop().time()
-        rollover.has_turn.set()
+    def _end_rest(self) -> None:
+        self._is_resting = False
+        self._admit_next()
 
-    def _end_turn(self, key: _Key) -> None:
-        self._working.discard(key)
-        self._give_turns()
+    def _admit(self, key: _Key) -> None:
+        self._admitted.add(key)
+        self._waiting.pop(key).is_admitted.set()
 
-    async def _run(self, key: _Key) -> None:
-        rollover = self._running[key]
-        await rollover.has_turn.wait()
-        await self._roll(*key, rollover.reason, rollover.next_leader)
+    def _make_way(self, key: _Key) -> None:
+        self._admitted.discard(key)
+        self._admit_next()
+
+    def _stop(self, partition: Partition, rollover: _Rollover) -> None:
+        partition.stop()
+        rollover.stopped_s = min(rollover.stopped_s, asyncio.get_running_loop().time())
 
     def _ended(self, key: _Key, task: asyncio.Task[None]) -> None:
         del self._running[key]
         self._waiting.pop(key, None)
-        self._end_turn(key)
+        self._make_way(key)
         error = None if task.cancelled() else task.exception()
         if error is not None:
             partition, segment_id = key
@@ -188,24 +200,26 @@ class Rollovers:
             for task in late:
                 task.cancel()
 
-    async def _roll(self, partition: Partition, segment_id: int, reason: str, requested: int | None) -> None:
-        urgency = _urgency(partition, reason)
+    async def _roll(self, key: _Key) -> None:
+        (partition, segment_id), rollover = key, self._running[key]
+        await rollover.is_admitted.wait()
         has_failed, stale_tries = False, 0
         while self._is_wanted(partition, segment_id):
             try:
-                async with self.slots.hold(urgency):
+                async with self.slots.hold(_urgency(partition, rollover.reason), key):
                     if not self._is_wanted(partition, segment_id):
                         return
+                    self._stop(partition, rollover)
                     if partition.log.segment.is_replicated:
                         sealed = await outline(partition)  # `Seals` does the rest, at the same time on all members
                     else:
                         sealed = await seal(partition)
                     # a sync has failed: a new epoch tells consumers that records they saw may be lost
                     if partition.log.is_rewound:
-                        reason = "recovery"
+                        rollover.reason = "recovery"
                     if not self._is_wanted(partition, segment_id):
                         return
-                    await self._record(partition, sealed, reason, requested)
+                    await self._record(partition, sealed, rollover.reason, rollover.next_leader)
             except SegmentGone:
                 return
             except KafkaError as error:
@@ -216,12 +230,12 @@ class Rollovers:
                 if not has_failed:
                     has_failed = True
                     self._report_failure(partition, error)
-                    self._end_turn((partition, segment_id))
+                    self._make_way(key)
                 if self._is_finishing:
                     return
                 await asyncio.sleep(RETRY_S)
             else:
-                self._metrics.count_rollover(reason)
+                self._metrics.count_rollover(rollover.reason)
 
     async def _record(self, partition: Partition, sealed: SealedSegment, reason: str, requested: int | None) -> None:
         """Choose the next segment's nodes, and propose the rollover. Each retry chooses again. Raises KafkaError."""
@@ -299,6 +313,8 @@ class Rollovers:
 def _urgency(partition: Partition, reason: str) -> Urgency:
     if partition.config.is_reserved:
         return Urgency.COORDINATOR
+    if partition.is_open:
+        return Urgency.UNHURRIED
     is_busy = reason in ("entries", "bytes") or partition.high_watermark < partition.log.end_offset
     return Urgency.BUSY if is_busy else Urgency.IDLE
 

@@ -23,10 +23,12 @@ from walrusmq.broker.metadata.commands import (
 from walrusmq.broker.metadata.holders import live_holders, wanted_holders
 from walrusmq.broker.metadata.image import PartitionImage, StaleMove, TopicImage
 from walrusmq.broker.metadata.members import min_insync
+from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.repair.holder_changes import Answers, HolderChanges, refusals
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import CorruptMessage, KafkaError, ReplicaNotAvailable
 from walrusmq.runtime.backoff import Backoff
+from walrusmq.runtime.bursts import Bursts
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.work_queue import WorkQueue
 from walrusmq.segments.sealed.copied_files import PART_BYTES
@@ -70,6 +72,7 @@ class Reconciler:
             WorkQueue(self._repair, at_once, logger, "repairing a segment")
             for at_once in (SMALL_AT_ONCE, LARGE_AT_ONCE)
         ]
+        self._bursts = Bursts(parts.metrics.produce_requests)
         self._nodes: object = None
         """The state of the nodes at the last full scan. Any change starts another scan."""
         self._dead_since_s: dict[int, float] = {}
@@ -200,8 +203,17 @@ class Reconciler:
         partition, config = topic.partitions[current.index], self._log_config(topic)
         return wanted_holders(self._image, partition, current.segment, config, self._given_up, passed_over)
 
+    def _can_wait(self, current: LocalSegment) -> bool:
+        """Whether a repair gives way to producers. After a node's return, there is one for each partition."""
+        topic = self._image.topics[current.topic_id]
+        needed = min_insync(self._image, topic.partitions[current.index], self._log_config(topic))
+        return not is_internal(topic.name) and len(live_holders(self._image, current.segment)) >= needed
+
     async def _repair(self, name: SegmentName) -> None:
         current = self._needing_repair(name)
+        if current is not None and self._can_wait(current):
+            await self._bursts.begin()
+            current = self._needing_repair(name)
         if current is None:
             return
         try:

@@ -144,10 +144,10 @@ class MemberChanges:
             if key not in known:
                 known[key] = self._judge(partition, config)
             change, waits = known[key]
-            if waits:
-                self.check_later()
             if change is not None:
                 self._begin(topic.id, index, change)
+            elif waits:
+                self.check_later()
 
     def _judge(self, partition: PartitionImage, config: LogConfig) -> tuple[Change | None, bool]:
         """The change that is due, and whether one may be due later."""
@@ -159,6 +159,7 @@ class MemberChanges:
         """The rollover waits for its turn, unless records wait for it. `Stream` hurries it if some come later."""
         partition = self._led.get(topic_id, index)
         if partition is None:
+            self.check_later()
             return
         known = self._image.partition(topic_id, index)
         is_urgent = len(known.open.members) < min_insync(self._image, known, partition.config)

@@ -65,6 +65,8 @@ class TransportTimes:
     """Durations in milliseconds."""
 
     connect_ms: int = 1_000
+    #: For a connection that tests whether a node is gone. On Windows, a closed port takes 2 s to refuse.
+    probe_ms: int = 2_500
     #: From the connection to the end of the hello.
     handshake_ms: int = 3_000
     # A connection is dead if it is silent this long while a response is due. The control connection's limit is below

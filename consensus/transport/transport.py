@@ -244,7 +244,7 @@ class Transport:
             return False
         try:
             address = await links[Purpose.CONTROL].locate(links[Purpose.CONTROL].last_address)
-            (await self._dial(address, Purpose.JOIN, node_id)).abort()
+            (await self._dial(address, Purpose.JOIN, node_id, self._times.probe_ms)).abort()
         except (PortClosed, OtherNode, OtherCluster):
             return not self.is_up(node_id) and not self._acceptor.is_connected(node_id)
         except TransportError as error:
@@ -291,7 +291,7 @@ class Transport:
         link = self._links.get(node_id, {}).get(purpose)
         return None if link is None else link.connection
 
-    async def _dial(self, address: Address, purpose: Purpose, node_id: int) -> DialedConnection:
+    async def _dial(self, address: Address, purpose: Purpose, node_id: int, connect_ms: int = 0) -> DialedConnection:
         """Connect and say hello. Raises TransportError."""
         if self._is_stopping:
             raise PeerUnreachable("this node is stopping")
@@ -299,12 +299,13 @@ class Transport:
         connection = DialedConnection(hello, purpose, self._limits, self._times, self.counters, self._now_ms())
         self._dialed.add(connection)
         connection.lost.add_done_callback(lambda _: self._dialed.discard(connection))
+        connect_s = (connect_ms or self._times.connect_ms) / 1000
         try:
             if self._tls is None:
-                async with self._awake.timeout(self._times.connect_ms / 1000):
+                async with self._awake.timeout(connect_s):
                     await dial(connection, address.host, address.port)
             else:
-                await self._tls.connect(connection, *address, self._times.connect_ms / 1000)
+                await self._tls.connect(connection, *address, connect_s)
             async with self._awake.timeout(self._times.handshake_ms / 1000):
                 await connection.greeted
         except BaseException as error:

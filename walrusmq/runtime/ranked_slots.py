@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Hashable
 from contextlib import asynccontextmanager
 from heapq import heappop, heappush
 from itertools import count
@@ -16,21 +16,29 @@ class RankedSlots:
         self._free = slots
         self._waiting: list[tuple[int, int, asyncio.Future[None]]] = []
         self._arrivals = count()
+        self._named: dict[Hashable, asyncio.Future[None]] = {}
 
     @asynccontextmanager
-    async def hold(self, rank: int) -> AsyncIterator[None]:
-        """Wait for a slot, and hold it for the block."""
+    async def hold(self, rank: int, name: Hashable = None) -> AsyncIterator[None]:
+        """Wait for a slot, and hold it for the block. With a ``name``, `promote` can shorten the wait."""
         if self._free:
             self._free -= 1
         else:
-            await self._wait(rank)
+            await self._wait(rank, name)
         try:
             yield
         finally:
             self._pass_on()
 
-    async def _wait(self, rank: int) -> None:
+    def promote(self, name: Hashable, rank: int) -> None:
+        """Give a waiting task a lower rank. This works once for each wait."""
+        if (given := self._named.pop(name, None)) is not None:
+            heappush(self._waiting, (rank, next(self._arrivals), given))
+
+    async def _wait(self, rank: int, name: Hashable) -> None:
         given: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        if name is not None:
+            self._named[name] = given
         heappush(self._waiting, (rank, next(self._arrivals), given))
         try:
             await given
@@ -38,11 +46,13 @@ class RankedSlots:
             if not given.cancelled():  # the task was given a slot just before its cancellation
                 self._pass_on()
             raise
+        finally:
+            self._named.pop(name, None)
 
     def _pass_on(self) -> None:
         while self._waiting:
             given = heappop(self._waiting)[-1]
-            if not given.cancelled():
+            if not given.done():
                 given.set_result(None)
                 return
         self._free += 1

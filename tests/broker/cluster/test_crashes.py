@@ -14,6 +14,8 @@ from support.waiting import until
 
 from walrusmq.broker.node import Node
 from walrusmq.consensus.raft.node import RaftNode
+from walrusmq.consensus.transport import transport
+from walrusmq.consensus.transport.limits import TransportTimes
 
 pytestmark = pytest.mark.slow
 
@@ -22,15 +24,15 @@ LEASE_MS = 60_000
 
 def misjudge(node: Node, lost: int) -> list[int]:
     """Make the other node look gone from this one, as a firewall would. The result grows with each probe."""
-    transport, probes = others(node).peers.transport, []
-    connection = transport._connection
+    own, probes = others(node).peers.transport, []
+    connection = own._connection
 
     async def is_gone(node_id: int) -> bool:
         probes.append(node_id)
         return node_id == lost
 
-    transport._connection = lambda node_id, purpose: None if node_id == lost else connection(node_id, purpose)
-    transport.is_gone = is_gone
+    own._connection = lambda node_id, purpose: None if node_id == lost else connection(node_id, purpose)
+    own.is_gone = is_gone
     return probes
 
 
@@ -42,6 +44,22 @@ async def test_each_crash_of_a_follower_ends_its_session(tmp_path: Path) -> None
             await until(lambda: one.image.is_live(3))
             await back.kill()
         await until(lambda: not one.image.is_live(3))
+
+
+async def test_a_crash_is_noticed_where_a_closed_port_is_slow_to_refuse(tmp_path: Path) -> None:
+    dial = transport.dial
+
+    async def dial_like_windows(*arguments):
+        try:
+            return await dial(*arguments)
+        except ConnectionRefusedError:
+            await asyncio.sleep(1.2 * TransportTimes().connect_ms / 1000)
+            raise
+
+    async with three_nodes(tmp_path, lease_ms=LEASE_MS) as (one, _, three):
+        with patch.object(transport, "dial", dial_like_windows):
+            await three.kill()
+            await until(lambda: not one.image.is_live(3))
 
 
 async def test_a_crashed_controller_is_replaced_and_declared_dead(tmp_path: Path) -> None:

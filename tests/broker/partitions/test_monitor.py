@@ -215,11 +215,11 @@ async def test_the_monitor_survives_an_unexpected_exception(
 def fails_once(begin: Any) -> Any:
     has_failed = False
 
-    def failing(*arguments: Any) -> Any:
+    def failing(*arguments: Any, **how: Any) -> Any:
         nonlocal has_failed
         if not has_failed:
             has_failed = True
             raise RuntimeError("a defect")
-        return begin(*arguments)
+        return begin(*arguments, **how)
 
     return failing

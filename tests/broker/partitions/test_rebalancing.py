@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.copied_topic import copied_topic
 from support.embedded import Wire, create_topic, running_node
 from support.embedded_clusters import put
 from support.group_members import commit, committed, fetch_error, loaded, make_coordinator
@@ -17,6 +18,8 @@ from walrusmq.broker.coordination.records import partition_for
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
 from walrusmq.broker.node import Node
 from walrusmq.broker.partitions import rebalancing, rollovers
+from walrusmq.broker.partitions.requested_rollovers import RequestedRollovers
+from walrusmq.protocol.errors import NotLeaderOrFollower
 from walrusmq.runtime.files import OsFiles
 
 QUICK: dict[str, Any] = {"monitor_check_ms": 20}
@@ -128,3 +131,21 @@ async def test_a_node_that_has_refused_gets_its_partitions_later(
             assert led(one) == [6, 0]
             monkeypatch.setattr(FullDisk, "is_full", False)
             await until(lambda: led(one) == [3, 3])
+
+
+async def test_retries_while_a_leader_is_away_are_not_logged(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    attempts = []
+
+    async def find_no_leader(*arguments: Any) -> None:
+        attempts.append(arguments)
+        raise NotLeaderOrFollower("node 1 leads the partition and can't be reached")
+
+    monkeypatch.setattr(RequestedRollovers, "roll_over", find_no_leader)
+    caplog.set_level("INFO", "walrusmq.partitions")
+    async with copied_topic(tmp_path, 1, auto_leader_rebalance_enable="true", **QUICK) as nodes:
+        await nodes.create(partitions=4)
+        await nodes.start(2)
+        await until(lambda: len(attempts) >= 3)
+    assert (caplog.text.count("balancing the leaders"), caplog.text.count("rebalancing is paused")) == (1, 1)

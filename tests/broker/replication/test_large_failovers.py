@@ -7,11 +7,13 @@ import time
 
 import pytest
 from support.copied_topic import copied_topic
+from support.embedded import Wire, batch_of, produce
 from support.waiting import until
 
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.internal.close_segments import Question, Step
 from walrusmq.protocol.records.batch import Producer
+from walrusmq.runtime import bursts
 from walrusmq.segments.log.producer_snapshots import encode_snapshot
 from walrusmq.segments.log.segment_start import SegmentStart
 
@@ -64,3 +66,24 @@ async def test_partitions_that_cant_go_on_dont_flood_the_log(tmp_path, caplog):
             await until(lambda: "the failover is over" in caplog.text)
         seconds = caplog.records[-1].created - caplog.records[0].created
         assert sum(each.name == "walrusmq.rollovers" for each in caplog.records) < 30 * (seconds + 1)
+
+
+@pytest.mark.slow
+async def test_the_repairs_for_a_node_that_returns_give_way_to_producers(tmp_path, monkeypatch):
+    monkeypatch.setattr(bursts, "BURST", 2)
+    monkeypatch.setattr(bursts, "PERIOD_S", 3600)
+    monkeypatch.setattr(bursts, "ACTIVE_S", 3600)
+
+    def repaired():
+        return sum(len(nodes.partition(index).sealed[0].holders) == 3 for index in range(5))
+
+    async with copied_topic(tmp_path) as nodes:
+        await nodes.create(1, 2, 3, partitions=5)
+        async with await Wire.to(nodes[1]) as wire:
+            for index in range(5):
+                await wire.ask(produce("t", batch_of(b"x"), partition=index), 9)
+        await nodes.kill(3)
+        await until(lambda: all(nodes.partition(index).sealed for index in range(5)))
+        await nodes.start(3)
+        waiting = nodes[1].partitions.sealed.reconciler._repairs[0]
+        await until(lambda: repaired() == 2 and len(waiting) == 3)

@@ -1,0 +1,45 @@
+"""Spreads a backlog of background work over time, so that clients don't notice it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from math import inf
+
+BURST = 10
+"""How many jobs begin together. They share syncs and metadata commands, and hold up a client only briefly."""
+PERIOD_S = 0.2
+ACTIVE_S = 1.0
+"""Clients count as active for this long after their last request."""
+
+
+class Bursts:
+    """While clients are active, lets only `BURST` jobs begin in each `PERIOD_S`. Otherwise it delays nothing.
+
+    A client with few requests in flight needs many turns of the event loop, one after the other. Unpaced background
+    work would make each of those turns long.
+    """
+
+    def __init__(self, requests: Callable[[], int]) -> None:
+        """``requests`` counts the clients' requests."""
+        self._requests = requests
+        self._seen = requests()
+        self._active_s = self._began_s = -inf
+        self._begun = 0
+
+    def try_to_begin(self) -> float:
+        """Count a job, and return 0. Or return the seconds after which to try again."""
+        now_s = asyncio.get_running_loop().time()
+        if (requests := self._requests()) != self._seen:
+            self._seen, self._active_s = requests, now_s
+        if now_s >= self._began_s + PERIOD_S:
+            self._began_s, self._begun = now_s, 0
+        if self._begun >= BURST and now_s < self._active_s + ACTIVE_S:
+            return self._began_s + PERIOD_S - now_s
+        self._begun += 1
+        return 0.0
+
+    async def begin(self) -> None:
+        """Wait until a job may begin."""
+        while wait_s := self.try_to_begin():  # noqa: ASYNC110 (no event marks the end of a period)
+            await asyncio.sleep(wait_s)
