@@ -71,8 +71,10 @@ async def test_partitions_that_cant_go_on_dont_flood_the_log(tmp_path, caplog):
 @pytest.mark.slow
 async def test_the_repairs_for_a_node_that_returns_give_way_to_producers(tmp_path, monkeypatch):
     monkeypatch.setattr(bursts, "BURST", 2)
-    monkeypatch.setattr(bursts, "PERIOD_S", 3600)
+    monkeypatch.setattr(bursts, "PERIOD_S", 0.5)
     monkeypatch.setattr(bursts, "ACTIVE_S", 3600)
+    waits_s, try_to_begin = [], bursts.Bursts.try_to_begin
+    monkeypatch.setattr(bursts.Bursts, "try_to_begin", lambda own: waits_s.append(try_to_begin(own)) or waits_s[-1])
 
     def repaired():
         return sum(len(nodes.partition(index).sealed[0].holders) == 3 for index in range(5))
@@ -85,5 +87,5 @@ async def test_the_repairs_for_a_node_that_returns_give_way_to_producers(tmp_pat
         await nodes.kill(3)
         await until(lambda: all(nodes.partition(index).sealed for index in range(5)))
         await nodes.start(3)
-        waiting = nodes[1].partitions.sealed.reconciler._repairs[0]
-        await until(lambda: repaired() == 2 and len(waiting) == 3)
+        await until(lambda: repaired() == 5)
+    assert any(waits_s)
