@@ -57,10 +57,12 @@ async def seal(partition: Partition) -> SealedSegment:
         return partition.sealed
     await _settle(partition)
     sealed: SealedSegment
-    if partition.log.segment.is_replicated:
-        sealed, unwritten = await all_of(_finish_log(partition), _start_next(partition))
-    else:
+    if not partition.log.segment.is_replicated and _must_sync(partition):
+        await _wait_for_sync(partition)  # only then is its end certain
+    if partition.log.is_rewound:
         sealed, unwritten = await _finish_log(partition), await _start_next(partition)
+    else:
+        sealed, unwritten = await all_of(_finish_log(partition), _start_next(partition))
     _check_present(partition)
     partition.finish_seal(sealed, unwritten)
     return sealed
@@ -79,10 +81,14 @@ async def _settle(partition: Partition) -> None:
         partition.producers.restore(decode_snapshot(partition.unloaded.producers))
 
 
+def _must_sync(partition: Partition) -> bool:
+    return ever_syncs(partition.config, partition.log.segment) or bool(partition.acknowledgements)
+
+
 async def _finish_log(partition: Partition) -> SealedSegment:
     _check_present(partition)
     log, resources = partition.log, partition.resources
-    if ever_syncs(partition.config, log.segment) or partition.acknowledgements:
+    if _must_sync(partition):
         await _wait_for_sync(partition)
     # Sync in the background, because a clean shutdown assumes that all sealed logs are on disk.
     elif log.synced_offset < log.end_offset:
