@@ -25,9 +25,10 @@ logger = logging.getLogger("walrusmq.segments")
 class CleanStop:
     """Gathers the logs on the event loop, once they are synced. `write` runs on the file thread."""
 
-    def __init__(self, now_ms: int) -> None:
+    def __init__(self, now_ms: int, unopened: Points) -> None:
+        """``unopened`` has the ends that the previous shutdown recorded for the logs that weren't opened since."""
         self._now_ms = now_ms
-        self._points: Points = {}
+        self._points = unopened
         self._blocks: list[tuple[IndexFiles, IndexBlocks]] = []
         self._with_aborts: list[OpenLog] = []
 
@@ -37,6 +38,7 @@ class CleanStop:
         If the log was never loaded in this run, `unloaded` is its known end, which is recorded unchanged.
         """
         point = unloaded or _final_point(log, producers, self._now_ms)
+        self._points.pop(key, None)
         if point is not None:
             self._points[key] = point
             if log.transactions.aborts:

@@ -247,7 +247,7 @@ async def test_confirming_a_move_doesnt_hide_a_possible_loss(folder, capsys, mon
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("end", "harm", "level"),
-    [("stop", "flip", 6), ("stop", "cut", 6), ("stop", "remove", 6), ("kill", "flip", 6), ("stop", "flip", 5)],
+    [("stop", "flip", 6), ("two stops", "cut", 6), ("stop", "remove", 6), ("kill", "flip", 6), ("stop", "flip", 5)],
 )
 async def test_damage_holds_up_other_partitions_only_after_a_crash(tmp_path, end, harm, level):
     """Node 3 doesn't return at first. Below feature level 6, a node can only distrust all its copies."""
@@ -261,12 +261,18 @@ async def test_damage_holds_up_other_partitions_only_after_a_crash(tmp_path, end
             await nodes.kill(1, 2, 3)
         else:  # the files end up as after a clean stop, and no node hands its partitions over
             await asyncio.gather(*(nodes.pop(node_id).kill() for node_id in (1, 2, 3)))
+        if end == "two stops":  # it has no quorum, and so opens no log in between
+            starting = asyncio.create_task(nodes.start(1))
+            await until(lambda: not (tmp_path / "1" / "segments.clean").exists())
+            starting.cancel()
+            await asyncio.wait([starting])
+            await until((tmp_path / "1" / "segments.clean").exists)
         log = nodes.log_path(1)
         {"flip": lambda: flip(log, 65), "cut": lambda: log.write_bytes(b""), "remove": log.unlink}[harm]()
         await nodes.start(1, 2)
         image = nodes[2].image
         await until(lambda: 1 not in image.trusted_members(image.topics_by_name["t"].partitions[0]))
-        is_confined = (end, level) == ("stop", 6)
+        is_confined = end != "kill" and level == 6
         assert image.nodes[1].has_lost(Loss.ANY, incarnation) != is_confined
         if is_confined:
             await until(lambda: nodes.partition(1).open.id > 1)
