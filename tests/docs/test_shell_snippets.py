@@ -15,7 +15,7 @@ from support.pages import ROOT, Terminal, commands, snippets
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
-FOUND, ROLL_OVER, DRAIN, RECOVER = map(commands, snippets("docs/clusters.md"))
+FOUND, ROLL_OVER, DRAIN, MOVE, RECOVER = map(commands, snippets("docs/clusters.md"))
 
 
 @pytest.fixture
@@ -52,6 +52,18 @@ def test_a_node_recovers_without_the_lost_ones(cluster: Terminal) -> None:
     cluster.run(recover, typed="y\n")
     cluster.serve(serve)
     assert cluster.run("walrusmq topics list --quiet") == "logs\n"
+
+
+def test_a_node_moves_to_a_larger_disk(terminal: Terminal) -> None:
+    copy, confirm, serve = (line.replace("/mnt/larger/", "larger-").removesuffix(" && sync") for line in MOVE)
+    terminal.serve("walrusmq serve")
+    terminal.run("walrusmq produce logs before")
+    terminal.close()
+    terminal.run(copy)
+    assert "keep their offsets" in terminal.run(confirm)
+    terminal.serve(serve)
+    terminal.run("walrusmq produce logs after")
+    assert [json.loads(line)["offset"] for line in terminal.run("walrusmq consume logs --json").splitlines()] == [0, 1]
 
 
 def test_a_gateway_serves_clients(terminal: Terminal) -> None:

@@ -122,6 +122,16 @@ async def test_a_single_node_salvages_into_a_new_generation_and_a_backups_file_u
         assert await consume(node, 11) == [*VALUES, b"open"]
 
 
+async def test_a_log_that_an_earlier_release_has_salvaged_in_place_keeps_its_records(tmp_path):
+    async with running_node(tmp_path, **SETTINGS) as node:
+        await create([node])
+        await write_segment([node])
+        path, whole, start, end = log_of(node), content(log_of(node)), in_batch(node, 3, 0), in_batch(node, 4, 0)
+    path.write_bytes(whole[:start] + whole[end:])
+    async with running_node(tmp_path, **SETTINGS) as node:
+        assert await consume(node, 9) == VALUES[:3] + VALUES[4:]
+
+
 async def test_a_backups_file_that_is_damaged_too_is_set_aside_and_costs_nothing(tmp_path):
     async with running_node(tmp_path, **SETTINGS) as node:
         await create([node])
