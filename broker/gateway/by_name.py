@@ -23,6 +23,7 @@ from walrusmq.protocol.schema import schema_of
 #: The error for a group whose coordinator is down. Every client then looks for the coordinator, and tries again.
 NO_COORDINATOR = ErrorCode.NOT_COORDINATOR
 FIRST_OFFSET_FETCH_WITH_GROUPS = 8
+MEMBERS_APIS = ("JoinGroup", "Heartbeat", "ConsumerGroupHeartbeat", "ShareGroupHeartbeat")
 #: A dying process closes its connections one by one, so a link may fail before this node notices the crash.
 NOTICE_S = 0.02
 
@@ -72,6 +73,8 @@ def _response_class(request: Any) -> Any:
 
 async def forward_to_coordinator(request: Any, context: GatewayContext) -> Any:
     """Forward a request about one group, whose response has one error code."""
+    if API_BY_KEY[request.SCHEMA.api_key].name in MEMBERS_APIS:
+        context.connection.activity.note_group(request.group_id)
     response = await ask_coordinator(request, context, OFFSETS_TOPIC, request.group_id)
     return _response_class(request)(error_code=NO_COORDINATOR) if isinstance(response, NoResponse) else response
 

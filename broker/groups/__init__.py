@@ -2,6 +2,7 @@
 
 - ``coordinator`` finds a request's group, and has ``coordination/shards.py`` do the I/O that the group asks for.
 - ``committed_offsets`` reads, commits and expires offsets.
+- ``rebalances`` logs and remembers the ``causes`` of rebalances.
 - ``live_reset`` sets the offsets of a group whose members run.
 - ``share_groups`` runs the requests of share groups. Partition leaders reach it through the ``share_store``.
 

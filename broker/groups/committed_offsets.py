@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from walrusmq.broker.coordination.shards import Shards
@@ -15,6 +16,7 @@ from walrusmq.broker.groups.offsets import CommittedOffset, OffsetsByTopic, Topi
 from walrusmq.broker.groups.shard import GroupShard, Removal
 from walrusmq.protocol.errors import KafkaError, NotCoordinator
 from walrusmq.protocol.records.markers import Marker
+from walrusmq.runtime.summed_log import SummedLog, shortened
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import TimeSlicer, batches
 from walrusmq.runtime.waits import Deferred
@@ -25,6 +27,8 @@ logger = logging.getLogger("walrusmq.groups")
 
 #: How many removals are stored together. They take a few milliseconds.
 REMOVALS_PER_BATCH = 200
+#: How many groups' expired offsets are logged one by one in a window of `SummedLog`.
+EXPIRY_LINES = 20
 
 
 class CommittedOffsets:
@@ -37,10 +41,12 @@ class CommittedOffsets:
         self._to_sweep: dict[GroupShard, None] = {}
         self._is_sweeping = False
         self._one_ended = asyncio.Event()
+        self._expiries = SummedLog(logger, "expiries of groups' offsets", lines=EXPIRY_LINES, lines_per_source=1)
 
     async def stop(self) -> None:
         """Cancel the background work."""
         await self._tasks.end()
+        self._expiries.flush()
 
     def __contains__(self, group_id: str) -> bool:
         shard = self._shards.find(group_id)
@@ -123,7 +129,10 @@ class CommittedOffsets:
             self._shards.act(shard)
             # hold ids, not groups: freeing many groups at once would block the loop
             group_ids = list(shard.groups)
-            await self._remove_old(shard, (shard.expired(each, retention_ms, now_ms()) for each in group_ids))
+            expired = (shard.expired(each, retention_ms, now_ms()) for each in group_ids)
+            async for group_id, count in self._slicer.each((await self._remove_old(shard, expired)).items()):
+                name, cause = shortened(group_id), f"offsets.retention.minutes is {retention_ms // 60_000}"
+                self._expiries.log(name, f"unused offsets of group {name} have expired: {cause}", partitions=count)
             await self._remove_old(shard, ([Removal(each, None)] for each in group_ids))
 
     def sweep(self, shards: Iterable[GroupShard]) -> None:
@@ -145,26 +154,32 @@ class CommittedOffsets:
         finally:
             self._is_sweeping = False
 
-    async def _remove_old(self, shard: GroupShard, by_group: Iterator[Iterable[Removal]]) -> None:
-        """Store these removals, skipping entries that have changed. Failures are logged."""
+    async def _remove_old(self, shard: GroupShard, by_group: Iterator[Iterable[Removal]]) -> Counter[str]:
+        """Store these removals, skipping entries that have changed, and count them by group. Failures are logged."""
         batch: list[Removal] = []
+        removed: Counter[str] = Counter()
         async for removals in self._slicer.each(by_group):
             for removal in removals:
                 batch.append(removal)
                 if len(batch) == REMOVALS_PER_BATCH:
-                    await self._remove_unchanged(shard, batch)
+                    removed.update(await self._remove_unchanged(shard, batch))
                     batch = []
             if not self._shards.is_current(shard):
-                return
-        await self._remove_unchanged(shard, batch)
+                return removed
+        removed.update(await self._remove_unchanged(shard, batch))
+        return removed
 
-    async def _remove_unchanged(self, shard: GroupShard, removals: Sequence[Removal]) -> None:
+    async def _remove_unchanged(self, shard: GroupShard, removals: Sequence[Removal]) -> list[str]:
+        """Return the group of each removal that was stored."""
+        unchanged = [each for each in removals if shard.is_as_it_was(each)]
         try:
-            await self._remove(shard, [each for each in removals if shard.is_as_it_was(each)])
+            await self._remove(shard, unchanged)
         except KafkaError as error:
+            unchanged = []
             if self._shards.is_current(shard):
                 logger.warning("deleted or expired offsets couldn't be removed: %s", error)
         await self._slicer.next()
+        return [each.group_id for each in unchanged]
 
     async def _remove(self, shard: GroupShard, removals: Sequence[Removal]) -> None:
         async for batch in self._slicer.each(batches(removals, REMOVALS_PER_BATCH)):

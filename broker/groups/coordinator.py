@@ -22,6 +22,7 @@ from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup
 from walrusmq.broker.groups.group import Group
 from walrusmq.broker.groups.members import GroupLimits, GroupsMemory, bytes_of_group, check_group_id, claims_partitions
 from walrusmq.broker.groups.offsets import GROUP_RECORDS, CommittedOffset, TopicPartition
+from walrusmq.broker.groups.rebalances import Rebalances
 from walrusmq.broker.groups.shard import GroupShard
 from walrusmq.broker.groups.share.share_group import ShareGroup
 from walrusmq.broker.groups.share_groups import ShareGroups, TellLeaders
@@ -68,6 +69,7 @@ class GroupCoordinator:
         self._settings = settings = parts.settings
         self._clock = parts.clock
         self._slicer = parts.slicer
+        self.history = Rebalances(self.now_ms)
         self._limits = GroupLimits(
             min_session_ms=settings.group_min_session_timeout_ms,
             max_session_ms=settings.group_max_session_timeout_ms,
@@ -75,6 +77,7 @@ class GroupCoordinator:
             max_size=settings.group_max_size,
             max_record_bytes=settings.message_max_bytes,
             memory=GroupsMemory(settings.max_groups_bytes),
+            report=self.history.record,
         )
         self.rules = ConsumerRules(parts.image, settings, may_see)
         topic = StateTopic(
@@ -107,6 +110,7 @@ class GroupCoordinator:
         await self._tasks.end()
         await self.committed.stop()
         await self.shares.stop()
+        self.history.log.flush()
 
     @property
     def is_loading(self) -> bool:

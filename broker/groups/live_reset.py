@@ -127,5 +127,5 @@ def _remove_members(shard: GroupShard, group: Group, to: object, now_ms: int) ->
 
 def _remove_consumers(group: ConsumerGroup) -> Steps[None]:
     for member_id in list(group.members):
-        group.remove(member_id)
+        group.remove(member_id, None)
         yield

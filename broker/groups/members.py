@@ -5,12 +5,13 @@ from __future__ import annotations
 import logging
 import struct
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
 from typing import NamedTuple
 
 from walrusmq.broker.coordination.effects import Pause
+from walrusmq.broker.groups.causes import Change
 from walrusmq.broker.metadata.config_changes import MAX_GROUP_ID_LENGTH
 from walrusmq.protocol.codec import codec
 from walrusmq.protocol.errors import (
@@ -201,6 +202,8 @@ class GroupLimits:
     """``message.max.bytes``: a group that is larger can't be stored."""
     memory: GroupsMemory = field(default_factory=GroupsMemory)
     """Shared by all groups of a node."""
+    report: Callable[[Change], None] = field(default=lambda _: None)
+    """Told of each cause of a rebalance."""
 
     def check_session_timeout(self, timeout_ms: int) -> None:
         """Raise InvalidSessionTimeout if the timeout is out of bounds."""

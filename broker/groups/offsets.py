@@ -50,6 +50,13 @@ class CommittedOffset(NamedTuple):
     """The client that is charged for its memory. Empty if it was loaded from the log."""
     unchecked_client: str | None = None
     """The id of the client, if it committed in a transaction without naming a member. No rebalance stops it."""
+    first_commit_ms: int = -1
+    """When this offset was first committed, if it has been committed again since. Kept in memory only."""
+
+    @property
+    def moved_ms(self) -> int:
+        """When the group reached this offset. Some clients commit it again every few seconds."""
+        return self.commit_ms if self.first_commit_ms < 0 else self.first_commit_ms
 
 
 OffsetsByTopic = Mapping[str, Mapping[int, CommittedOffset]]
@@ -95,6 +102,8 @@ class Offsets:
         present = partitions.get(partition)
         if present is not None:
             self._memory.give_back(present.owner, bytes_of_offset(present))
+            if present.offset == committed.offset:
+                committed = committed._replace(first_commit_ms=present.moved_ms)
         partitions[partition] = committed
         self._memory.reserve(committed.owner, bytes_of_offset(committed))
 

@@ -104,7 +104,7 @@ class GroupShard:
         """The memory reserved for the unacknowledged commits, by client address."""
         self._ending: set[int] = set()
         """The producers whose marker is being applied."""
-        self._made_ms = now_ms
+        self.made_ms = now_ms
         self._taken_over_ms = 0
         """When this node began to load the shard; 0 if there was nothing to load."""
         self._newest_connections_ms: dict[int, float] = {}
@@ -137,7 +137,7 @@ class GroupShard:
 
     def loaded(self, now_ms: int) -> Steps[None]:
         """Restore the groups. Sessions start afresh, except those whose deadlines ``silent_members.py`` has stored."""
-        self._taken_over_ms = self._made_ms
+        self._taken_over_ms = self.made_ms
         for group_id, value in self._stored.items():
             if isinstance(value, GroupMetadataValue):
                 self.put(ClassicGroup.restored(group_id, value, self.limits, now_ms))

@@ -8,6 +8,7 @@ from walrusmq.broker.handlers.alter_configs import PROPOSAL_TIMEOUT_MS
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.describe_client_quotas import CLIENT_ID, IP, USER
 from walrusmq.broker.handlers.guards.needs import ALTER_CONFIGS, on_cluster
+from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.quotas import DEFAULT, REMOVED, Entity, SetQuotas, saved_entity
 from walrusmq.broker.security.meters import CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE
@@ -47,6 +48,8 @@ async def alter_client_quotas(request: AlterClientQuotasRequest, context: Contex
         outcomes = await propose_each(proposer.propose, commands, PROPOSAL_TIMEOUT_MS, context.slicer)
         await proposer.others_have_applied()
         for (_, result), outcome in zip(planned.values(), outcomes, strict=True):
+            names = ", ".join(f"{each.entity_type} {each.entity_name or '(default)'}" for each in result.entity)
+            audit(context, "changed the quotas of", names, outcome=outcome)
             if isinstance(outcome, KafkaError):
                 result.error_code, result.error_message = outcome.code, str(outcome)
     return response

@@ -9,6 +9,7 @@ from typing import Any
 
 from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.guards.needs import ALTER_CONFIGS, each_config_resource
+from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.metadata.commands import ResourceType
 from walrusmq.broker.metadata.config_changes import Alteration, Change, ConfigPlanner, Operation, check_change_total
 from walrusmq.broker.metadata.proposer import propose_each
@@ -23,6 +24,11 @@ from walrusmq.protocol.messages.alter_configs import (
 
 #: How long to wait for the metadata log to commit a change. These requests have no timeout of their own.
 PROPOSAL_TIMEOUT_MS = 30_000
+
+
+#: The resources whose configs are never secret, and how many configs a line of the log names.
+OWNERS: dict[int, str] = {ResourceType.TOPIC: "topic", ResourceType.GROUP: "group"}
+MAX_LOGGED_CONFIGS = 20
 
 
 @handles(AlterConfigsRequest, needs=each_config_resource(ALTER_CONFIGS))
@@ -89,7 +95,19 @@ async def _alter(alterations: Sequence[Alteration], validate_only: bool, context
     await node.proposer.others_have_applied()
     for place, result in zip(requested, results, strict=True):
         outcomes[place] = result
+        _audit(requested[place], result, context)
     return outcomes
+
+
+def _audit(alteration: Alteration, outcome: KafkaError | None, context: Context) -> None:
+    """Log a change of configs. Only the values of topics and groups are shown, because a node's may be secret."""
+    kind = OWNERS.get(alteration.resource_type)
+    changes = [
+        f"{name}={'(default)' if value is None else value}" if kind else name
+        for name, _, value in alteration.changes[:MAX_LOGGED_CONFIGS]
+    ]
+    did, name = f"changed {kind or 'the settings of'}", alteration.resource_name or "all nodes"
+    audit(context, did, name, ", ".join(changes), outcome=outcome)
 
 
 def _refusal_of_dead_letters(alteration: Alteration, context: Context) -> KafkaError | None:

@@ -11,6 +11,7 @@ from functools import partial
 
 from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.guards.needs import ALTER, on_cluster
+from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.handlers.steps.partition_changes import Change, Outcome, carry_out, refuse, topic_with
 from walrusmq.broker.metadata.commands import AUTO_COPIES, COPIES_LEVEL, AssignPartition
 from walrusmq.broker.metadata.members import possible_copies
@@ -58,6 +59,9 @@ async def alter_partition_reassignments(
         except KafkaError as error:
             refuse(outcome, error)
     await carry_out(changes, request.timeout_ms, context)
+    async for name, answered in context.slicer.each(() if request.to_next_node else responses.items()):
+        if count := sum(not each.error_code for each in answered.partitions):
+            audit(context, "changed topic", name, f"the replicas of {count} of its partitions")
     return AlterPartitionReassignmentsResponse(
         allow_replication_factor_change=request.allow_replication_factor_change,
         error_message=None,

@@ -7,6 +7,7 @@ from walrusmq.broker.groups.share.share_group import STATES_PER_REQUEST
 from walrusmq.broker.groups.share.share_state import NO_OFFSET
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import READ, each_topic, on_group
+from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import InvalidGroupId, InvalidRequest, KafkaError, UnknownTopicOrPartition
@@ -43,6 +44,8 @@ async def alter_share_group_offsets(
             return AlterShareGroupOffsetsResponse(error_code=error.code, error_message=str(error))
         async for _, _, part in context.slicer.each(accepted[stored:]):
             _fail(part, error)
+    if stored:
+        audit(context, "reset share group", request.group_id, f"partitions: {stored}")
     return response
 
 

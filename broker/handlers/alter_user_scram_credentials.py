@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import ALTER, on_cluster
+from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.users import DeleteCredential, SetCredentials, check_hashing, checked_mechanism, setting
 from walrusmq.broker.server.handling import handles
@@ -56,6 +57,9 @@ async def alter_user_scram_credentials(
         if login is not None:
             login.is_altering_own_user = False
     outcomes.update(zip(commands, results, strict=True))
+    async for name, command in context.slicer.each(commands.items()):
+        did = "deleted a password of user" if isinstance(command, DeleteCredential) else "set a password of user"
+        audit(context, did, name, outcome=outcomes[name])
     return AlterUserScramCredentialsResponse(
         results=[_result(name, outcome) async for name, outcome in context.slicer.each(outcomes.items())]
     )

@@ -69,6 +69,7 @@ def api_versions(request: ApiVersionsRequest, context: Context) -> Outcome:
         connection.is_librdkafka = "rdkafka" in name + version or name.startswith(BUILT_ON_LIBRDKAFKA)
         connection.stalls_at_new_leader = connection.is_librdkafka and bool(_STALLING_LIBRDKAFKA.match(release))
         connection.software = name[:MAX_KEPT_SOFTWARE_LENGTH]
+        connection.software_version = version[:MAX_KEPT_SOFTWARE_LENGTH]
     if context.api_version >= FIRST_VERSION_WITH_EXPECTATIONS:
         error = _unmet_expectation(request, context)
         if error is not ErrorCode.NONE:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, Protocol, TypeVar
@@ -21,11 +22,13 @@ from walrusmq.broker.partitions.requested_rollovers import RequestedRollovers
 from walrusmq.broker.security.authorizer import UNRESTRICTED, Access, Authorizer
 from walrusmq.broker.security.gateway_tokens import GatewayTokens
 from walrusmq.broker.security.meters import Meters
+from walrusmq.broker.server.client_activity import ClientActivity
 from walrusmq.broker.settings import Settings
 from walrusmq.metrics import Metrics
 from walrusmq.protocol.errors import CoordinatorLoadInProgress, KafkaError, UnsupportedVersion
 from walrusmq.runtime.awake_clock import AwakeClock
 from walrusmq.runtime.clock import Clock
+from walrusmq.runtime.summed_log import SummedLog
 from walrusmq.runtime.tasks import SharedWork
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.runtime.waits import Deadlines
@@ -52,6 +55,22 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 ProduceKind = tuple[str | bytes, int, int, str | None]
 """What the requests of one fast path have in common: the topic's name or id, acks, timeout and transactional id."""
+
+
+#: The limits on the lines about changes in one window of `SummedLog`: in all, and for one user's changes of one kind.
+AUDIT_LINES, AUDIT_LINES_PER_SOURCE = 100, 20
+
+
+def new_audit_log() -> SummedLog:
+    """The log of who has changed what."""
+    logger = logging.getLogger("walrusmq.audit")
+    return SummedLog(logger, "changes", lines=AUDIT_LINES, lines_per_source=AUDIT_LINES_PER_SOURCE)
+
+
+def note_read(activity: ClientActivity, image: ClusterImage, topic: str | bytes) -> None:
+    """Record that a connection reads a topic, if that exists. The image's name or id takes no extra memory."""
+    if topic not in activity.reads and (known := image.topic(topic)) is not None:
+        activity.note_read(known.name if isinstance(topic, str) else known.id)
 
 
 class OnDemand(Generic[T]):
@@ -138,6 +157,7 @@ class Services:
     """None unless some port needs a login."""
     slicer: TimeSlicer = field(default_factory=TimeSlicer)
     authorizer: Authorizer | None = None
+    audit_log: SummedLog = field(default_factory=new_audit_log)
     meters: Meters = field(default_factory=Meters)
     gateway_tokens: GatewayTokens = field(default_factory=GatewayTokens)
     shared_work: SharedWork = field(default_factory=SharedWork)
@@ -157,6 +177,8 @@ class Services:
     """The age of the oldest record that isn't in the object store: 0 if there is none, and -1 without a store."""
     entrances: Callable[[], list[Entrance]] = list
     """Returns a description of each port, and of the authentication that it requires."""
+    describe_clients: Callable[[Any], Awaitable[Any]] | None = None
+    """Answers a DescribeClients request for this node."""
     ask_registry: Callable[[str, str, str], Awaitable[tuple[int, Any]]] | None = None
     """Serves a GET of the schema registry as a given principal and host, and returns the status and the JSON body.
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import ALTER, on_cluster
 from walrusmq.broker.handlers.steps.acl_checks import NO_AUTHORIZER, UNKNOWN, refuse_unknown
+from walrusmq.broker.handlers.steps.audit import audit_rules
 from walrusmq.broker.security.acl_changes import MAX_CHANGED_ACLS, add_acls, check_acl
 from walrusmq.broker.server.handling import Unanswered, handles
 from walrusmq.protocol.acls import Acl
@@ -55,6 +56,7 @@ async def _add(rules: list[Acl], context: Context) -> KafkaError | None:
         await add_acls(context.node.proposer, rules)
     except KafkaError as error:
         return error
+    await audit_rules(context, "added an ACL for", rules)
     return None
 
 

@@ -6,6 +6,7 @@ from collections import Counter
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import ALTER, each_topic
+from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.metadata.commands import CreatePartitions
 from walrusmq.broker.metadata.image import ClusterImage, TopicImage
 from walrusmq.broker.metadata.members import possible_copies
@@ -59,6 +60,7 @@ async def create_partitions(request: CreatePartitionsRequest, context: Context) 
         results = await propose_each(node.proposer.propose, list(commands.values()), request.timeout_ms, context.slicer)
         await node.proposer.others_have_applied()
         for name, result in zip(commands, results, strict=True):
+            audit(context, "changed topic", name, f"{len(commands[name].partitions)} more partitions", outcome=result)
             if isinstance(result, KafkaError):
                 outcomes[name] = result
     answered = context.slicer.each(outcomes.items())

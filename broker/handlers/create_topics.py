@@ -6,6 +6,7 @@ from collections import Counter
 
 from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.guards.needs import CREATE, DESCRIBE_CONFIGS, TOPIC, each_topic
+from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.metadata.commands import CreateTopic
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.topic_ids import new_topic_id
@@ -47,6 +48,7 @@ async def create_topics(request: CreateTopicsRequest, context: Context) -> Creat
         outcomes = await propose_each(node.proposer.propose, commands, request.timeout_ms, context.slicer)
         await node.proposer.others_have_applied()
         for command, outcome in zip(commands, outcomes, strict=True):
+            audit(context, "created topic", command.name, outcome=outcome)
             if isinstance(outcome, KafkaError):
                 results[command.name] = outcome
     shown = ShownConfigs(node)

@@ -11,6 +11,7 @@ from walrusmq.broker.handlers.steps.acl_checks import (
     matching_acls,
     refuse_unknown,
 )
+from walrusmq.broker.handlers.steps.audit import audit_rules
 from walrusmq.broker.metadata.acls import ChangeAcls
 from walrusmq.broker.security.acl_changes import MAX_CHANGED_ACLS, remove_acls
 from walrusmq.broker.server.handling import Unanswered, handles
@@ -58,6 +59,7 @@ async def _delete(filters: list[DeleteAclsFilter], context: Context) -> list[Del
         matching = [_described(rule) async for rule in context.slicer.each(rules)]
         results.append(DeleteAclsFilterResult(error_message=None, matching_acls=matching))
     await remove_acls(context.node.proposer, removed)
+    await audit_rules(context, "removed an ACL for", removed)
     return results
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DELETE, GROUP, each_name
+from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.messages.delete_groups import DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse
@@ -17,6 +18,7 @@ async def delete_groups(request: DeleteGroupsRequest, context: Context) -> Delet
         result = DeletableGroupResult(group_id=group_id)
         try:
             await context.node.groups().delete(group_id)
+            audit(context, "deleted group", group_id)
         except KafkaError as error:
             result.error_code = error.code
         results.append(result)

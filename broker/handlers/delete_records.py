@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.guards.needs import DELETE, each_topic
+from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.metadata.commands import MoveLogStart
 from walrusmq.broker.metadata.proposer import propose_each
 from walrusmq.broker.metadata.topics import is_internal
@@ -58,6 +59,13 @@ async def delete_records(request: DeleteRecordsRequest, context: Context) -> Del
     timeout_ms = max(request.timeout_ms, MIN_TIMEOUT_MS)
     outcomes = await propose_each(partial(_move, node), list(moves.values()), timeout_ms, context.slicer)
     for key, outcome in zip(moves, outcomes, strict=True):
+        audit(
+            context,
+            "deleted records of",
+            f"{key[0]}-{key[1]}",
+            f"before offset {requested[key[0]][key[1]]}",
+            outcome=outcome,
+        )
         if isinstance(outcome, KafkaError):
             results[key].error_code = outcome.code
         else:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import DELETE, READ, each_topic, on_group
+from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import InvalidGroupId, KafkaError, UnknownTopicOrPartition
 from walrusmq.protocol.messages.delete_share_group_offsets import (
@@ -42,6 +43,7 @@ async def _delete(group_id: str, name: str, context: Context) -> DeleteShareGrou
         if not await context.node.groups().shares.remove_topic(group_id, topic.id):
             raise UnknownTopicOrPartition("There is no offset information to delete.")
         answered.topic_id = topic.id
+        audit(context, "deleted offsets of group", group_id, f"topic {name}")
     except KafkaError as error:
         answered.error_code, answered.error_message = error.code, str(error)
     return answered

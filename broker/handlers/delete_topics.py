@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import CLUSTER, DELETE, DESCRIBE, TOPIC, in_handler
+from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.metadata.commands import DeleteTopic
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.proposer import propose_each
@@ -58,6 +59,7 @@ async def delete_topics(request: DeleteTopicsRequest, context: Context) -> Delet
     outcomes = await propose_each(context.node.proposer.propose, commands, request.timeout_ms, context.slicer)
     await context.node.proposer.others_have_applied()
     for result, outcome in zip(deletable, outcomes, strict=True):
+        audit(context, "deleted topic", str(result.name), outcome=outcome)
         if isinstance(outcome, UnknownTopicId) and result.name in by_name:  # another request was faster
             outcome = _unknown(str(result.name))
         if isinstance(outcome, KafkaError):

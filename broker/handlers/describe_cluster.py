@@ -15,8 +15,16 @@ from walrusmq.broker.handlers.guards.needs import (
     cluster_operations,
     in_handler,
 )
+from walrusmq.broker.metadata.commands import AGEING_LEVEL
 from walrusmq.broker.server.handling import Outcome, handles
-from walrusmq.protocol.errors import KafkaError, MismatchedEndpointType, UnsupportedEndpointType
+from walrusmq.protocol.errors import (
+    BrokerNotAvailable,
+    ErrorCode,
+    KafkaError,
+    MismatchedEndpointType,
+    UnsupportedEndpointType,
+)
+from walrusmq.protocol.messages.clients import NO_NODE, ClientQuery
 from walrusmq.protocol.messages.describe_cluster import (
     CopyDetails,
     DescribeClusterBroker,
@@ -26,6 +34,8 @@ from walrusmq.protocol.messages.describe_cluster import (
 
 BROKERS = 1
 CONTROLLERS = 2
+CLIENTS_TIMEOUT_MS = 5000
+"""How long another node may take to list a page of its clients."""
 MAX_NAMED_TOPICS = 5
 """The limit on topics in each list of `CopyDetails`."""
 
@@ -38,8 +48,32 @@ def describe_cluster(request: DescribeClusterRequest, context: Context) -> Outco
     handler then returns a coroutine.
     """
     response = _described(request, context)
+    if request.clients.node_id != NO_NODE and not response.error_code:
+        return _with_clients(request.clients, response, context)
     if request.include_details and not response.error_code:
         return _with_details(request, response, context)
+    return response
+
+
+async def _with_clients(
+    query: ClientQuery, response: DescribeClusterResponse, context: Context
+) -> DescribeClusterResponse:
+    from walrusmq.consensus.transport.errors import TransportError
+    from walrusmq.protocol.messages.internal.describe_clients import DescribeClientsRequest
+
+    node, connection = context.node, context.connection
+    request = DescribeClientsRequest(query=query, principal=connection.principal, host=connection.client_host)
+    try:
+        if query.node_id != node.me.node_id:
+            if not node.image.is_live(query.node_id):
+                raise BrokerNotAvailable(f"node {query.node_id} isn't live")
+            context.require_feature_level(AGEING_LEVEL, "the clients of other nodes")
+        response.clients = (
+            await node.cluster.call(query.node_id, request, CLIENTS_TIMEOUT_MS, node.describe_clients)
+        ).report
+    except (KafkaError, TransportError) as error:
+        response.error_code = error.code if isinstance(error, KafkaError) else ErrorCode.BROKER_NOT_AVAILABLE
+        response.error_message = str(error)
     return response
 
 
@@ -98,7 +132,7 @@ async def _some_of(topics: Iterable[str], context: Context) -> list[str]:
 def _described(request: DescribeClusterRequest, context: Context) -> DescribeClusterResponse:
     try:
         _check_endpoint_type(request.endpoint_type)
-        if request.include_details:
+        if request.include_details or request.clients.node_id != NO_NODE:
             context.access.require(DESCRIBE, CLUSTER)
     except KafkaError as error:
         return DescribeClusterResponse(error_code=error.code, error_message=str(error))

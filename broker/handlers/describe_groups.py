@@ -25,7 +25,8 @@ FIRST_VERSION_THAT_MISSES_GROUPS = 6
 async def describe_groups(request: DescribeGroupsRequest, context: Context) -> DescribeGroupsResponse:
     """Answer each group in the request's order."""
     size = ResponseSize()
-    groups = [_describe(group_id, context, size) async for group_id in size.each(request.groups, context.slicer)]
+    describe = _rebalances if request.only_rebalances else _describe
+    groups = [describe(group_id, context, size) async for group_id in size.each(request.groups, context.slicer)]
     if request.include_authorized_operations:
         for group in groups:
             if not group.error_code:
@@ -42,6 +43,18 @@ def _describe(group_id: str, context: Context, size: ResponseSize) -> DescribedG
     except KafkaError as error:
         return DescribedGroup(group_id=group_id, error_code=error.code)
     return response
+
+
+def _rebalances(group_id: str, context: Context, size: ResponseSize) -> DescribedGroup:
+    coordinator = context.node.groups()
+    try:
+        size.check()
+        history = coordinator.group(group_id) and coordinator.history.of(group_id)
+        last = history.last if history else []
+        size.grow(1 + len(last), sum(len(each.member_id) + len(each.client_id) + len(each.reason) for each in last))
+    except KafkaError as error:
+        return DescribedGroup(group_id=group_id, error_code=error.code)
+    return DescribedGroup(group_id=group_id, rebalances=last)
 
 
 def _bytes_of(member: DescribedGroupMember) -> int:

@@ -19,7 +19,7 @@ from collections.abc import Callable, Coroutine, Iterator
 from functools import partial
 from typing import Any
 
-from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.context import Context, note_read
 from walrusmq.broker.handlers.guards.needs import in_handler
 from walrusmq.broker.handlers.records.fetch_errors import FetchErrors
 from walrusmq.broker.handlers.records.fetch_reads import FetchReader
@@ -117,7 +117,9 @@ def _subscription_of_connection(context: Context) -> Subscription:
         if kept.version == context.api_version:
             return kept
         kept.close()
-    return Subscription(context.api_version, context.slicer)
+    return Subscription(
+        context.api_version, context.slicer, partial(note_read, context.connection.activity, context.node.image)
+    )
 
 
 class Fetch:

@@ -28,6 +28,7 @@ def heartbeat(request: HeartbeatRequest, context: Context) -> HeartbeatResponse 
 def _beat(request: HeartbeatRequest, context: Context) -> HeartbeatResponse | Deferred:
     coordinator = context.node.groups()
     group = coordinator.group_of_members(request.group_id)
+    context.connection.activity.note_group(request.group_id)
     if isinstance(group, ClassicGroup):
         group.heartbeat(request.member_id, request.group_instance_id, request.generation_id, coordinator.now_ms())
         coordinator.act(group)

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from walrusmq.broker.groups.causes import Cause
 from walrusmq.broker.groups.classic.classic_group import ClassicGroup
 from walrusmq.broker.groups.classic.group_messages import refused_join
 from walrusmq.broker.groups.consumer import classic_requests
 from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup
+from walrusmq.broker.groups.rebalances import CAME_BACK
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import READ, on_group
 from walrusmq.broker.server.handling import handles
@@ -54,6 +56,12 @@ def _join(request: JoinGroupRequest, context: Context) -> JoinGroupResponse | De
     new_id = coordinator.new_member_id(_member_id_prefix(request, context))
     needs_id = context.api_version >= FIRST_VERSION_WITH_IDS_FIRST
     client_id, now_ms = context.client_id or "", coordinator.now_ms()
+    member_id, activity = request.member_id or new_id, context.connection.activity
+    activity.note_group(group.group_id)
+    if member_id in group.members:
+        coordinator.history.explain(group.group_id, member_id, request.reason, Cause.ASKED, Cause.NEW_SUBSCRIPTION)
+    elif activity.comes_back_to(group.group_id):
+        coordinator.history.explain(group.group_id, member_id, CAME_BACK, Cause.JOINED)
     if isinstance(group, ConsumerGroup):
         classic_requests.join(group, request, new_id, needs_id, client_id, client_host, response, now_ms)
     else:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from walrusmq.broker.groups.causes import Cause
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import READ, on_group
 from walrusmq.broker.server.handling import handles
@@ -18,6 +19,7 @@ MEMBERS_PER_TURN = 1000
 async def leave_group(request: LeaveGroupRequest, context: Context) -> LeaveGroupResponse:
     """Remove each member or report its error. The remaining members rebalance."""
     coordinator = context.node.groups()
+    context.connection.activity.note_leave(request.group_id)
     try:
         if context.api_version < FIRST_VERSION_WITH_SEVERAL:
             (code,) = await coordinator.remove_members(request.group_id, [(request.member_id, None)])
@@ -25,6 +27,8 @@ async def leave_group(request: LeaveGroupRequest, context: Context) -> LeaveGrou
         members = []
         async for leaving in context.slicer.each(batches(request.members, MEMBERS_PER_TURN)):
             identities = [(member.member_id, member.group_instance_id) for member in leaving]
+            for member in leaving:
+                coordinator.history.explain(request.group_id, member.member_id, member.reason, Cause.LEFT)
             codes = await coordinator.remove_members(request.group_id, identities)
             members += [
                 MemberResponse(member_id=member_id, group_instance_id=instance_id, error_code=code)

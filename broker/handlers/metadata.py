@@ -18,6 +18,7 @@ from walrusmq.broker.handlers.guards.needs import (
     cluster_operations,
     in_handler,
 )
+from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL, CreateTopic
 from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.broker.metadata.proposer import propose_each
@@ -340,6 +341,7 @@ async def _create(names: list[str], context: Context) -> dict[str, ErrorCode]:
     outcomes = await propose_each(node.proposer.propose, commands, AUTO_CREATE_TIMEOUT_MS, context.slicer)
     await node.proposer.others_have_applied()
     for command, outcome in zip(commands, outcomes, strict=True):
+        audit(context, "created topic", command.name, "by using it", outcome=outcome)
         if isinstance(outcome, KafkaError) and not isinstance(outcome, TopicAlreadyExists):
             failed[command.name] = ErrorCode.LEADER_NOT_AVAILABLE if outcome.code.is_retriable else outcome.code
     return failed

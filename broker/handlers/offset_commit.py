@@ -11,12 +11,14 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from walrusmq.broker.coordination.state_log import state_partition
+from walrusmq.broker.groups.causes import Cause, Change
 from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup
 from walrusmq.broker.groups.live_reset import check_live_reset, reset_live
 from walrusmq.broker.groups.members import MAX_NAME_LENGTH
 from walrusmq.broker.groups.offsets import NO_EXPIRY_MS, CommittedOffset, TopicPartition
 from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.guards.needs import GROUP, READ, Whole, each_topic, on_group, topic_refusal
+from walrusmq.broker.handlers.steps.audit import audit, who
 from walrusmq.broker.metadata.commands import AGEING_LEVEL
 from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
@@ -59,6 +61,8 @@ NO_RETENTION = -1
 MAX_TIME_MS = 2**63 - 1
 #: How many offsets are stored in one batch.
 OFFSETS_PER_BATCH = 500
+#: How many of a reset's offsets its line in the log names.
+MAX_LOGGED_OFFSETS = 5
 #: The rights on the topics of a live reset are checked in one step, which takes a few milliseconds for this many.
 MAX_LIVE_TOPICS = 2000
 
@@ -103,7 +107,29 @@ async def offset_commit(request: OffsetCommitRequest, context: Context) -> Offse
             fail(accepted, error.code)
         else:
             await store(request.group_id, accepted, context)
+            if request.generation_id_or_member_epoch < 0:
+                _note_outsider(request, accepted, context)
     return OffsetCommitResponse(topics=topics)
+
+
+def _note_outsider(request: OffsetCommitRequest, accepted: list[Accepted], context: Context) -> None:
+    """Log a commit from outside the group as a reset, unless it seems to be a consumer's that assigns its partitions.
+
+    Kafka's tools send the same request as such a consumer. But its group has never had members.
+    """
+    shard = context.node.groups().shards.find(request.group_id)
+    group = None if shard is None else shard.groups.get(request.group_id)
+    if request.is_reset or (group is not None and group.protocol_type is not None):
+        _audit_reset("reset group", request.group_id, accepted, context)
+    else:
+        context.connection.activity.note_group(request.group_id)
+
+
+def _audit_reset(did: str, group_id: str, accepted: list[Accepted], context: Context) -> None:
+    if stored := [each for each in accepted if not each.part.error_code]:
+        moves = [f"{key[0]}-{key[1]} to {offset.offset}" for _, key, offset in stored[:MAX_LOGGED_OFFSETS]]
+        more = [f"{len(stored) - len(moves)} more"] if len(stored) > len(moves) else []
+        audit(context, did, group_id, ", ".join(moves + more))
 
 
 async def _reset_live(
@@ -119,6 +145,7 @@ async def _reset_live(
 
     async def store_offsets() -> None:
         await store(group_id, accepted, context)
+        _audit_reset("reset the running group", group_id, accepted, context)
         check_parts()
 
     try:
@@ -127,6 +154,9 @@ async def _reset_live(
         await check_live_reset(shards, context.slicer, group_id)
         if accepted:
             await reset_live(shards, group_id, store_offsets)
+            history = context.node.groups().history
+            history.explain(group_id, "", f"by {who(context)}", Cause.RESET)
+            history.record(Change(group_id, Cause.RESET, None, 0))
         response.live_error_code = ErrorCode.NONE
     except KafkaError as error:
         fail(accepted, error.code)

@@ -6,6 +6,7 @@ from walrusmq.broker.groups.members import CONSUMER_PROTOCOL_TYPE
 from walrusmq.broker.groups.share.share_group import ShareGroup
 from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.guards.needs import DELETE, READ, each_topic, on_group
+from walrusmq.broker.handlers.steps.audit import audit
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, GroupIdNotFound, KafkaError, NonEmptyGroup
 from walrusmq.protocol.messages.offset_delete import (
@@ -46,6 +47,8 @@ async def offset_delete(request: OffsetDeleteRequest, context: Context) -> Offse
                 parts.append(part)
     try:
         await node.groups().committed.remove(request.group_id, deletable)
+        if deletable:
+            audit(context, "deleted offsets of group", request.group_id, f"partitions: {len(deletable)}")
     except KafkaError as error:
         for part in parts:
             part.error_code = error.code

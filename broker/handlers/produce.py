@@ -37,6 +37,7 @@ from walrusmq.broker.handlers.records.stale_clients import (
 )
 from walrusmq.broker.metadata.image import TopicKey
 from walrusmq.broker.partitions.hand_overs import BATCH_OVERHEAD_BYTES
+from walrusmq.broker.server.client_activity import Writing
 from walrusmq.broker.server.handling import (
     CLOSE_CONNECTION,
     NO_RESPONSE,
@@ -125,10 +126,14 @@ def append_each(request: ProduceRequest, answer: PendingProduce, context: Contex
         topics = yield from last_of_each(topics)
     has_ids, has_legal_acks = context.api_version >= FIRST_VERSION_WITH_IDS, request.acks in LEGAL_ACKS
     led = context.node.led
-    forwarded = led.hand_overs.forwarded
+    forwarded, activity = led.hand_overs.forwarded, context.connection.activity
     for topic in topics:
         if not topic.partition_data:
             continue
+        if (topic.topic_id if has_ids else topic.name) in activity.writes:
+            activity.only_topic = None
+        else:
+            _note_first_write(request, topic, context)
         if has_ids:
             partitions = led.by_id.get(topic.topic_id)
             answered = TopicProduceResponse(topic_id=topic.topic_id)
@@ -159,6 +164,17 @@ def append_each(request: ProduceRequest, answer: PendingProduce, context: Contex
                 except KafkaError as error:
                     fail(part, error, partition.log_start_offset)
             yield
+
+
+def _note_first_write(request: ProduceRequest, topic: TopicProduceData, context: Context) -> None:
+    has_ids, activity = context.api_version >= FIRST_VERSION_WITH_IDS, context.connection.activity
+    if (known := context.node.image.topic(topic.topic_id if has_ids else topic.name)) is None:
+        return
+    batch = topic.partition_data[0].records
+    is_only = not activity.writes and len(topic.partition_data) == 1 and records_in(batch) == 1
+    activity.only_topic = known.name if is_only else None
+    writing = Writing(request.acks, is_idempotent(batch), request.transactional_id is not None)
+    activity.note_write(known.id if has_ids else known.name, writing)
 
 
 @fast_path(ProduceRequest)

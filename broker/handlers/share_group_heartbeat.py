@@ -31,6 +31,7 @@ async def share_group_heartbeat(request: ShareGroupHeartbeatRequest, context: Co
             group = coordinator.shares.group(request.group_id)
     except KafkaError as error:
         return refused_heartbeat(error)
+    context.connection.activity.note_group(group.group_id)
     dropped = refused_heartbeat(NotCoordinator("this node no longer coordinates the group"))
     to = coordinator.waiting(group.group_id, dropped)
     client = Client(context.client_id or "", client_host, None)

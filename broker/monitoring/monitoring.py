@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import cached_property, partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.monitoring import node_metrics
 from walrusmq.broker.monitoring.catching_up import CatchingUp
@@ -36,6 +36,7 @@ from walrusmq.runtime.sockets import naming_setting
 from walrusmq.runtime.tasks import in_step
 
 if TYPE_CHECKING:
+    from walrusmq.broker.cluster.peer_handlers import PeerHandler
     from walrusmq.broker.gateway.listener import Gateway
     from walrusmq.broker.groups.coordinator import GroupCoordinator
     from walrusmq.broker.handlers.context import Services
@@ -106,6 +107,8 @@ class Monitoring:
         metrics.provide(OUTVOTED, lambda: int(bool(self.readiness.outvoted())))
         metrics.provide(READY, lambda: int(not self.readiness.reasons()))
         services.cluster.register_handlers(lambda: self.own_activity.peer_handlers())
+        services.cluster.register_handlers(self._client_handlers)
+        self._gateway = gateway
         self._shares = ShareMetrics(services, coordinator)
         self._http: HttpServer | None = None
         self._health: HttpServer | None = None
@@ -151,6 +154,7 @@ class Monitoring:
 
     async def stop(self) -> None:
         """Stop measuring, and close the ports."""
+        self._services.audit_log.flush()
         if self._totals is not None:
             self._tracer.stop_sampling()
         for server in (self._http, self._health):
@@ -178,6 +182,18 @@ class Monitoring:
             is_catching_up=lambda: bool(self.catching_up.waits_for),
             sealed=lambda: self._partitions.loaded_sealed,
         )
+
+    async def describe_clients(self, request: Any) -> Any:
+        """Answer a DescribeClients request for this node."""
+        from walrusmq.broker.monitoring.clients import Clients
+
+        listeners = [self._listener, *filter(None, [self._gateway()])]
+        return await Clients(self._services, listeners, self._coordinator()).describe(request)
+
+    def _client_handlers(self) -> dict[type, PeerHandler]:
+        from walrusmq.protocol.messages.internal.describe_clients import DescribeClientsRequest
+
+        return {DescribeClientsRequest: lambda request, _: self.describe_clients(request)}
 
     @cached_property
     def _tracer(self) -> Tracer:

@@ -311,6 +311,10 @@ class LivePicture:
             for reported in self._activity.nodes.values()
             for each in reported.in_flight
         }
+        behind_s: dict[str, int] = {}
+        for lag in self._lags:
+            if self._sees(lag.topic):
+                behind_s[lag.group] = max(int(lag.seconds), behind_s.get(lag.group, 0))
         for group in self._activity.groups():
             if not self._sees(group=group.group_id):
                 continue
@@ -320,6 +324,7 @@ class LivePicture:
             groups[group.group_id] = {
                 "state": group.state,
                 "protocol": group.group_type,
+                "behindS": behind_s.get(group.group_id),
                 "members": [[member.client_id, member.client_host] for member in group.members],
                 "committed": {
                     each.topic: [each.indexes, each.offsets] for each in group.committed if self._sees(each.topic)

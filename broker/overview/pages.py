@@ -1,4 +1,4 @@
-"""Serves the overview page: its static files, its stream of live events, and its queries for records and members."""
+"""Serves the overview page: its static files, its stream of live events, and its queries for records and clients."""
 
 from __future__ import annotations
 
@@ -64,6 +64,8 @@ SECURITY_HEADERS = {
 }
 MAX_MEMBERS = 1_000
 """The limit on the group members that are listed. Further members are only counted."""
+MAX_PRODUCERS = 200
+"""The limit on the producers of a topic that are listed. Those that have been idle the longest are only counted."""
 
 
 class OverviewPages:
@@ -111,6 +113,8 @@ class OverviewPages:
                 return await self._records(request, access)
             if request.path == "/members":
                 return await self._members(request, access)
+            if request.path == "/producers":
+                return await self._producers(request, access)
         except BadQuery as error:
             return _refused(400, f"{error}.")
         body, content_type = STATIC[request.path]
@@ -206,6 +210,17 @@ class OverviewPages:
         seen = {topic async for topic in topics if access.sees(topic)}
         return await self._as_viewer(request, self._describing, lambda admin: members_of(admin, name, seen))
 
+    async def _producers(self, request: HttpRequest, access: Access) -> HttpResponse:
+        name = parameters(request.query).get("topic", "")
+        if not access.sees(name):
+            return _refused(403, "You may not describe this topic.")
+        if name not in self._image.topics_by_name:
+            return _refused(404, f"There is no topic {name}.")
+        if not access.sees():  # many viewers lack this right, and the page asks without being told to
+            refusal = {"producers": [], "producerCount": 0, "problem": "This needs the right to describe the cluster."}
+            return HttpResponse(200, json.dumps(refusal).encode(), "application/json", SECURITY_HEADERS)
+        return await self._as_viewer(request, self._describing, lambda admin: producers_of(admin, name))
+
     async def _as_viewer(
         self, request: HttpRequest, thread: ViewersThread, work: Callable[[Admin], Awaitable[object]]
     ) -> HttpResponse:
@@ -236,4 +251,30 @@ async def members_of(admin: Admin, group: str, topics: Container[str]) -> Json:
                 partitions.setdefault(topic, []).append(index)
         names = {"id": member.member_id, "instance": member.instance_id, "client": member.client_id}
         members.append(names | {"host": member.host.removeprefix("/"), "partitions": partitions})
-    return {"coordinator": described.coordinator, "members": members, "memberCount": len(described.members)}
+    rebalances = [
+        {"timeMs": each.time_ms, "reason": each.reason, "host": each.host, "members": each.members}
+        | {"client": None if each.member_id is None else each.client_id}
+        for each in await admin.list_rebalances(group)
+    ]
+    counts = {"coordinator": described.coordinator, "memberCount": len(described.members)}
+    return {**counts, "members": members, "rebalances": rebalances}
+
+
+async def producers_of(admin: Admin, topic: str) -> Json:
+    """List who writes to a topic. A producer's connections to several nodes make one entry. Raises a ClientError."""
+    found: dict[tuple[object, ...], Json] = {}
+    for each in sorted(await admin.list_clients(topic=topic), key=lambda each: each.idle_ms):
+        for _, acks, is_idempotent, is_transactional in (it for it in each.writes if it.topic == topic):
+            producer: Json = {
+                "client": each.client_id,
+                "host": each.address.rpartition(":")[0].strip("[]"),
+                "user": each.user,
+                "library": each.library and f"{each.library} {each.version}",
+                "acks": acks,
+                "isIdempotent": is_idempotent,
+                "isTransactional": is_transactional,
+            }
+            entry = found.setdefault(tuple(producer.values()), producer | {"idleMs": each.idle_ms, "connections": 0})
+            entry["connections"] += 1
+    listed = sorted(list(found.values())[:MAX_PRODUCERS], key=lambda each: (each["client"], each["host"]))
+    return {"producers": listed, "producerCount": len(found), "problem": None}

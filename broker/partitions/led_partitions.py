@@ -50,6 +50,7 @@ from walrusmq.protocol.errors import (
     UnknownTopicOrPartition,
 )
 from walrusmq.runtime.backoff import Backoff
+from walrusmq.runtime.summed_log import SummedLog
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.leader.append_queue import AppendQueue
@@ -61,6 +62,9 @@ from walrusmq.segments.segment import OpenSegment, PartitionKey, SealedSegment, 
 from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.partitions")
+
+#: How many created topics are logged one by one in a window of `SummedLog`, and how many deleted ones.
+TOPIC_LINES = 50
 
 T = TypeVar("T")
 
@@ -94,6 +98,7 @@ class LedPartitions:
         "_slicer",
         "_store",
         "_tasks",
+        "_topics_log",
         "by_id",
         "by_name",
         "hand_overs",
@@ -123,6 +128,7 @@ class LedPartitions:
         self.moves = Moves()
         self._slicer = slicer
         self._tasks = Tasks(logger)
+        self._topics_log = SummedLog(logger, "topics", lines=2 * TOPIC_LINES, lines_per_source=TOPIC_LINES)
         self._has_registry = False
         self._configs: dict[tuple[bool, frozenset[tuple[str, str]]], LogConfig] = {}
         """Keyed by a topic's overrides, so that topics with the same overrides share one object."""
@@ -235,6 +241,7 @@ class LedPartitions:
     async def stop(self) -> None:
         """Abandon background work. The next start finishes it."""
         await self._tasks.end()
+        self._topics_log.flush()
 
     def __iter__(self) -> Any:
         for partitions in list(self.by_id.values()):
@@ -280,9 +287,9 @@ class LedPartitions:
             case RolloverSegment():
                 self._rolled_over(command, result)
             case CreateTopic():
-                logger.info("created topic %s (partitions: %d)", result.name, len(result.partitions))
+                self._topics_log.log("created", f"created topic {result.name} (partitions: {len(result.partitions)})")
             case DeleteTopic():
-                logger.info("deleted topic %s (partitions: %d)", result.name, len(result.partitions))
+                self._topics_log.log("deleted", f"deleted topic {result.name} (partitions: {len(result.partitions)})")
                 self._delete_topic(result)
             case MoveLogStart() if (partition := self._named_by(command)) is not None:
                 move_log_start(partition, command.log_start_offset)

@@ -1,7 +1,7 @@
 """Turns socket bytes into requests, and responses back into bytes. It knows no handler.
 
 - ``listener`` accepts clients on its ``ports``. A ``connection`` reads frames from its ``client_socket``, within the
-  limits of ``request_memory``.
+  limits of ``request_memory``. Its ``client_activity`` says which topics and groups it has used.
 - ``dispatcher`` decodes a request and calls its handler, by the rules in ``handling``.
 - ``response_writer`` keeps a connection's responses in order, and writes them to its socket.
 - A connection's ``login`` runs one of the SASL ``mechanisms``. ``logins`` checks passwords and ``tokens`` for all

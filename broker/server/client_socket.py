@@ -7,6 +7,7 @@ import contextlib
 import logging
 import socket
 
+from walrusmq.broker.server.client_activity import ClientActivity
 from walrusmq.broker.server.ports import Port
 from walrusmq.runtime.address import address_text, is_loopback
 from walrusmq.runtime.clock import Clock
@@ -29,7 +30,9 @@ class ClientSocket(asyncio.BufferedProtocol):
         "_is_on_this_machine",
         "_is_reading",
         "_transport",
+        "activity",
         "client_host",
+        "client_id",
         "is_closing",
         "is_from_gateway",
         "is_librdkafka",
@@ -42,6 +45,7 @@ class ClientSocket(asyncio.BufferedProtocol):
         "principal",
         "sender",
         "software",
+        "software_version",
         "stalls_at_new_leader",
     )
 
@@ -60,6 +64,10 @@ class ClientSocket(asyncio.BufferedProtocol):
         self.stalls_at_new_leader = False
         #: The client's software name from ApiVersions, truncated.
         self.software = ""
+        self.software_version = ""
+        #: The client id of the last request, truncated.
+        self.client_id = ""
+        self.activity = ClientActivity()
         self._is_on_this_machine: bool | None = None
         #: Identifies this client in the memory budgets that clients share.
         self.sender = UNKNOWN_SENDER

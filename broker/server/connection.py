@@ -23,6 +23,7 @@ from collections.abc import Callable
 from struct import Struct
 from typing import TYPE_CHECKING, Protocol, cast
 
+from walrusmq.broker.server.client_activity import OneRecordConnection
 from walrusmq.broker.server.client_socket import ClientSocket
 from walrusmq.broker.server.handling import PRODUCE_KEY, FastPath, RequestContext
 from walrusmq.broker.server.ports import Port
@@ -183,6 +184,14 @@ class Connection(ClientSocket):
     def dispatch_to(self, dispatcher: Dispatching) -> None:
         """Pass further requests to this dispatcher. A tracer is swapped in and out, so it costs nothing while off."""
         self.dispatcher = dispatcher
+
+    def as_one_record_connection(self) -> OneRecordConnection | None:
+        """Who this is, if it has written exactly one record."""
+        if (topic := self.activity.only_topic) is None:
+            return None
+        return OneRecordConnection(
+            self.opened_at, self.principal, self.client_host, self.software, topic, self.client_id
+        )
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # uvloop's transports have the same methods as asyncio.Transport, but another base class

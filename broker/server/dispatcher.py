@@ -38,6 +38,7 @@ from walrusmq.protocol.frames import decode_request_header
 from walrusmq.protocol.messages import API_BY_KEY
 from walrusmq.runtime.background import import_missing
 from walrusmq.runtime.clock import Clock
+from walrusmq.runtime.summed_log import shortened
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.runtime.waits import Deferred
 
@@ -212,6 +213,7 @@ class Dispatcher:
         if route is None:
             return None
         context = self._new_context(connection, header.api_version, header.client_id)
+        connection.client_id = shortened(header.client_id or "")
         client_id = b"" if header.client_id is None else header.client_id.encode()
         is_kept = is_let_in and len(client_id) <= MAX_KEPT_CLIENT_ID_BYTES
         connection.context, connection.client_id_bytes = (context, client_id) if is_kept else (None, b"")

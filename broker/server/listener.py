@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
+from walrusmq.broker.server.client_activity import OneRecordConnection
 from walrusmq.broker.server.connection import Connection, Dispatching
 from walrusmq.broker.server.ports import Port
 from walrusmq.broker.server.request_memory import ConnectionLimits, RequestMemory
@@ -32,6 +33,8 @@ SHORT_MEMORY_TIMEOUT_S = 5.0
 ABORT_TURNS = 10
 #: The buffer size for each client's socket, if the kernel allows it. Large batches then cause fewer wake-ups.
 SOCKET_BUFFER_BYTES = 1 << 22
+#: How many closed connections that wrote a single record are remembered.
+MAX_ONE_RECORD_CONNECTIONS = 1000
 #: How often idle connections are closed.
 IDLE_CHECK_S = 1.0
 #: Between the idle checks, unread responses may exceed max.buffered.bytes by this much. That limit is checked
@@ -82,6 +85,7 @@ class Listener:
         self.metrics = metrics
         self.memory = RequestMemory(limits.buffered_bytes)
         self.connections: set[Connection] = set()
+        self.one_record_connections: deque[OneRecordConnection] = deque(maxlen=MAX_ONE_RECORD_CONNECTIONS)
         self.loop: asyncio.AbstractEventLoop
         self.dispatcher = dispatcher
         self._by_address: Counter[str] = Counter()
@@ -213,6 +217,8 @@ class Listener:
     def closed(self, connection: Connection) -> None:
         """Forget a connection that either side has closed."""
         self.connections.discard(connection)
+        if (brief := connection.as_one_record_connection()) is not None:
+            self.one_record_connections.append(brief)
         self._silent.pop(connection, None)
         if connection.login is not None:
             connection.login.end()

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from enum import IntEnum
 
+from walrusmq.protocol.messages.clients import ClientQuery, ClientReport
 from walrusmq.protocol.primitives import Array, Bool, ErrorText, Int8, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import field, message, struct
 
@@ -28,6 +29,8 @@ class DescribeClusterRequest:
     """Also count the missing replicas. This is optional because it scans all segments."""
     examines_node: bool = field(Bool, "0+", tag=FIRST_OWN_TAG + 2)
     """Have the answering node probe its disk, and add its ``node_problems`` and ``set_aside_count`` to the details."""
+    clients: ClientQuery = field(ClientQuery, "0+", tag=FIRST_OWN_TAG + 30)
+    """If it names a node, the response has that node's ``clients``."""
 
 
 @struct
@@ -146,3 +149,4 @@ class DescribeClusterResponse:
     """The ports of the node that answers."""
     set_aside_count: int = field(Int32, "0+", tag=FIRST_OWN_TAG + 11)
     """How many files and folders the answering node has set aside, because they are damaged or unknown."""
+    clients: ClientReport = field(ClientReport, "0+", tag=FIRST_OWN_TAG + 30)

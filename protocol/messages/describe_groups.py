@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from walrusmq.protocol.primitives import Array, Bool, Bytes, ErrorText, Int16, Int32, String
+from walrusmq.protocol.messages.describe_cluster import FIRST_OWN_TAG
+from walrusmq.protocol.primitives import Array, Bool, Bytes, ErrorText, Int16, Int32, Int64, String
 from walrusmq.protocol.schema import field, message, struct
 
 
@@ -12,6 +13,20 @@ class DescribeGroupsRequest:
 
     groups: list[str] = field(Array(String), "0+")
     include_authorized_operations: bool = field(Bool, "3+")
+    only_rebalances: bool = field(Bool, "5+", tag=FIRST_OWN_TAG, ignorable=True)
+    """WalrusMQ only: list the last rebalances of groups of any type, in place of their members."""
+
+
+@struct
+class Rebalance:
+    """WalrusMQ only: the cause of a rebalance, its member if it has one, and how many members were left."""
+
+    time_ms: int = field(Int64, "5+")
+    member_id: str = field(String, "5+")
+    client_id: str = field(String, "5+")
+    client_host: str = field(String, "5+")
+    reason: str = field(String, "5+")
+    members: int = field(Int32, "5+")
 
 
 @struct
@@ -38,6 +53,7 @@ class DescribedGroup:
     protocol_data: str = field(String, "0+")
     members: list[DescribedGroupMember] = field(Array(DescribedGroupMember), "0+")
     authorized_operations: int = field(Int32, "3+", default=-2147483648)
+    rebalances: list[Rebalance] = field(Array(Rebalance), "5+", tag=FIRST_OWN_TAG)
 
 
 @message(api_key=15, kind="response", versions="0-6", flexible="5+")

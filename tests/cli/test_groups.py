@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import time
 
@@ -38,8 +39,9 @@ def test_a_group_is_listed_described_reset_and_deleted(capsys: pytest.CaptureFix
     said(capsys, "consume", "sales", "--group", "billing", "--max", "1")
     (row,) = (each for each in json.loads(said(capsys, "groups", "list", "--json")) if each["group"] == "billing")
     assert row.pop("protocol") in ("classic", "consumer")
+    assert 0 <= row.pop("lag_seconds") < 600
     assert row == {"group": "billing", "state": "Empty", "lag": 2, "topics": ["sales"]}
-    assert said(capsys, "groups", "describe", "billing").splitlines()[0] == "billing: Empty, 0 members, lag 2"
+    assert said(capsys, "groups", "describe", "billing").startswith("billing: Empty, 0 members, lag 2")
 
     dry = said(capsys, "groups", "reset", "billing", "--to", "latest", "--dry-run")
     assert dry.split() == ["TOPIC", "PARTITION", "BEFORE", "AFTER", "sales", "0", "1", "3"]
@@ -63,9 +65,11 @@ def test_a_group_with_the_consumer_protocol_is_shown_with_its_members(
     )
     with RawClient(broker.bootstrap_servers) as client:
         assert client.ask(joining, 1).error_code == 0
-    summary, protocol, _, row = said(capsys, "groups", "describe", "new").splitlines()
-    assert (summary, protocol) == ("new: Stable, 1 member, lag 1", "protocol: consumer, assignor: uniform")
-    assert row.split()[:6] == ["news", "0", "1", "2", "1", "m"]
+    summary, protocol, _, row, *_, rebalance = said(capsys, "groups", "describe", "new").splitlines()
+    assert re.fullmatch(r"new: Stable, 1 member, lag 1(, \w+ behind)?", summary)
+    assert protocol == "protocol: consumer, assignor: uniform"
+    assert rebalance.split()[-3:] == ["127.0.0.1", "1", "joined"]
+    assert (row.split()[:5], row.split()[6]) == (["news", "0", "1", "2", "1"], "m")
     listed = {each["group"]: each["protocol"] for each in json.loads(said(capsys, "groups", "list", "--json"))}
     assert listed["new"] == json.loads(said(capsys, "groups", "describe", "new", "--json"))["protocol"] == "consumer"
 
@@ -137,11 +141,12 @@ def test_a_share_group_is_consumed_listed_described_reset_and_deleted(
     assert "`walrusmq groups reset latecomers --to earliest`" in too_late
     assert said(capsys, "consume", "chores", "--share-group", "helpers", "--from-beginning", "--max", "1") == "a\n"
     (row,) = (each for each in json.loads(said(capsys, "groups", "list", "--json")) if each["group"] == "helpers")
+    assert 0 <= row.pop("lag_seconds") < 600
     assert row == {"group": "helpers", "state": "Empty", "protocol": "share", "lag": 2, "topics": ["chores"]}
     with ShareConsumer(broker.bootstrap_servers, "chores", group="helpers") as worker:
         worker.getone()
-        summary, _, _, partition = said(capsys, "groups", "describe", "helpers").splitlines()
-        assert summary == "helpers: Stable, 1 member, backlog 2, 1 in flight"
+        summary, _, _, partition, *_ = said(capsys, "groups", "describe", "helpers").splitlines()
+        assert summary.startswith("helpers: Stable, 1 member, backlog 2, 1 in flight")
         assert partition.split() == ["chores", "0", "1", "2", "1", "1"]
         assert "members" in said(capsys, "groups", "reset", "helpers", "--to", "earliest", code=1)
     assert said(capsys, "consume", "chores", "--share-group", "helpers") == "b\nc\n"
@@ -210,3 +215,56 @@ def test_a_live_reset_says_that_another_broker_cannot_do_it(
         refusal = said(capsys, "groups", "reset", "g", "-t", "t", "--to", "1", "--live", code=1)
         assert "this broker can't reset a group while it runs" in refusal
         assert said(capsys, "groups", "list", "--json") == "[]\n"
+
+
+def test_the_lag_in_seconds_is_the_age_of_the_first_unread_record(broker: Broker, capsys) -> None:
+    def hours_ago(hours: float) -> int:
+        return int((time.time() - 3600 * hours) * 1000)
+
+    with Producer(broker.bootstrap_servers, transactional_id="ages") as producer:
+        for hours in ([9], [5, 2.5, 1]):  # a marker follows the first, and the others share a batch
+            with producer.transaction():
+                for each in hours:
+                    producer.enqueue("aged", b"", timestamp_ms=hours_ago(each))
+    for offset, hours in ((1, 5), (3, 2.5), (5, 0)):
+        said(capsys, "groups", "reset", "ageing", "-t", "aged", "--to", str(offset))
+        described = json.loads(said(capsys, "groups", "describe", "ageing", "--json"))
+        (row,) = (each for each in json.loads(said(capsys, "groups", "list", "--json")) if each["group"] == "ageing")
+        for found in (described, described["partitions"][0], row):
+            assert found["lag_seconds"] == pytest.approx(3600 * hours + 50, abs=51)
+    said(capsys, "groups", "reset", "ageing", "--to", "3")
+    assert re.match(r"ageing: Empty, 0 members, lag 2, 2h3\dm behind", said(capsys, "groups", "describe", "ageing"))
+
+
+def test_consume_stops_at_a_time_and_picks_records_by_key_and_header(broker: Broker, capsys) -> None:
+    with Producer(broker.bootstrap_servers) as producer:
+        for number, (key, headers) in enumerate(
+            [("a", {}), ("b", {"x": "1"}), ("a", {"x": "2", "y": ""}), (None, {"x": None}), ("", {}), ("a", {"x": "1"})]
+        ):
+            producer.send("picked", str(number), key=key, headers=headers, timestamp_ms=(1_700_000_000 + number) * 1000)
+
+    def picked(words: str, code: int = 0) -> str:
+        return said(capsys, "consume", "picked", *words.split(), code=code).replace("\n", "")
+
+    expected = {
+        "--key a": "025", "--key=": "4", "-k a --max 2": "02", "-H x": "1235", "-H x=1": "15", "-H x -H y=": "2",
+        "-k a -H x=1": "5", "-k a --follow --max 3": "025", "-k none": "", "--until 1700000003": "012",
+        "--since 1700000001 --until 1700000003 -k a": "2", "--until 1700000004 --last 2": "23", "--until 0": "",
+        "--until 1700000002 --offset 4": "", "--until now": "012345",
+    }  # fmt: skip
+    assert {words: picked(words) for words in expected} == expected
+    for words in ("-k a -g g", "-H x --share-group g", "--until 1h -f", "--since 1h --until 2h", "-H =1", "--until x"):
+        assert "walrusmq consume" in picked(words, code=2)
+
+
+def test_clients_are_listed_and_what_they_send_stays_text(broker: Broker, capsys) -> None:
+    with Producer(broker.bootstrap_servers, client_id="\x1b[2Jshop\n") as producer:
+        producer.send("watched", b"")
+        headings, row = said(capsys, "clients", "--topic", "watched").splitlines()
+        (found,) = json.loads(said(capsys, "clients", "-t", "watched", "--of-user", "ANONYMOUS", "--json"))
+    assert headings.split()[:3] == ["ADDRESS", "NODE", "USER"]
+    assert "\x1b" not in row
+    assert row.split()[-5:] == ["watched", "all", "yes", "-", "-"]
+    assert found["writes"] == [{"topic": "watched", "acks": -1, "idempotent": True, "transactional": False}]
+    assert said(capsys, "clients", "--group", "nobody") == "No such client is connected.\n"
+    assert "1 to 1000 characters" in said(capsys, "clients", "--topic", "", code=2)

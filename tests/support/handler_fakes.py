@@ -14,13 +14,14 @@ from walrusmq.broker.data_folder import NodeIdentity
 from walrusmq.broker.handlers.cluster_view.failover_waits import FailoverWaits
 from walrusmq.broker.handlers.cluster_view.image_cache import MAX_ENCODED_RESPONSES, ImageCache
 from walrusmq.broker.handlers.cluster_view.listed_nodes import ListedNodes
-from walrusmq.broker.handlers.context import Services
+from walrusmq.broker.handlers.context import Services, new_audit_log
 from walrusmq.broker.metadata.command_encoding import decode_command, encode_command
 from walrusmq.broker.metadata.commands import CommandListener, RegisterNode
 from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.producer_ids import ProducerIds
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.security.authorizer import UNRESTRICTED, Access
+from walrusmq.broker.server.client_activity import ClientActivity
 from walrusmq.broker.server.handling import EncodedResponse
 from walrusmq.broker.settings import Settings
 from walrusmq.protocol.codec import codec
@@ -44,6 +45,10 @@ class FakeConnection:
     is_librdkafka: bool = False
     stalls_at_new_leader: bool = False
     software: str = ""
+    software_version: str = ""
+    principal: str = "User:ANONYMOUS"
+    client_host: str = "10.0.0.9"
+    activity: ClientActivity = field(default_factory=ClientActivity)
     reports: list[str] = field(default_factory=list)
 
     def report(self, what: str) -> None:
@@ -118,6 +123,7 @@ class FakeNode:
         self.me = NodeIdentity(1, "WalrusMQ-test-cluster1")
         self.controller_id = 1
         self.authorizer = None
+        self.audit_log = new_audit_log()
         self.proposer = self.cluster = self
         self.settings = Settings(**settings)
         self.image = ClusterImage()

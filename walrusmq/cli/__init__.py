@@ -72,6 +72,7 @@ SECTIONS = {
     },
     "Manage a cluster": {
         "nodes": Entry("walrusmq.cli.nodes", "Show the nodes of a cluster, and what they hold."),
+        "clients": Entry("walrusmq.cli.clients", "List the connections of all nodes, and what each writes and reads."),
         "node": Entry("walrusmq.cli.node", "Change the settings of nodes, or drain, remove or recover one."),
         "users": Entry("walrusmq.cli.users", "List, add and delete users, and change their passwords."),
         "state": Entry("walrusmq.cli.state", "Show the segments of a partition, with leaders and replicas."),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 from collections.abc import AsyncIterator, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -43,6 +44,7 @@ BEGIN, OUTPUT = "Where to begin", "What to print"
 EXAMPLES = """
     walrusmq consume orders                          # all records, then stop
     walrusmq consume orders --follow --since 10m     # the last ten minutes, then new records
+    walrusmq consume orders --since 9:00 --until 9:05 --key ada
     walrusmq consume orders --group billing -f       # resume from the group's committed offsets
     walrusmq consume jobs --share-group workers -f   # take records as from a queue
     walrusmq consume orders --json | jq .value
@@ -55,6 +57,27 @@ class Start(NamedTuple):
 
     offset: int | None = None
     last: int | None = None
+
+
+class Wanted(NamedTuple):
+    """The records to print: those with this key, and with all these headers. A header without a value may have any."""
+
+    key: bytes | None = None
+    headers: tuple[tuple[str, bytes | None], ...] = ()
+
+    def matches(self, record: Record) -> bool:
+        """Whether to print a record."""
+        return self.key in (None, record.key) and all(
+            any(name == wanted and content in (None, value) for name, value in record.headers)
+            for wanted, content in self.headers
+        )
+
+
+def _headers(_: click.Context, __: click.Parameter, texts: Sequence[str]) -> tuple[tuple[str, bytes | None], ...]:
+    parts = [text.partition("=") for text in texts]
+    if not all(name for name, _, _ in parts):
+        raise click.BadParameter("a header needs a name, as in source=web")
+    return tuple((name, os.fsencode(value) if has_value else None) for name, has_value, value in parts)
 
 
 def _since(_: click.Context, __: click.Parameter, text: str | None) -> datetime | None:
@@ -118,6 +141,21 @@ def _line(ctx: click.Context, _: click.Parameter, template: str | None) -> Line 
 )
 @click.option("-p", "--partition", cls=Option, section=BEGIN, type=int, metavar="N", help="Read only this partition.")
 @click.option(
+    "--until", cls=Option, section=OUTPUT, callback=_since, metavar="TIME", help="Stop each partition at this time."
+)
+@click.option("-k", "--key", cls=Option, section=OUTPUT, help="Print only the records with exactly this key.")
+@click.option(
+    "-H",
+    "--header",
+    "headers",
+    cls=Option,
+    section=OUTPUT,
+    multiple=True,
+    callback=_headers,
+    metavar="NAME[=VALUE]",
+    help="Print only the records with this header. If repeated, all must match.",
+)
+@click.option(
     "--uncommitted",
     cls=Option,
     section=OUTPUT,
@@ -153,6 +191,9 @@ async def consume(
     last: int | None,
     start: Start | None,
     partition: int | None,
+    until: datetime | None,
+    key: str | None,
+    headers: tuple[tuple[str, bytes | None], ...],
     uncommitted: bool,
     line: Line | None,
     template: Line | None,
@@ -168,6 +209,13 @@ async def consume(
 
     if formats := [topic for topic in topics if "%" in topic or "{" in topic]:
         raise click.UsageError(f"{formats[0]!r} isn't a topic: -f means --follow here, and a format needs --format")
+    wanted = None if key is None and not headers else Wanted(None if key is None else os.fsencode(key), headers)
+    if (wanted is not None or until is not None) and (group is not None or share_group is not None):
+        raise click.UsageError("a group reads every record: --until, --key and --header work only without one")
+    if until is not None and follow:
+        raise click.UsageError("choose one: --until or --follow")
+    if until is not None and since is not None and until <= since:
+        raise click.UsageError("--until must be later than --since")
     line = template or line or usual_line()
     if decode is not False and (decode or has_registry_options()):
         line = DecodingLine(line, bootstrap, await needed_registry(bootstrap))
@@ -208,20 +256,20 @@ async def consume(
     if not follow:
         settings["unreachable_timeout_ms"] = UNREACHABLE_TIMEOUT_MS
     async with Admin(bootstrap) as admin:
-        partitions = Partitions(admin, topics, partition, start, isolation)
+        partitions = Partitions(admin, topics, partition, start, isolation, until)
         await partitions.refresh()
         if group is not None and partitions.offline and not follow:
             raise Failed("a group can't skip partitions: read the others without --group, or wait with --follow")
         try:
             async with printer.consuming(bootstrap, *(() if group is None else topics), **settings) as consumer:
                 reading = Reading(consumer, printer, partitions, follows=follow, is_in_group=group is not None)
-                await reading.run(most)
+                await reading.run(most, wanted)
                 ends = reading.ends
         except BrokenPipeError:
             if group is not None and printer.output.written_bytes:
                 report(Failed(f"the pipe closed early, so group {group} gets records again: --max N takes only some"))
             raise
-        if not (follow or uncommitted or partitions.is_incomplete) and most is None:
+        if not (follow or uncommitted or partitions.is_incomplete) and most is None and until is None:
             await partitions.report_held_back(ends)
     return FAILED if partitions.is_incomplete and not follow else 0
 
@@ -230,9 +278,15 @@ class Partitions:
     """The partitions to read. An unavailable partition is reported, and doesn't block the rest."""
 
     def __init__(
-        self, admin: Admin, topics: Sequence[str], number: int | None, start: Start, isolation: IsolationLevel
+        self,
+        admin: Admin,
+        topics: Sequence[str],
+        number: int | None,
+        start: Start,
+        isolation: IsolationLevel,
+        until: datetime | None = None,
     ) -> None:
-        self._isolation = isolation
+        self._isolation, self._until = isolation, until
         self._admin, self._topics, self._number, self._start = admin, topics, number, start
         self._ids: dict[str, bytes] = {}
         self._online: set[TopicPartition] = set()
@@ -242,7 +296,7 @@ class Partitions:
         self._reported: set[tuple[TopicPartition, int]] = set()
         """The unreadable segments that have been reported, as pairs of partition and segment number."""
         self.counted_from: dict[TopicPartition, int] = {}
-        """The end offsets from which --last counted back."""
+        """The end offsets from which --last counted back, and those that --until has set."""
 
     @property
     def is_incomplete(self) -> bool:
@@ -302,6 +356,11 @@ class Partitions:
         old = consumer.assignment()
         if offset is not None and not old and offset > (end := max(ends.values())):
             raise Failed(f"there is no offset {offset}: the end is at offset {end}")
+        for topic in {where.topic for where in new} if self._until is not None else ():
+            numbers = [where.partition for where in new if where.topic == topic]
+            found = await self._admin.find_offsets(topic, self._until or "latest", partitions=numbers)
+            self.counted_from |= {where: min(at, ends[where]) for where, at in found.items()}
+            ends |= {where: self.counted_from[where] for where in found}
         await consumer.assign(old | new)
         if self._start == Start():
             return
@@ -377,15 +436,15 @@ class Reading:
         """Without --follow: where the reading of each partition stops."""
         return self._ends
 
-    async def run(self, maximum: int | None) -> None:
-        """Print up to this many records."""
+    async def run(self, maximum: int | None, wanted: Wanted | None = None) -> None:
+        """Print up to this many records, of those that are ``wanted``."""
         try:
             if not self._is_in_group:
                 await self._partitions.assign(self._consumer)
             if not self._follows:
                 ends = await self._consumer.end_offsets(self._consumer.assignment())
                 self._ends = ends | self._partitions.counted_from
-            async with _running(self._print(maximum)) as printing, _running(self._monitor()) as monitoring:
+            async with _running(self._print(maximum, wanted)) as printing, _running(self._monitor()) as monitoring:
                 done, _ = await asyncio.wait([printing, monitoring], return_when=asyncio.FIRST_COMPLETED)
                 for task in done:
                     task.result()
@@ -399,9 +458,11 @@ class Reading:
             await self._printer.output.wait_for_reader()
             self._printer.output.check_reader(LEAVING_READER_S)
 
-    async def _print(self, left: int | None) -> None:
-        batches = self._consumer.batches(None if left is None else 1) if self._follows else self._until_end(left)
-        async for records in batches:
+    async def _print(self, left: int | None, wanted: Wanted | None) -> None:
+        most = left if wanted is None else None
+        batches = self._consumer.batches(None if most is None else 1) if self._follows else self._until_end(most)
+        async for found in batches:
+            records = found if wanted is None else [*filter(wanted.matches, found)][:left]
             await self._printer.print(records)
             if left is not None and (left := left - len(records)) <= 0:
                 return

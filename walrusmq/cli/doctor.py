@@ -17,6 +17,7 @@ from walrusmq import __version__
 from walrusmq._extras import the_extra
 from walrusmq.cli import FAILED
 from walrusmq.cli.bootstrap import bootstrap_option
+from walrusmq.cli.client_checks import client_concerns
 from walrusmq.cli.commands import Failed, command, count, json_option, tell
 from walrusmq.cli.copies import outage, shortage, some_of
 from walrusmq.cli.explanations import explained
@@ -89,6 +90,7 @@ async def doctor(as_json: bool, bootstrap: str) -> int:
 
     It checks each node's address, version, clock, disk, rack, ports and certificates, and whether it enforces ACLs.
     It also checks replicas, the object store, open transactions, and this machine's limit on open files.
+    It warns of producers that connect for each record, and of groups that rebalance all the time or are stuck.
     The exit code is 1 if there is a problem.
     """
     findings = []
@@ -142,6 +144,8 @@ async def _findings(bootstrap: str) -> AsyncIterator[Finding]:
             if is_whole:  # these need an answer from every node
                 for finding in [*await _authorizers(admin, nodes), *await _transactions(admin)]:
                     yield finding
+                for concern in await client_concerns(admin):
+                    yield Finding(Verdict.WARNING, *concern)
     except ClientError as error:
         if isinstance(error, ConnectError) and error.reason == ConnectError.LOGIN:
             yield Finding(Verdict.BAD, explained(error), await advice_for(error, bootstrap))

@@ -13,6 +13,7 @@ import click
 from walrusmq.cli.bootstrap import bootstrap_option
 from walrusmq.cli.commands import Failed, Group, confirm, count, json_option, show_result, tell
 from walrusmq.cli.explanations import explained
+from walrusmq.cli.group_history import age_text, behind_text, lag_seconds, oldest, rebalances_as_json, show_rebalances
 from walrusmq.cli.moments import parse_moment
 from walrusmq.cli.share_groups import describe_share_group, total
 from walrusmq.cli.tables import show_table
@@ -36,9 +37,15 @@ GROUPS_AT_ONCE = 16
 
 The number is limited because each lag may need a read of the log, to exclude transaction markers.
 """
+MAX_TIMED_PARTITIONS = 32
+"""Each age costs a read. So `groups list` reads only this many partitions of a group: those with the most lag."""
+MAX_TIMED_GROUPS = 1000
+"""`groups list` finds the age of the lag for this many groups that have one. Those with members come first."""
 SHARE = "share"
 
 T = TypeVar("T")
+Lags = Mapping["TopicPartition", int | None]
+"""A lag or an offset for each partition. None if it is unknown."""
 Chosen = Mapping[str, Sequence[int] | None]
 """Partitions by topic. None stands for all of them."""
 
@@ -52,7 +59,10 @@ def groups() -> None:
 @json_option
 @bootstrap_option
 async def list_groups(as_json: bool, bootstrap: str) -> None:
-    """List all groups with their lag. For a share group, the lag is its backlog."""
+    """List all groups with their lag. For a share group, the lag is its backlog.
+
+    BEHIND is the age of the oldest unread record. Finding it needs the right to read the topic.
+    """
     from walrusmq.client.admin import Admin
 
     async with Admin(bootstrap) as admin:
@@ -62,14 +72,21 @@ async def list_groups(as_json: bool, bootstrap: str) -> None:
         positions = await _of_each(admin.share_group_offsets, shared)
         offsets = await _of_each(admin.group_offsets, [name for name in states if name not in positions])
         ends = await _ends(admin, {where.topic for each in offsets.values() for where in each or ()})
-        lags: dict[str, int | None] = {**await _lags_of_all(admin, offsets, ends)}
-    lags |= {name: total(each.backlog for each in own.values()) for name, own in positions.items() if own is not None}
+        by_partition: dict[str, Lags] = {**await _lags_of_all(admin, offsets, ends)}
+        starts: dict[str, Lags] = {name: own for name, own in offsets.items() if own is not None}
+        for name, own in positions.items():
+            if own is not None:
+                by_partition[name] = {where: each.backlog for where, each in own.items()}
+                starts[name] = {where: each.start_offset for where, each in own.items()}
+        ages = await _ages_of_all(admin, sorted(starts, key=lambda name: states[name] == "Empty"), starts, by_partition)
+    lags = {name: total(own.values()) for name, own in by_partition.items()}
     rows: list[dict[str, Any]] = [
         {
             "group": name,
             "state": states[name],
             "protocol": protocols.get(name),
             "lag": lags.get(name),
+            "lag_seconds": ages.get(name),
             "topics": _topics(offsets.get(name) or positions.get(name) or ()),
         }
         for name in sorted(states)
@@ -78,10 +95,16 @@ async def list_groups(as_json: bool, bootstrap: str) -> None:
         click.echo(json.dumps(rows, indent=2))
     elif rows:
         shown = [
-            (row["group"], row["state"], "-" if row["lag"] is None else f"{row['lag']:,}", ", ".join(row["topics"]))
+            (
+                row["group"],
+                row["state"],
+                "-" if row["lag"] is None else f"{row['lag']:,}",
+                age_text(row["lag_seconds"]),
+                ", ".join(row["topics"]),
+            )
             for row in rows
         ]
-        show_table(("GROUP", "STATE", "LAG", "TOPICS"), shown)
+        show_table(("GROUP", "STATE", "LAG", "BEHIND", "TOPICS"), shown)
     else:
         click.echo("There are no consumer groups.", err=True)
 
@@ -91,7 +114,10 @@ async def list_groups(as_json: bool, bootstrap: str) -> None:
 @json_option
 @bootstrap_option
 async def describe(name: str, as_json: bool, bootstrap: str) -> None:
-    """Show the members of a group, and its lag in each partition."""
+    """Show the members of a group, its lag in each partition, and why it has rebalanced.
+
+    BEHIND is the age of the first unread record. Finding it needs the right to read the topic.
+    """
     from walrusmq.client.admin import Admin
 
     async with Admin(bootstrap) as admin:
@@ -103,6 +129,9 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
         readers = {where: member for member in (group.members if group else ()) for where in member.partitions}
         ends = await _ends(admin, {where.topic for where in (*offsets, *readers)})
         lags = await _lags(admin, offsets, ends)
+        ages = await lag_seconds(admin, offsets, lags, len(lags))
+        rebalances = await admin.list_rebalances(name)
+    listed = sorted({*offsets, *readers})
     partitions = [
         {
             "topic": where.topic,
@@ -110,10 +139,11 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
             "committed": offsets.get(where),
             "end": ends.get(where),
             "lag": lags.get(where),
+            "lag_seconds": ages.get(where),
             "member": readers[where].member_id if where in readers else None,
             "host": readers[where].host if where in readers else None,
         }
-        for where in sorted({*offsets, *readers})
+        for where in listed
     ]
     details: dict[str, Any] = {
         "group": name,
@@ -122,19 +152,23 @@ async def describe(name: str, as_json: bool, bootstrap: str) -> None:
         "coordinator": group.coordinator if group else None,
         "members": len(group.members) if group else None,
         "lag": sum(lags.values()),
+        "lag_seconds": oldest(ages, lags),
         "partitions": partitions,
+        "rebalances": rebalances_as_json(rebalances),
     }
     if as_json:
         click.echo(json.dumps(details, indent=2))
         return
     members = count(len(group.members), "member") if group else "members unknown"
-    tell(f"{name}: {state}, {members}, lag {details['lag']:,}")
+    tell(f"{name}: {state}, {members}, lag {details['lag']:,}{behind_text(details['lag_seconds'])}")
     if group:
         tell(f"protocol: {group.protocol}" + (f", assignor: {group.assignor}" if group.assignor else ""))
     if partitions:
-        columns = ("topic", "partition", "committed", "end", "lag", "member", "host")
-        rows = [tuple("-" if each[column] is None else str(each[column]) for column in columns) for each in partitions]
+        columns = ("topic", "partition", "committed", "end", "lag", "behind", "member", "host")
+        shown = [each | {"behind": age_text(ages.get(where))} for where, each in zip(listed, partitions, strict=True)]
+        rows = [tuple("-" if each[column] is None else str(each[column]) for column in columns) for each in shown]
         show_table([column.upper() for column in columns], rows, key_columns=2)
+    show_rebalances(rebalances)
 
 
 def _moment(_: click.Context, __: click.Parameter, text: str | None) -> Moment | int | None:
@@ -343,14 +377,30 @@ async def _lags(
 
 async def _lags_of_all(
     admin: Admin, offsets: Mapping[str, Mapping[TopicPartition, int] | None], ends: Mapping[TopicPartition, int]
-) -> dict[str, int]:
+) -> dict[str, Lags]:
     room = asyncio.Semaphore(GROUPS_AT_ONCE)
 
-    async def summed(name: str, own: Mapping[TopicPartition, int]) -> tuple[str, int]:
+    async def counted(name: str, own: Mapping[TopicPartition, int]) -> tuple[str, Lags]:
         async with room:
-            return name, sum((await _lags(admin, own, ends)).values())
+            return name, await _lags(admin, own, ends)
 
-    return dict(await asyncio.gather(*(summed(name, own) for name, own in offsets.items() if own is not None)))
+    return dict(await asyncio.gather(*(counted(name, own) for name, own in offsets.items() if own is not None)))
+
+
+async def _ages_of_all(
+    admin: Admin, names: Sequence[str], offsets: Mapping[str, Lags], lags: Mapping[str, Lags]
+) -> dict[str, int | None]:
+    """Each group's lag in seconds. If too many have a lag, the last ``names`` are left out."""
+    room, behind = asyncio.Semaphore(GROUPS_AT_ONCE), [name for name in names if any(lags[name].values())]
+
+    async def timed(name: str) -> tuple[str, int | None]:
+        async with room:
+            return name, oldest(await lag_seconds(admin, offsets[name], lags[name], MAX_TIMED_PARTITIONS), lags[name])
+
+    if left_out := behind[MAX_TIMED_GROUPS:]:
+        tell(f"BEHIND is missing for {count(len(left_out), 'group')}: `groups describe` shows it.", err=True)
+    ages: dict[str, int | None] = {**dict.fromkeys(names, 0), **dict.fromkeys(left_out)}
+    return ages | dict(await asyncio.gather(*map(timed, behind[:MAX_TIMED_GROUPS])))
 
 
 def _topics(offsets: Iterable[TopicPartition]) -> list[str]:

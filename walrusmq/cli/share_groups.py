@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from walrusmq.cli.commands import count, tell
+from walrusmq.cli.group_history import behind_text, lag_seconds, oldest, rebalances_as_json, show_rebalances
 from walrusmq.cli.tables import show_table
 
 if TYPE_CHECKING:
@@ -36,6 +37,10 @@ async def describe_share_group(admin: Admin, group: GroupDescription, as_json: b
         for where in sorted({*positions, *readers})
     ]
     backlog, in_flight = (total(each[column] for each in partitions) for column in ("backlog", "in_flight"))
+    starts = {where: each.start_offset for where, each in positions.items()}
+    lags = {where: each.backlog for where, each in positions.items()}
+    seconds = oldest(await lag_seconds(admin, starts, lags, len(lags)), lags)
+    rebalances = await admin.list_rebalances(group.group)
     if as_json:
         details = {
             "group": group.group,
@@ -44,15 +49,18 @@ async def describe_share_group(admin: Admin, group: GroupDescription, as_json: b
             "coordinator": group.coordinator,
             "members": len(group.members),
             "lag": backlog,
+            "lag_seconds": seconds,
             "in_flight": in_flight,
             "partitions": partitions,
+            "rebalances": rebalances_as_json(rebalances),
         }
         click.echo(json.dumps(details, indent=2))
         return
     left = "backlog unknown" if backlog is None else f"backlog {backlog:,}"
     held = "" if in_flight is None else f", {in_flight:,} in flight"
-    tell(f"{group.group}: {group.state}, {count(len(group.members), 'member')}, {left}{held}")
+    tell(f"{group.group}: {group.state}, {count(len(group.members), 'member')}, {left}{held}{behind_text(seconds)}")
     tell(f"protocol: {group.protocol}")
     if partitions:
         rows = [tuple("-" if value is None else str(value) for value in each.values()) for each in partitions]
         show_table([column.upper().replace("_", " ") for column in COLUMNS], rows, key_columns=2)
+    show_rebalances(rebalances)

@@ -9,19 +9,22 @@ from functools import partial
 from types import TracebackType
 from typing import Any, Literal
 
-from walrusmq.client import access, admin_shares, admin_transactions, users
+from walrusmq.client import access, admin_clients, admin_shares, admin_transactions, users
 from walrusmq.client.cluster import Cluster, bounded
 from walrusmq.client.committed import commit, fetch_committed, reset_live
 from walrusmq.client.configs import TOPIC, alter_request, configs_in, describe_request
 from walrusmq.client.copies import PASSING, ask_for_copies, copies_of, copies_requests
+from walrusmq.client.descriptions import ClientDescription as ClientDescription
 from walrusmq.client.descriptions import ClusterDescription as ClusterDescription
 from walrusmq.client.descriptions import Config as Config
 from walrusmq.client.descriptions import GroupDescription as GroupDescription
 from walrusmq.client.descriptions import MemberDescription as MemberDescription
 from walrusmq.client.descriptions import PartitionDescription as PartitionDescription
+from walrusmq.client.descriptions import Rebalance as Rebalance
 from walrusmq.client.descriptions import SharePosition as SharePosition
 from walrusmq.client.descriptions import TopicDescription as TopicDescription
 from walrusmq.client.descriptions import TransactionDescription as TransactionDescription
+from walrusmq.client.descriptions import Writing as Writing
 from walrusmq.client.descriptions import (
     described_classic_group,
     described_consumer_group,
@@ -467,6 +470,9 @@ class Admin(AsyncioOnly):
     abort_transaction = bounded(admin_transactions.abort_transaction)
     count_records = bounded(admin_transactions.count_records)
     find_last = bounded(admin_transactions.find_last)
+    find_times = bounded(admin_transactions.find_times)
+    list_rebalances = bounded(admin_clients.list_rebalances)
+    list_clients = bounded(admin_clients.list_clients)
     list_acls = bounded(access.list_acls)
     create_acls = bounded(access.create_acls)
     delete_acls = bounded(access.delete_acls)

@@ -70,3 +70,14 @@ async def find_last(
 ) -> dict[TopicPartition, int]:
     """Where the last ``count`` records between two offsets of each partition begin. See `count_records`."""
     return await counting.find_last(self._cluster, spans, count, isolation_of(isolation_level))
+
+
+async def find_times(
+    self: Any, spans: Spans, *, isolation_level: IsolationLevel = "read_committed"
+) -> dict[TopicPartition, int]:
+    """The timestamp of the first record between two offsets of each partition, in ms since 1970.
+
+    From a group's offset to the end, that tells how long the group is behind. It requires reading the log. A partition
+    is left out if it has no such record, or can't be read within two seconds.
+    """
+    return await counting.find_times(self._cluster, spans, isolation_of(isolation_level))

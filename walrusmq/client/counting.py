@@ -73,6 +73,27 @@ async def find_last(cluster: Cluster, spans: Spans, count: int, isolation: int) 
     return {where: start_of(where) for where in spans}
 
 
+async def find_times(cluster: Cluster, spans: Spans, isolation: int) -> dict[TopicPartition, int]:
+    """The timestamp of each span's first record, as far as that can be read in time."""
+    times = {}
+
+    async def scan(where: TopicPartition) -> None:
+        (start, end), max_bytes = spans[where], 1  # the first batch comes whole, and is usually enough
+        for _ in range(MAX_FETCHES):
+            position = await fetch_once(cluster, where, start, isolation, max_bytes)
+            position.unpack()
+            for record in position.hand_out(1):
+                if record.offset < end and record.timestamp >= 0:
+                    times[where] = record.timestamp
+                return
+            if position.fetched is None or not start < position.fetched < end:
+                return
+            start, max_bytes = position.fetched, FETCH_BYTES
+
+    await _scan_all([where for where, (start, end) in spans.items() if start < end], scan)
+    return times
+
+
 async def _gaps(cluster: Cluster, spans: Spans) -> dict[TopicPartition, Gaps]:
     gaps = await find_gaps(cluster, (where.topic for where in spans))
     return {where: gaps.get(where, ()) for where in spans}
@@ -87,7 +108,7 @@ async def _scan_all(partitions: list[TopicPartition], scan: Callable[[TopicParti
             try:
                 await scan(where)
             except ClientError as error:  # for example, the user may describe the topic, but not read it
-                log.info("markers count as records in %s: %s", where, error)
+                log.info("%s can't be read for counting: %s", where, error)
 
     tasks = [asyncio.create_task(work()) for _ in partitions[:PARTITIONS_AT_ONCE]]
     try:

@@ -181,6 +181,74 @@ class TransactionDescription(NamedTuple):
     partitions: tuple[TopicPartition, ...]
 
 
+class Rebalance(NamedTuple):
+    """The cause of a rebalance.
+
+    Args:
+        time_ms: When it happened, in ms since 1970.
+        reason: What the member did, such as ``"left"``, or else what happened to the group.
+        member_id: The member's id, or None if no member caused it.
+        client_id: The name that the member's client has given itself.
+        host: The address from which that client connects.
+        members: How many members the group had afterwards.
+    """
+
+    time_ms: int
+    reason: str
+    member_id: str | None
+    client_id: str
+    host: str
+    members: int
+
+
+class Writing(NamedTuple):
+    """A topic, and how a connection first wrote to it.
+
+    Args:
+        topic: The topic's name.
+        acks: 0, 1, or -1 for all.
+        is_idempotent: Whether the batch had sequence numbers.
+        is_transactional: Whether it was part of a transaction.
+    """
+
+    topic: str
+    acks: int
+    is_idempotent: bool
+    is_transactional: bool
+
+
+class ClientDescription(NamedTuple):
+    """A connection to a node.
+
+    Args:
+        node: The node's id.
+        address: The client's address and port.
+        user: Who it has logged in as, such as ``User:alice``.
+        client_id: The name that the client has given itself.
+        library: The name of its software, or None if it hasn't said.
+        version: The version of that software, or None.
+        age_ms: The time since it connected.
+        idle_ms: The time since its last request.
+        writes: The topics that it has written to.
+        reads: The topics that it has read.
+        groups: The groups for which it acts as a member.
+        has_more: Whether it has used more topics or groups than the node keeps.
+    """
+
+    node: int
+    address: str
+    user: str
+    client_id: str
+    library: str | None
+    version: str | None
+    age_ms: int
+    idle_ms: int
+    writes: tuple[Writing, ...]
+    reads: tuple[str, ...]
+    groups: tuple[str, ...]
+    has_more: bool
+
+
 def described_topic(found: Any) -> TopicDescription:
     """A topic of a Metadata response."""
     partitions = [

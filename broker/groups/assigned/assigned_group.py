@@ -23,8 +23,9 @@ from walrusmq.broker.groups.assigned.consumer_members import (
 from walrusmq.broker.groups.assigned.consumer_records import StoredGroup
 from walrusmq.broker.groups.assigned.consumer_rules import GroupRules
 from walrusmq.broker.groups.assigned.reconciliation import gone_away
-from walrusmq.broker.groups.assigned.targets import FIRST_EPOCH, Plan, Planner
+from walrusmq.broker.groups.assigned.targets import FIRST_EPOCH, UNKNOWN_TOPICS, Plan, Planner
 from walrusmq.broker.groups.assigned.turns import Request, Turns
+from walrusmq.broker.groups.causes import Cause, Change
 from walrusmq.broker.groups.classic.classic_group import ClassicGroup
 from walrusmq.broker.groups.members import GroupLimits, MemberSession, bytes_of_group
 from walrusmq.protocol.errors import (
@@ -89,6 +90,8 @@ class AssignedGroup(ABC):
         """Each member's session deadline, which its heartbeats extend."""
         self._duties: dict[str, int] = {}
         """The rebalance deadlines of the members that must revoke partitions, or send JoinGroup or SyncGroup."""
+        self._causes: list[Change] = []
+        """The causes of this turn's changes. They are reported once those are stored."""
         self._is_expiring = False
         self._calm_epoch = self._counted_epoch = 0
         self._calm_since_ms = 0
@@ -163,7 +166,7 @@ class AssignedGroup(ABC):
                 raise GroupMaxSizeReached(f"group {self.group_id} has {len(self.members)} members, which is the limit")
             self._limits.memory.check(joining.client_host, joining.size_bytes)
             self.members.put(joining)
-            self.planner.raise_epoch()
+            self._raise_epoch(Cause.JOINED, joining)
             return joining
         # The classic protocol has no temporary leave for static members, so there the newest instance always wins.
         if old is not namesake and old.classic is None and joining.classic is None and old.epoch != AWAY_EPOCH:
@@ -192,12 +195,23 @@ class AssignedGroup(ABC):
             self.members.remove(old.member_id)
         self.members.put(new)
         if wants_other_target:
-            self.planner.raise_epoch()
+            self._raise_epoch(Cause.NEW_SUBSCRIPTION, new)
 
-    def remove(self, member_id: str) -> None:
-        """Remove a member. The others get its partitions."""
+    def remove(self, member_id: str, cause: Cause | None = Cause.LEFT) -> None:
+        """Remove a member. The others get its partitions. Without a ``cause``, this isn't reported."""
+        member = self.members[member_id]
         self.members.remove(member_id)
+        self._raise_epoch(cause, member)
+
+    def _raise_epoch(self, cause: Cause | None, member: ConsumerMember) -> None:
         self.planner.raise_epoch()
+        if cause is not None:
+            self._causes.append(Change(self.group_id, cause, member, len(self.members)))
+
+    def _report_causes(self) -> None:
+        causes, self._causes = self._causes, []
+        for change in causes:
+            self._limits.report(change)
 
     def catch_up(self) -> Steps[None]:
         """Bring the target up to date, if that is quick. If not, the work continues between the turns."""
@@ -269,6 +283,13 @@ class AssignedGroup(ABC):
         self._storing = plan
         if not members and members.before:
             self.empty_since_ms = self.now_ms
+        has_new_topics = (
+            stored is not None
+            and stored.epoch == stored.target.epoch
+            and stored.topics_hash not in (plan.topics_hash, UNKNOWN_TOPICS)
+        )
+        if has_new_topics and members and not self._causes:
+            self._causes.append(Change(self.group_id, Cause.NEW_TOPICS, None, len(members)))
         records = []
         if stored is None or (plan.epoch, plan.topics_hash) != (stored.epoch, stored.topics_hash):
             records.append(self._epoch_record(plan))
@@ -283,6 +304,7 @@ class AssignedGroup(ABC):
             return
         changed, self._stored = list(self.members.before), self._storing
         self.members.keep_changes()
+        self._report_causes()
         self._end_turn(changed, now_ms)
         if self._counted_epoch != self.generation and self.members and self._is_calm:
             self._counted_epoch = self.generation
@@ -295,6 +317,7 @@ class AssignedGroup(ABC):
             return
         changed = list(self.members.before)
         self.members.undo_changes()
+        self._causes = []
         self.planner.restore(self._stored)
         self._update = None
         self._end_turn(changed, now_ms)
@@ -349,7 +372,8 @@ class AssignedGroup(ABC):
             deadline_ms = self._sessions[member_id]
             deadline_ms = min(deadline_ms, self._duties.get(member_id, deadline_ms))
             if deadline_ms <= self.now_ms and self.has_room:
-                self.remove(member_id)
+                is_silent = self._sessions[member_id] <= self.now_ms
+                self.remove(member_id, Cause.SESSION_EXPIRED if is_silent else Cause.MISSED_REBALANCE)
             else:
                 self._arm(deadline_ms)
             yield

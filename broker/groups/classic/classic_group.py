@@ -10,6 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from walrusmq.broker.coordination.records import StateRecord
+from walrusmq.broker.groups.causes import Cause
 from walrusmq.broker.groups.classic.generations import Generations
 from walrusmq.broker.groups.classic.group_messages import (
     joining_member,
@@ -23,6 +24,7 @@ from walrusmq.broker.groups.members import (
     GroupState,
     bytes_of_group,
     check_names,
+    topics_of,
 )
 from walrusmq.broker.groups.offsets import group_record
 from walrusmq.protocol.errors import (
@@ -51,6 +53,10 @@ class _Takeover:
     leader_before: str | None
     old: ClassicMember
     can_skip_assignment: bool
+
+
+def _topics(member: ClassicMember) -> set[str]:
+    return set(topics_of(member.protocols[0][1]) or ())
 
 
 class ClassicGroup(Generations):
@@ -224,7 +230,7 @@ class ClassicGroup(Generations):
         if not self._has_room(request.member_id):
             member = self.members.get(request.member_id)
             if member is not None:
-                self._remove(member.member_id, GroupMaxSizeReached(f"group {self.group_id} is full"))
+                self._remove(member.member_id, GroupMaxSizeReached(f"group {self.group_id} is full"), Cause.TOO_LARGE)
                 self._continue_rebalance(now_ms)
             raise GroupMaxSizeReached(f"group {self.group_id} has {self._limits.max_size} members, which is the limit")
         if max((len(each.metadata) for each in request.protocols), default=0) > self._limits.max_record_bytes:
@@ -267,6 +273,10 @@ class ClassicGroup(Generations):
             self._touch(member, now_ms)
             self._answers.reply_join(self, to, member, member.member_id == self.leader)
             return
+        if not is_unchanged and _topics(member) != _topics(joining):
+            self._report(Cause.NEW_SUBSCRIPTION, member)
+        elif self.state is not GroupState.PREPARING_REBALANCE:
+            self._report(Cause.ASKED, member)
         self.members.update(member, joining)
         self._answers.await_join(member_id, to)
         self._start_or_continue_rebalance(now_ms)
@@ -278,6 +288,7 @@ class ClassicGroup(Generations):
         if not self.members:
             self.protocol_type = joining.protocol_type
         self._add(joining)
+        self._report(Cause.JOINED, joining)
         self._set_deadline(joining, now_ms + NEW_MEMBER_TIMEOUT_MS)
         self._answers.await_join(joining.member_id, to)
         self._start_or_continue_rebalance(now_ms)
@@ -298,6 +309,7 @@ class ClassicGroup(Generations):
             )
             self._answers.store(self, now_ms, None)
             return
+        self._report(Cause.JOINED, joining)
         self._start_or_continue_rebalance(now_ms)
 
     def _replace_static(self, old_id: str, new: ClassicMember) -> ClassicMember:
@@ -379,4 +391,4 @@ class ClassicGroup(Generations):
             return
         else:
             self._member(member_id, instance_id)
-        self._remove(member_id, UnknownMemberId("the member has left"))
+        self._remove(member_id, UnknownMemberId("the member has left"), Cause.LEFT)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from walrusmq.broker.coordination.effects import Pause
+from walrusmq.broker.groups.causes import Cause, Change
 from walrusmq.broker.groups.classic.group_messages import (
     Effect,
     PendingResponses,
@@ -128,7 +129,7 @@ class Generations:
         self._check_alive()
         self._pending.clear()
         for member_id in list(self.members):
-            self._remove(member_id, UnknownMemberId("the group has been reset"))
+            self._remove(member_id, UnknownMemberId("the group has been reset"), None)
         self._is_initial = False
         self._continue_rebalance(now_ms)
 
@@ -185,7 +186,7 @@ class Generations:
         self._is_initial = False
         late = [m for m in self.members.values() if m.member_id not in self._answers.joins and m.instance_id is None]
         for member in late:
-            self._remove(member.member_id, UnknownMemberId("the member didn't rejoin in time"))
+            self._remove(member.member_id, UnknownMemberId("the member didn't rejoin in time"), Cause.MISSED_REBALANCE)
         self._remove_largest({}, self.members.record_bytes({}) - self._limits.max_record_bytes)
         if self.members and not self._answers.joins:
             # only static members are left, and none has joined: wait until they do or their sessions end
@@ -227,6 +228,7 @@ class Generations:
                 self._remove_largest(assignments, max(excess_bytes, 1))
             else:
                 self._fail_all_syncs(error, now_ms)
+                self._report(Cause.NOT_STORED, None)
             self._prepare_rebalance(now_ms)
             return
         self.state = GroupState.STABLE
@@ -240,7 +242,7 @@ class Generations:
     def _sync_timed_out(self, now_ms: int) -> None:
         self._sync_deadline_ms = None
         for member_id in list(self._missing_syncs):
-            self._remove(member_id, UnknownMemberId("the member didn't sync in time"))
+            self._remove(member_id, UnknownMemberId("the member didn't sync in time"), Cause.MISSED_REBALANCE)
         self._continue_rebalance(now_ms)
 
     def _check_alive(self) -> None:
@@ -252,10 +254,16 @@ class Generations:
             self.leader = member.member_id
         self.members.add(member)
 
-    def _remove(self, member_id: str, error: KafkaError) -> None:
+    def _report(self, cause: Cause, member: ClassicMember | None) -> None:
+        self._limits.report(Change(self.group_id, cause, member, len(self.members)))
+
+    def _remove(self, member_id: str, error: KafkaError, cause: Cause | None) -> None:
         """Remove a member, and fail its waiting requests with this error."""
         self._answers.dismiss(member_id, error)
+        member = self.members[member_id]
         self.members.remove(member_id)
+        if cause is not None:
+            self._report(cause, member)
         self._missing_syncs.discard(member_id)
         self._has_lost_members = True
         if self.leader == member_id:
@@ -264,13 +272,15 @@ class Generations:
     def _remove_largest(self, assignments: Mapping[str, bytes], excess_bytes: int) -> None:
         """Remove the largest members to save ``excess_bytes``, so that the group isn't too large to store."""
         for member_id in self.members.largest(assignments, excess_bytes) if excess_bytes > 0 else ():
-            self._remove(member_id, GroupMaxSizeReached(f"group {self.group_id} is too large to be stored"))
+            self._remove(
+                member_id, GroupMaxSizeReached(f"group {self.group_id} is too large to be stored"), Cause.TOO_LARGE
+            )
 
     def _end_sessions(self, now_ms: int) -> None:
         self._pending.end(now_ms)
         ended = [m for m in self.members.values() if self._has_session(m) and now_ms >= m.deadline_ms]
         for member in ended:
-            self._remove(member.member_id, UnknownMemberId("the member's session has expired"))
+            self._remove(member.member_id, UnknownMemberId("the member's session has expired"), Cause.SESSION_EXPIRED)
         self._continue_rebalance(now_ms)
 
     def _has_session(self, member: ClassicMember) -> bool:

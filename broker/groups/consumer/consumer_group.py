@@ -174,6 +174,7 @@ class ConsumerGroup(AssignedGroup):
     def keep(self, now_ms: int | None) -> None:
         """Confirm this turn's changes, now that they are stored. ``now_ms`` is None if nothing had to be written."""
         if self._successor is not None:
+            self._report_causes()
             self._give_way(self, ClassicGroup.restored(self.group_id, self._successor, self._limits, now_ms or 0))
             return
         if self._predecessor is not None and now_ms is not None:

@@ -71,7 +71,7 @@ class Subscription:
     """One consumer's partitions. It belongs to a fetch session or to a connection, and serves one fetch at a time.
 
     ``version`` is the API version of the consumer's *full* requests, which name all its partitions. ``slicer`` spreads
-    out the work of closing the subscription.
+    out the work of closing the subscription. ``on_added`` gets the topic of each new partition.
     """
 
     __slots__ = (
@@ -80,6 +80,7 @@ class Subscription:
         "_due",
         "_is_closed",
         "_next_rank",
+        "_on_added",
         "_on_change",
         "_ranks",
         "_slicer",
@@ -90,8 +91,9 @@ class Subscription:
         "version",
     )
 
-    def __init__(self, version: int, slicer: TimeSlicer) -> None:
+    def __init__(self, version: int, slicer: TimeSlicer, on_added: Callable[[TopicKey], None] = lambda _: None) -> None:
         self.version = version
+        self._on_added = on_added
         self.partitions: dict[PartitionKey, WantedPartition] = {}
         self.by_topic: dict[TopicKey, list[WantedPartition]] = {}
         """The partitions in the order of the last full request. A session doesn't use it."""
@@ -168,6 +170,7 @@ class Subscription:
             self._ranks[wanted] = next(self._next_rank)
             self._due[wanted] = None
             self.has_illegal_name |= len(topic) > MAX_NAME_LENGTH
+            self._on_added(topic)
         elif asked != (wanted.fetch_offset, wanted.max_bytes, wanted.current_leader_epoch, wanted.last_fetched_epoch):
             wanted.fetch_offset, wanted.max_bytes, wanted.current_leader_epoch, wanted.last_fetched_epoch = asked
             self._due[wanted] = None

@@ -1,5 +1,5 @@
 """The steps that a few related request types share.
 
 ``transaction_requests`` is for transactional producers, ``share_requests`` for share sessions, ``acl_checks`` for ACLs,
-and ``partition_changes`` for reassignments and elections.
+and ``partition_changes`` for reassignments and elections. ``audit`` logs who has changed what.
 """

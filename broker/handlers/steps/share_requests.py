@@ -8,7 +8,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from walrusmq.broker.handlers.cluster_view.addresses import addresses_of, leader_hint
-from walrusmq.broker.handlers.context import Context
+from walrusmq.broker.handlers.context import Context, note_read
 from walrusmq.broker.handlers.guards.needs import GROUP, READ, Whole, in_handler, topic_refusal
 from walrusmq.broker.metadata.commands import TRANSACTIONS_LEVEL
 from walrusmq.broker.shares.deliveries import FetchingMember
@@ -47,10 +47,12 @@ def session_of(request: ShareRequest, sessions: Sessions[T], context: Context) -
                 raise InvalidRequest("the first request of a session can't acknowledge records")
             yield
         session = sessions.open(group_id, member_id, context.connection)
+        context.connection.activity.note_group(group_id or "")
     else:
         session = sessions.advance(group_id, member_id, epoch)
     for key, _ in entries_of(request) if epoch != CLOSING_EPOCH else ():
         sessions.add(session, key)
+        note_read(context.connection.activity, context.node.image, key[0])
         yield
     for topic in request.forgotten_topics_data:
         for index in topic.partitions:

@@ -45,6 +45,12 @@ export function size(bytes) {
   return `${step && bytes < 99.95 ? bytes.toPrecision(3) : Math.round(bytes)} ${["B", "kB", "MB", "GB", "TB", "PB"][step]}`
 }
 
+/** A duration at a glance, for example 45 s, 12 min or 3 h. */
+export function duration(seconds) {
+  const [unit, length] = [["d", 86_400], ["h", 3600], ["min", 60]].find(([, each]) => seconds >= 2 * each) ?? ["s", 1]
+  return `${exact(Math.floor(seconds / length))} ${unit}`
+}
+
 /** A tiny chart without axes. */
 export function spark(values) {
   const top = 1.2 * Math.max(...values, 1), step = 90 / Math.max(values.length - 1, 11)

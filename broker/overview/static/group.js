@@ -1,9 +1,9 @@
-// One group: its members, and the lag of each partition. For a queue, the backlog and the records in flight.
+// One group: its members, its last rebalances, and the lag of each partition. For a queue, the backlog and the records in flight.
 
 import { cluster, inFlight, isQueue, lagAt, lagOf, sum } from "/cluster.js"
 import { command, commandLine } from "/commands.js"
 import { ask } from "/connection.js"
-import { exact, fill, isolated, make, plural, quiet, section } from "/elements.js"
+import { duration, exact, fill, isolated, make, plural, quiet, section } from "/elements.js"
 import { LagChart } from "/groups.js"
 import { topicLink, url } from "/routes.js"
 import { bar, Table } from "/table.js"
@@ -40,8 +40,17 @@ const partitionTable = isShared => new Table([
   { head: isShared ? "backlog" : "lag", kind: "figure", sort: "lag", by: row => row.lag ?? -1, cell: row => orDash(row.lag) },
 ], { key: row => `${row.index}/${row.topic}`, empty: "It has no offsets yet.", linksToSort: true })
 
+const rebalanceTable = () => new Table([
+  { head: "when", cell: each => new Date(each.timeMs).toLocaleString() },
+  { head: "client", cell: each => each.client === null ? quiet("–") : isolated(each.client) },
+  { head: "host", kind: "wide", cell: each => each.host },
+  { head: "what happened", kind: "names", cell: each => isolated(each.reason) },
+  { head: "members", kind: "figure wide", cell: each => exact(each.members) },
+], { key: each => each.at, empty: "Its coordinator remembers none." })
+
 const summaryOf = group => [group.state, plural(group.members.length, "member"), ...isQueue(group)
-  ? ["a queue", `backlog ${exact(lagOf(group))}`, `${exact(inFlight(group))} of them in flight`] : [`${group.protocol} protocol`, `lag ${exact(lagOf(group))}`]].join(" · ")
+  ? ["a queue", `backlog ${exact(lagOf(group))}`, `${exact(inFlight(group))} of them in flight`] : [`${group.protocol} protocol`, `lag ${exact(lagOf(group))}`,
+    ...lagOf(group) && group.behindS !== null ? [`${duration(group.behindS)} behind`] : []]].join(" · ")
 
 export class Group {
   /** The last answer of /members. */
@@ -52,6 +61,7 @@ export class Group {
   note = make("p", { className: "warn note" })
   missing = make("p", { className: "empty" }, "There is no such group at the moment, or you may not see it. A group is missing while it has no coordinator.")
 
+  rebalances = rebalanceTable()
   parts = make("div")
 
   constructor(name) {
@@ -64,6 +74,7 @@ export class Group {
     Object.assign(this, { isShared, members: memberTable(isShared), partitions: partitionTable(isShared) })
     this.partitions.sortBy(this.sort, "name")
     this.parts.replaceChildren(section("partitions", "Partitions", [], this.partitions.element), section("members", "Members", [], this.note, this.members.element),
+      section("rebalances", "Last rebalances", [], this.rebalances.element),
       section("commands", "In a terminal", [], make("div", { className: "empty" },
         command("Show each partition", commandLine("groups describe", this.name)),
         command("Start over (stop its members first)", commandLine("groups reset", this.name, " --to earliest")))))
@@ -84,14 +95,15 @@ export class Group {
     fill(this.summary, group ? summaryOf(group) : "")
     if (!group) return
     if (this.isShared !== isQueue(group)) this.#build(isQueue(group))
-    if (!group.members.length) this.described = this.refusal = null
-    else if (performance.now() - this.askedMs > DESCRIBE_MS) this.#describe()
-    const members = (this.described?.members ?? []).map(member => ({ ...member, rows: [] })), leftOut = (this.described?.memberCount ?? 0) - members.length
+    if (performance.now() - this.askedMs > DESCRIBE_MS) this.#describe()
+    const present = group.members.length ? this.described : null
+    const members = (present?.members ?? []).map(member => ({ ...member, rows: [] })), leftOut = (present?.memberCount ?? 0) - members.length
     const rows = this.#partitionsOf(group, members), most = rows.reduce((lag, row) => Math.max(lag, row.lag ?? 0), 1)
     this.partitions.draw(rows.map(row => ({ ...row, share: (row.lag ?? 0) / most, tint: group.tint })))
     fill(this.members.empty, group.members.length ? "Asking…" : "Nobody is reading.")
     fill(this.note, this.refusal ?? (leftOut ? `The page has no room for ${plural(leftOut, "more member")}.` : ""))
     this.members.draw(members)
+    this.rebalances.draw((this.described?.rebalances ?? []).map((each, at) => ({ ...each, at })).reverse())
   }
 
   async #describe() {

@@ -2,7 +2,7 @@
 
 import { cluster, inFlight, isQueue, lagOf, TINTS } from "/cluster.js"
 import { command, commandLine } from "/commands.js"
-import { Chart, exact, fill, isolated, make, plural, quiet, section, spark } from "/elements.js"
+import { Chart, duration, exact, fill, isolated, make, plural, quiet, section, spark } from "/elements.js"
 import { groupLink, topicLink, url } from "/routes.js"
 import { filterField, Table, takeFilter } from "/table.js"
 
@@ -23,6 +23,7 @@ const groupTable = options => new Table([
   { head: "protocol", kind: "wide", cell: ({ group }) => isQueue(group) ? "share (a queue)" : group.protocol },
   { head: "members", kind: "figure", sort: "members", by: ({ group }) => group.members.length, cell: ({ group }) => group.members.length || quiet("none") },
   { head: "last 5 minutes", kind: "figure wide", cell: ({ group }) => spark(group.lag.series(false)) },
+  { head: "behind", kind: "figure wide", sort: "behind", by: ({ group }) => group.behindS ?? -1, cell: ({ group, lag }) => lag && group.behindS !== null ? duration(group.behindS) : quiet("–") },
   { head: "lag", kind: "figure", sort: "lag", by: ({ lag }) => lag, cell: ({ group, lag }) => [isQueue(group) ? make("span", { className: "flight quiet" }, `${exact(inFlight(group))} in flight`) : "", exact(lag)] },
 ], { key: ({ name }) => name, empty: "No consumer group has committed anything yet.", ...options })
 

@@ -1,10 +1,11 @@
-// One topic: its segments, its records, its schemas, and commands for it.
+// One topic: its segments, its records, its schemas, its producers, and commands for it.
 
 import { Card } from "/card.js"
 import { cluster } from "/cluster.js"
-import { command, commandLine } from "/commands.js"
+import { bootstrapOption, command, commandLine } from "/commands.js"
 import { fill, make, plural, quiet, section } from "/elements.js"
 import { drawLegend } from "/nodes.js"
+import { Producers } from "/producers.js"
 import { Records } from "/records.js"
 import { Schemas } from "/schemas.js"
 import { drawFacts, facts } from "/strip.js"
@@ -19,12 +20,14 @@ export class Topic {
   constructor(name) {
     this.name = this.title = name
     this.records = new Records(name)
+    this.producers = new Producers(name)
     this.schemas = new Schemas(name)
-    this.element = make("div", {}, section("segments", make("bdi", {}, name), [this.legend], this.place, this.facts), this.records.element, this.schemas.element,
+    this.element = make("div", {}, section("segments", make("bdi", {}, name), [this.legend], this.place, this.facts), this.records.element, this.schemas.element, this.producers.element,
       section("commands", "In a terminal", [], make("div", { className: "empty" },
         command("Follow its records", commandLine("consume", name, " --follow --last 10")),
         command("Send one", commandLine("produce", name, "", " hello")),
         command("Show offsets and leaders", commandLine("topics describe", name)),
+        command("Show who writes and reads it", `walrusmq clients --topic=${name}${bootstrapOption()}`),
         command("Roll it over to other nodes", commandLine("rollover", name)))))
   }
 
@@ -49,6 +52,7 @@ export class Topic {
     drawLegend(this.legend)
     drawFacts(this.facts)
     this.records.draw()
-    if (topic || cluster.topicsLeftOut) this.schemas.draw()
+    this.producers.element.hidden = !topic && !cluster.topicsLeftOut
+    if (topic || cluster.topicsLeftOut) for (const part of [this.schemas, this.producers]) part.draw()
   }
 }

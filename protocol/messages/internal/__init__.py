@@ -107,6 +107,7 @@ INTERNAL_API_BY_KEY: dict[int, InternalApi] = {
         InternalApi(10080, "ChangeShareStates", 0, LAST_VERSION, frozenset({Purpose.REPLICATION})),
         InternalApi(10081, "VoidShareStates", 0, LAST_VERSION, frozenset({Purpose.CONTROL})),
         InternalApi(10082, "DescribeEnds", 0, LAST_VERSION, frozenset({Purpose.CONTROL})),
+        InternalApi(10100, "DescribeClients", 0, LAST_VERSION, frozenset({Purpose.BULK})),
         InternalApi(10090, "AskRegistry", 0, LAST_VERSION, frozenset({Purpose.BULK})),
     )
 }

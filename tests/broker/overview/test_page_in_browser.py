@@ -273,3 +273,25 @@ def test_records_are_decoded_and_a_schemas_changes_are_marked(tmp_path):
             assert page.locator("img").count() == 0
             page.select_option("#schemas select", "1")
             page.locator("#schemas", has_text="It is the first version.").wait_for()
+
+
+def test_the_page_shows_producers_rebalances_and_the_lag_in_seconds(tmp_path):
+    with (
+        cluster(tmp_path, 1) as nodes,
+        browser_page() as page,
+        Producer(nodes.bootstrap, client_id=HOSTILE) as producer,
+    ):
+        producer.send("orders", "old", timestamp_ms=int(time.time() - 7300) * 1000)
+        with Admin(nodes.bootstrap) as admin:
+            admin.reset_group("billing", "earliest", "orders")
+        with Consumer(nodes.bootstrap, "orders", group="billing", client_id=HOSTILE):
+            pass
+        for view, selector, text in (
+            ("topics/orders", "#producers tbody tr", HOSTILE),
+            ("groups", "#groups tbody tr", "2 h"),
+            ("groups/billing", "#group", "lag 1 · 2 h behind"),
+            ("groups/billing", "#rebalances tbody tr", "left"),
+        ):
+            page.goto(f"http://{nodes.nodes[1].http}/#/{view}")
+            page.locator(selector, has_text=text).first.wait_for()
+            assert page.locator("img").count() == 0

@@ -1,0 +1,145 @@
+"""Logs why groups rebalance, remembers each group's last rebalances, and notices a group that never settles.
+
+This is in memory only, so a group's history stays behind when another node becomes its coordinator.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+from walrusmq.broker.groups.causes import Cause, Change
+from walrusmq.protocol.messages.describe_groups import Rebalance
+from walrusmq.runtime.summed_log import SummedLog, shortened
+
+logger = logging.getLogger("walrusmq.groups")
+
+#: The limits on the log's lines in one window of `SummedLog`.
+LINES, LINES_PER_GROUP = 50, 10
+#: The limits on the history. Groups without members are forgotten first.
+MAX_GROUPS, KEPT_PER_GROUP = 2000, 10
+#: The limit on explanations that wait for their change, and on a group's remembered newcomers.
+MAX_NOTES = MAX_NEWCOMERS = 100
+#: A group is restless after this many *rounds*, in each of which a member has come and gone again. A start, a rolling
+#: restart or a shutdown is one round, however many members it has.
+RESTLESS_ROUNDS = 5
+#: The longest time between two rounds if the member leaves of its own accord. A job that runs each minute is healthy.
+ROUND_MS = 45_000
+#: The same if the member has timed out, which takes five minutes with the default of ``max.poll.interval.ms``.
+TIMED_OUT_ROUND_MS = 900_000
+#: A group counts as active without a break if it has been empty for no longer than a restart takes.
+RESTART_MS = 10_000
+
+CAME_BACK = "it had left on the same connection, as after a missed poll: see max.poll.interval.ms"
+_TIMEOUTS = (Cause.SESSION_EXPIRED, Cause.MISSED_REBALANCE)
+_ENDS_A_ROUND = (Cause.LEFT, Cause.NEW_SUBSCRIPTION, *_TIMEOUTS)
+
+
+@dataclass(slots=True)
+class History:
+    """What has happened to one group lately."""
+
+    active_since_ms: int
+    """Since when it has had members, apart from restarts."""
+    last: list[Rebalance] = field(default_factory=list)
+    rounds: int = 0
+    first_round_ms: int = 0
+    last_round: Rebalance | None = None
+    newcomers: dict[str, bool] = field(default_factory=dict)
+    """The members that have joined since the last round, and whether each seems to have missed a poll before."""
+
+    @property
+    def last_cause(self) -> str:
+        """What ended the last round."""
+        return "" if self.last_round is None else sentence(self.last_round)
+
+    def is_restless(self, now_ms: int) -> bool:
+        """Whether members keep coming and going. That ends when three rounds in a row haven't come."""
+        if self.last_round is None or self.rounds < RESTLESS_ROUNDS:
+            return False
+        usual_ms = (self.last_round.time_ms - self.first_round_ms) // (self.rounds - 1)
+        return now_ms - self.last_round.time_ms <= max(ROUND_MS, 3 * usual_ms)
+
+    def count(self, cause: Cause, event: Rebalance, note: str) -> None:
+        """Count the round that this change ends, if any."""
+        if cause in _ENDS_A_ROUND:
+            has_timed_out = cause in _TIMEOUTS or "poll" in note or self.newcomers.get(event.member_id, False)
+            longest_ms = TIMED_OUT_ROUND_MS if has_timed_out else ROUND_MS
+            if self.last_round is None or event.time_ms - self.last_round.time_ms > longest_ms:
+                self.rounds, self.first_round_ms = 0, event.time_ms
+            if not self.rounds or event.member_id in self.newcomers:
+                self.rounds, self.last_round = self.rounds + 1, event
+                self.newcomers.clear()
+        if cause in (Cause.JOINED, Cause.NEW_SUBSCRIPTION) and self.rounds and len(self.newcomers) < MAX_NEWCOMERS:
+            self.newcomers[event.member_id] = note == CAME_BACK
+
+
+def sentence(event: Rebalance) -> str:
+    """Say who caused a rebalance, and how."""
+    if not event.member_id:
+        return event.reason
+    return f"client {event.client_id} at {event.client_host} {event.reason}"
+
+
+class Rebalances:
+    """The rebalances of the groups that this node coordinates."""
+
+    def __init__(self, now_ms: Callable[[], int]) -> None:
+        self.log = SummedLog(logger, "rebalances", lines=LINES, lines_per_source=LINES_PER_GROUP)
+        self._now_ms = now_ms
+        self._living: dict[str, History] = {}
+        self._empty: dict[str, History] = {}
+        """Both have the group with the oldest change first."""
+        self._notes: dict[tuple[str, str], tuple[tuple[Cause, ...], str]] = {}
+
+    def of(self, group_id: str) -> History | None:
+        """A group's history, unless nothing has happened or it was forgotten."""
+        return self._living.get(group_id) or self._empty.get(group_id)
+
+    def histories(self) -> list[tuple[str, History]]:
+        """All that are remembered, at most `MAX_GROUPS`."""
+        return [*self._living.items(), *self._empty.items()]
+
+    def explain(self, group_id: str, member_id: str, note: str | None, *causes: Cause) -> None:
+        """Add to a member's next change what only its request shows, such as the reason that it gives (KIP-800)."""
+        key = shortened(group_id), shortened(member_id)
+        self._notes.pop(key, None)
+        if note:
+            self._notes[key] = causes, shortened(note)
+            if len(self._notes) > MAX_NOTES:
+                del self._notes[next(iter(self._notes))]
+
+    def record(self, change: Change) -> None:
+        """Log a change, and keep it."""
+        group_id, cause, member, members = change
+        event = Rebalance(time_ms=self._now_ms(), reason=cause.value, members=members)
+        if member is not None:
+            event.member_id, event.client_id = shortened(member.member_id), shortened(member.client_id)
+            event.client_host = member.client_host.removeprefix("/")
+        name = shortened(group_id)
+        causes, note = self._notes.pop((name, event.member_id), ((), ""))
+        if note := note if cause in causes else "":
+            event.reason += f" ({note})"
+        history = self._history_for(change, event.time_ms)
+        history.last = [*history.last[1 - KEPT_PER_GROUP :], event]
+        history.count(cause, event, note)
+        level = logging.WARNING if cause in _TIMEOUTS else logging.INFO
+        fields = {"member": event.member_id} if member is not None else {}
+        self.log.log(name, f"group {name} rebalances: {sentence(event)}", level, members=members, **fields)
+
+    def _history_for(self, change: Change, now_ms: int) -> History:
+        history = self._living.pop(change.group_id, None)
+        if history is None:
+            history = self._empty.pop(change.group_id, None)
+            if history is None:  # it may have had members for long, but we can't know
+                history = History(now_ms)
+            elif now_ms - history.last[-1].time_ms > RESTART_MS:
+                history.active_since_ms = now_ms
+        if change.cause is Cause.RESET:
+            history.active_since_ms, history.rounds = now_ms, 0
+        if len(self._living) + len(self._empty) >= MAX_GROUPS:
+            oldest = self._empty or self._living
+            del oldest[next(iter(oldest))]
+        (self._living if change.members else self._empty)[change.group_id] = history
+        return history

@@ -1,0 +1,207 @@
+"""Reports this node's clients to ``walrusmq clients`` and the page, and the evidence against some to ``doctor``."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from heapq import nsmallest
+from typing import TYPE_CHECKING
+
+from walrusmq.broker.server.client_activity import OneRecordConnection
+from walrusmq.protocol.acls import Operation, ResourceType
+from walrusmq.protocol.errors import KafkaError
+from walrusmq.protocol.messages.clients import (
+    ClientConnection,
+    ClientQuery,
+    ClientReport,
+    OneRecordProducer,
+    RestlessGroup,
+    UnmovedOffsets,
+    WrittenTopic,
+)
+from walrusmq.protocol.messages.internal.describe_clients import DescribeClientsRequest, DescribeClientsResponse
+from walrusmq.runtime.summed_log import shortened
+from walrusmq.runtime.time_slicer import Steps, batches
+
+if TYPE_CHECKING:
+    from walrusmq.broker.groups.coordinator import GroupCoordinator
+    from walrusmq.broker.handlers.context import Services
+    from walrusmq.broker.security.authorizer import Access
+    from walrusmq.broker.server.connection import Connection
+    from walrusmq.broker.server.listener import Listener
+
+#: A page ends at this many connections, or once it names this many topics.
+PAGE_CONNECTIONS = 500
+PAGE_TOPICS = 10_000
+#: A program makes a new producer for each record if this many of its connections have each written one record and
+#: closed, within `ONE_RECORD_S`. It takes more to tell if they stay open, because many workers may have just started.
+CLOSED_ONE_RECORD_CONNECTIONS = 10
+OPEN_ONE_RECORD_CONNECTIONS = 100
+ONE_RECORD_S = 60.0
+#: An offset counts as unmoved after this long. Clients commit every 5 seconds by default, or after each poll.
+UNMOVED_MS = 60_000
+#: The limits on a report of troubles. The worst producers and groups come first.
+MAX_TROUBLES = 20
+MAX_UNMOVED_OFFSETS = 20_000
+
+
+class Clients:
+    """Answers one query of any node, including this one."""
+
+    def __init__(self, node: Services, listeners: list[Listener], coordinator: GroupCoordinator | None) -> None:
+        self._node = node
+        self._listeners = listeners
+        self._coordinator = coordinator
+
+    async def describe(self, request: DescribeClientsRequest) -> DescribeClientsResponse:
+        """List a page of connections, or the troubles."""
+        report = ClientReport(node_id=self._node.me.node_id)
+        access, run = self._node.access_of(request.principal, request.host), self._node.slicer.run
+        if not request.query.troubles:
+            await run(self._list(request.query, access, report))
+            return DescribeClientsResponse(report=report)
+        await run(self._find_one_record_producers(access, report))
+        if (coordinator := self._coordinator) is not None:
+            await run(_find_restless_groups(coordinator, access, report))
+            report.unmoved_since_ms = self._node.clock.now_ms() - UNMOVED_MS
+            await run(_find_unmoved_offsets(coordinator, access, report))
+        return DescribeClientsResponse(report=report)
+
+    def _connections(self) -> list[Connection]:
+        return [connection for listener in self._listeners for connection in listener.connections]
+
+    def _list(self, query: ClientQuery, access: Access, report: ClientReport) -> Steps[None]:
+        topic = self._node.image.topics_by_name.get(query.topic)
+        if (query.topic and (topic is None or not access.sees(topic.name))) or (
+            query.group and not access.sees(group=query.group)
+        ):
+            return
+        keys, group = () if topic is None else (topic.name, topic.id), shortened(query.group)
+
+        def is_wanted(connection: Connection) -> bool:
+            activity = connection.activity
+            return (
+                activity.number > query.after
+                and not connection.is_from_gateway  # the gateway lists its client
+                and query.principal in ("", connection.principal)
+                and (not group or group in activity.groups)
+                and (not keys or any(key in activity.writes or key in activity.reads for key in keys))
+            )
+
+        first: list[Connection] = []
+        for batch in batches(self._connections(), PAGE_CONNECTIONS):
+            first = nsmallest(PAGE_CONNECTIONS + 1, [*first, *filter(is_wanted, batch)], lambda it: it.activity.number)
+            yield
+        room = PAGE_TOPICS
+        for connection in first[:PAGE_CONNECTIONS]:
+            described = yield from self._described(connection, access)
+            if not query.topic or query.topic in (*described.reads, *(each.name for each in described.writes)):
+                report.connections.append(described)
+            room -= len(described.writes) + len(described.reads)
+            report.next_after = 0 if connection is first[-1] else connection.activity.number
+            if room <= 0:
+                return
+
+    def _described(self, connection: Connection, access: Access) -> Steps[ClientConnection]:
+        activity, now_s = connection.activity, self._node.clock.monotonic()
+        described = ClientConnection(
+            address=connection.peer,
+            principal=shortened(connection.principal),
+            client_id=connection.client_id,
+            software=connection.software,
+            software_version=connection.software_version,
+            age_ms=int((now_s - connection.opened_at) * 1000),
+            idle_ms=int((now_s - connection.last_request_at) * 1000),
+            groups=[each for each in activity.groups if access.sees(group=each)],
+            has_more=activity.has_forgotten,
+        )
+        own = self._node.access_of(connection.principal, connection.client_host)
+        for name, key in (yield from self._named(activity.writes, access)).items():
+            if (writing := activity.writes.get(key)) is not None:
+                described.writes.append(WrittenTopic(name=name, **writing._asdict()))
+            yield
+        for name in (yield from self._named(activity.reads, access)):
+            if own.allows(Operation.READ, ResourceType.TOPIC, name):  # a fetch is checked after it is recorded
+                described.reads.append(name)
+            yield
+        yield
+        return described
+
+    def _named(self, keys: Iterable[str | bytes], access: Access) -> Steps[dict[str, str | bytes]]:
+        """The keys by name, without the topics that were deleted or that the user may not see."""
+        named = {}
+        for key in list(keys):
+            if (topic := self._node.image.topic(key)) is not None and access.sees(topic.name):
+                named[topic.name] = key
+            yield
+        return named
+
+    def _find_one_record_producers(self, access: Access, report: ClientReport) -> Steps[None]:
+        since_s = self._node.clock.monotonic() - ONE_RECORD_S
+        closed = [each for listener in self._listeners for each in listener.one_record_connections]
+        still_open = []
+        for connection in self._connections():
+            if (found := connection.as_one_record_connection()) is not None:
+                still_open.append(found)
+            yield
+        for connections, least in ((closed, CLOSED_ONE_RECORD_CONNECTIONS), (still_open, OPEN_ONE_RECORD_CONNECTIONS)):
+            counts: Counter[tuple[str, str, str, str]] = Counter()
+            examples: dict[tuple[str, str, str, str], OneRecordConnection] = {}
+            for each in connections:
+                if each.opened_at >= since_s and access.sees(each.topic):
+                    program = each.principal, each.host, each.software, each.topic  # many libraries number their ids
+                    counts[program] += 1
+                    examples[program] = each
+                yield
+            for program, count in counts.most_common(MAX_TROUBLES):
+                if count >= least:
+                    each = examples[program]
+                    report.one_record_producers.append(
+                        OneRecordProducer(
+                            client_id=each.client_id, principal=shortened(each.principal), host=each.host,
+                            topic=each.topic, connections=count,
+                        )
+                    )  # fmt: skip
+
+
+def _find_restless_groups(coordinator: GroupCoordinator, access: Access, report: ClientReport) -> Steps[None]:
+    now_ms, found = coordinator.now_ms(), []
+    for group_id, history in coordinator.history.histories():
+        shard = coordinator.shards.find(group_id) if history.is_restless(now_ms) else None
+        group = None if shard is None else shard.groups.get(group_id)
+        if group is not None and group.group_type != "share" and access.sees(group=group_id):
+            during_ms = now_ms - history.first_round_ms
+            found.append(
+                RestlessGroup(group_id=group_id, rounds=history.rounds, during_ms=during_ms, cause=history.last_cause)
+            )
+        yield
+    report.restless_groups = nsmallest(MAX_TROUBLES, found, lambda each: -each.rounds)
+
+
+def _find_unmoved_offsets(coordinator: GroupCoordinator, access: Access, report: ClientReport) -> Steps[None]:
+    """Only the groups with members are looked at."""
+    room, active_by_ms = MAX_UNMOVED_OFFSETS, coordinator.now_ms() - UNMOVED_MS
+    for shard in coordinator.shards.loaded:
+        for group_id in list(shard.silent.with_members):
+            yield
+            group, history = shard.groups.get(group_id), coordinator.history.of(group_id)
+            active_since_ms = max(shard.made_ms, 0 if history is None else history.active_since_ms)
+            if group is None or not group.members or active_since_ms > active_by_ms or not access.sees(group=group_id):
+                continue
+            if room <= 0:
+                report.groups_left_out += 1
+                continue
+            try:
+                offsets, subscribed = list(coordinator.committed.of(group_id).items()), group.subscribed_topics()
+            except KafkaError:
+                continue  # another node now coordinates it
+            for topic, partitions in offsets:
+                unmoved = UnmovedOffsets(group_id=group_id, topic=topic)
+                for index, each in list(partitions.items()) if topic in (subscribed or ()) else ():
+                    if each.moved_ms <= report.unmoved_since_ms:
+                        unmoved.indexes.append(index)
+                        unmoved.offsets.append(each.offset)
+                    yield
+                if unmoved.indexes and access.sees(topic):
+                    report.unmoved.append(unmoved)
+                    room -= len(unmoved.indexes)

@@ -1,0 +1,97 @@
+"""WalrusMQ only: a node's clients, and the evidence of those that misbehave. DescribeCluster carries these."""
+
+from __future__ import annotations
+
+from walrusmq.protocol.primitives import Array, Bool, Int16, Int32, Int64, String
+from walrusmq.protocol.schema import field, struct
+
+NO_NODE = -1
+
+
+@struct
+class ClientQuery:
+    """Ask for the connections of a node that come ``after`` a number, or for its ``troubles``.
+
+    An empty filter matches all.
+    """
+
+    node_id: int = field(Int32, "0+", default=NO_NODE)
+    after: int = field(Int64, "0+")
+    topic: str = field(String, "0+")
+    group: str = field(String, "0+")
+    principal: str = field(String, "0+")
+    troubles: bool = field(Bool, "0+")
+
+
+@struct
+class WrittenTopic:
+    """A topic, and how a connection first wrote to it."""
+
+    name: str = field(String, "0+")
+    acks: int = field(Int16, "0+")
+    is_idempotent: bool = field(Bool, "0+")
+    is_transactional: bool = field(Bool, "0+")
+
+
+@struct
+class ClientConnection:
+    """A connection. ``has_more`` says that it has used more topics or groups than the node keeps."""
+
+    address: str = field(String, "0+")
+    principal: str = field(String, "0+")
+    client_id: str = field(String, "0+")
+    software: str = field(String, "0+")
+    software_version: str = field(String, "0+")
+    age_ms: int = field(Int64, "0+")
+    idle_ms: int = field(Int64, "0+")
+    writes: list[WrittenTopic] = field(Array(WrittenTopic), "0+")
+    reads: list[str] = field(Array(String), "0+")
+    groups: list[str] = field(Array(String), "0+")
+    has_more: bool = field(Bool, "0+")
+
+
+@struct
+class OneRecordProducer:
+    """A program that has opened this many connections lately, and written a single record on each."""
+
+    client_id: str = field(String, "0+")
+    principal: str = field(String, "0+")
+    host: str = field(String, "0+")
+    topic: str = field(String, "0+")
+    connections: int = field(Int32, "0+")
+
+
+@struct
+class RestlessGroup:
+    """A group in which a member has come and gone ``rounds`` times in a row, and the last cause."""
+
+    group_id: str = field(String, "0+")
+    rounds: int = field(Int32, "0+")
+    during_ms: int = field(Int64, "0+")
+    cause: str = field(String, "0+")
+
+
+@struct
+class UnmovedOffsets:
+    """The offsets in a topic that a group's members haven't moved for a while. That is normal if it gets no records."""
+
+    group_id: str = field(String, "0+")
+    topic: str = field(String, "0+")
+    indexes: list[int] = field(Array(Int32), "0+")
+    offsets: list[int] = field(Array(Int64), "0+")
+
+
+@struct
+class ClientReport:
+    """The answer to a `ClientQuery`. Another page follows unless ``next_after`` is 0."""
+
+    node_id: int = field(Int32, "0+", default=NO_NODE)
+    connections: list[ClientConnection] = field(Array(ClientConnection), "0+")
+    next_after: int = field(Int64, "0+")
+    one_record_producers: list[OneRecordProducer] = field(Array(OneRecordProducer), "0+")
+    restless_groups: list[RestlessGroup] = field(Array(RestlessGroup), "0+")
+    unmoved: list[UnmovedOffsets] = field(Array(UnmovedOffsets), "0+")
+    unmoved_since_ms: int = field(Int64, "0+")
+    """The offsets haven't moved since this time, at least."""
+    groups_left_out: int = field(Int32, "0+")
+    """How many groups with members there was no room for."""

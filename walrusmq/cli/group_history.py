@@ -1,0 +1,72 @@
+"""The times in the output of ``walrusmq groups``: how long a group is behind, and its last rebalances."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from walrusmq.cli.commands import tell
+from walrusmq.cli.moments import duration_text
+from walrusmq.cli.tables import show_table
+
+if TYPE_CHECKING:
+    from walrusmq.client.admin import Admin, Rebalance
+    from walrusmq.client.metadata import TopicPartition
+
+NO_END = 2**63 - 1
+
+
+async def lag_seconds(
+    admin: Admin, offsets: Mapping[TopicPartition, int | None], lags: Mapping[TopicPartition, int | None], most: int
+) -> dict[TopicPartition, int]:
+    """The age of each partition's first unread record, or 0 without lag.
+
+    Each costs a read, so only the ``most`` partitions with the largest lag are read. The others are left out.
+    """
+    behind = sorted((where for where, lag in lags.items() if lag), key=lambda where: -(lags[where] or 0))
+    spans = {where: (offset, NO_END) for where in behind[:most] if (offset := offsets.get(where)) is not None}
+    times = await admin.find_times(spans) if spans else {}
+    ages = {where: max(0, int(time.time() - timestamp / 1000)) for where, timestamp in times.items()}
+    return {where: 0 for where, lag in lags.items() if lag == 0} | ages
+
+
+def oldest(ages: Mapping[TopicPartition, int], lags: Mapping[TopicPartition, int | None]) -> int | None:
+    """A group's lag in seconds. None if it has lag, but the age of none of those records is known."""
+    known: Iterable[int] = (ages[where] for where, lag in lags.items() if lag and where in ages)
+    return max(known, default=None if any(lags.values()) else 0)
+
+
+def age_text(seconds: int | None) -> str:
+    """A lag in seconds, for a table."""
+    return "-" if seconds is None else duration_text(seconds)
+
+
+def behind_text(seconds: int | None) -> str:
+    """A lag in seconds, to follow the lag in records."""
+    return f", {duration_text(seconds)} behind" if seconds else ""
+
+
+def rebalances_as_json(rebalances: Sequence[Rebalance]) -> list[dict[str, Any]]:
+    """The rebalances, for --json."""
+    return [each._asdict() for each in rebalances]
+
+
+def show_rebalances(rebalances: Sequence[Rebalance]) -> None:
+    """Print a table of rebalances, if there are any."""
+    rows = [
+        (
+            time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(each.time_ms / 1000)),
+            each.client_id or "-",
+            each.host or "-",
+            str(each.members),
+            each.reason,
+        )
+        for each in rebalances
+    ]
+    if rows:
+        click.echo()
+        tell("last rebalances:")
+        show_table(("TIME", "CLIENT ID", "HOST", "MEMBERS", "WHAT HAPPENED"), rows)
