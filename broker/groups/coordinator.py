@@ -20,7 +20,7 @@ from walrusmq.broker.groups.committed_offsets import CommittedOffsets
 from walrusmq.broker.groups.consumer import classic_requests
 from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup
 from walrusmq.broker.groups.group import Group
-from walrusmq.broker.groups.members import GroupLimits, GroupsMemory, bytes_of_group, check_group_id, claims_partitions
+from walrusmq.broker.groups.members import GroupLimits, GroupsMemory, bytes_of_group, check_group_id
 from walrusmq.broker.groups.offsets import GROUP_RECORDS, CommittedOffset, TopicPartition
 from walrusmq.broker.groups.rebalances import Rebalances
 from walrusmq.broker.groups.shard import GroupShard
@@ -39,11 +39,9 @@ from walrusmq.protocol.errors import (
     InconsistentGroupProtocol,
     InvalidGroupId,
     KafkaError,
-    MemberIdRequired,
     NonEmptyGroup,
     NotCoordinator,
     RebalanceInProgress,
-    UnknownMemberId,
 )
 from walrusmq.protocol.messages.join_group import JoinGroupRequest
 from walrusmq.protocol.records.markers import Marker
@@ -165,7 +163,6 @@ class GroupCoordinator:
         group = self.group_of_members(request.group_id)
         if isinstance(group, ShareGroup):
             raise InconsistentGroupProtocol(f"{request.group_id} is a share group")
-        self._check_claims(request, group)
         if isinstance(group, ConsumerGroup) and group.is_empty:
             shard = self.shard(request.group_id)
             return None if request.member_id else shard.make_classic(group, client_host, self.now_ms())
@@ -177,18 +174,12 @@ class GroupCoordinator:
         self._limits.memory.check(client_host, bytes_of_group(request.group_id))
         return self.shard(request.group_id).make(request.group_id, client_host, self.now_ms())
 
-    def _check_claims(self, request: JoinGroupRequest, group: Group | None) -> None:
-        """Refuse a member that a live reset has removed, until it has given up its partitions and their positions.
-
-        A cooperative member keeps them if it finds out in a JoinGroup. librdkafka lets go at MEMBER_ID_REQUIRED.
-        """
-        if group is None or request.member_id in group.members:
-            return
-        if self.shard(request.group_id).fences.stands(request.group_id, self.now_ms()) and any(
-            claims_partitions(bytes(each.metadata)) for each in request.protocols[:1]
-        ):
-            kind = UnknownMemberId if request.member_id else MemberIdRequired
-            raise kind(f"group {request.group_id} has been reset: give up all partitions, and join again")
+    def was_removed_by_reset(self, group_id: str, member_id: str) -> bool:
+        """Whether a live reset has lately removed this member. False if the group isn't loaded here."""
+        shard = self.shards.find(group_id)
+        if shard is None or not member_id or not shard.fences.names(group_id, member_id, self.now_ms()):
+            return False
+        return group_id in shard.groups and member_id not in shard.groups[group_id].members
 
     def groups(self) -> list[Group]:
         """All groups that are loaded. Raises CoordinatorLoadInProgress while some aren't."""

@@ -103,26 +103,18 @@ class ClassicMember:
 
 def topics_of(metadata: bytes) -> list[str] | None:
     """The topics in a consumer's metadata, or None if it can't be parsed. Clients may put any bytes there."""
-    subscription = _subscription_in(metadata, 0)
-    return None if subscription is None else subscription.topics
-
-
-def claims_partitions(metadata: bytes) -> bool:
-    """Whether a consumer's metadata says that it still has partitions, as in a cooperative rebalance (KIP-429)."""
-    subscription = _subscription_in(metadata, 1)
-    return subscription is not None and any(each.partitions for each in subscription.owned_partitions)
-
-
-def _subscription_in(metadata: bytes, version: int) -> ConsumerProtocolSubscription | None:
-    if len(metadata) < 2 or struct.unpack_from(">h", metadata)[0] < version:
+    if len(metadata) < 2:
         return None
-    subscription: ConsumerProtocolSubscription
+    (version,) = struct.unpack_from(">h", metadata)
+    if version < 0:
+        return None
     try:
         # later versions only add fields at the end, which Kafka ignores here too
-        subscription, _ = codec(ConsumerProtocolSubscription, version).decode(memoryview(metadata), 2)
+        subscription, _ = codec(ConsumerProtocolSubscription, 0).decode(memoryview(metadata), 2)
     except MalformedMessage:
         return None
-    return subscription
+    topics: list[str] = subscription.topics
+    return topics
 
 
 class GroupsMemory(FairBudget):

@@ -7,6 +7,7 @@ the members. It stands until as many members have joined again.
 
 from __future__ import annotations
 
+import zlib
 from collections import deque
 from collections.abc import Callable
 from itertools import islice
@@ -21,6 +22,8 @@ from walrusmq.protocol.messages.group_records import ResetFenceKey, ResetFenceVa
 FENCE_MS = 600_000
 #: A fence names at most this many client ids. If the members have more, it stops all clients.
 MAX_CLIENT_IDS = 20
+#: It recognizes at most this many members by their ids. Those of the latest reset come first.
+MAX_MEMBER_IDS = 5000
 #: How many groups' last resets a shard remembers. Only commits that are being stored need them.
 MAX_RESETS_KEPT = 100
 
@@ -46,6 +49,10 @@ class ResetFences:
     def stands(self, group_id: str, now_ms: int) -> bool:
         """Whether members that a reset has removed from this group may still be on their way back."""
         return group_id in self._fences and now_ms < self._fences[group_id].until_ms
+
+    def names(self, group_id: str, member_id: str, now_ms: int) -> bool:
+        """Whether a fence stands for this member."""
+        return self.stands(group_id, now_ms) and _checksum(member_id) in self._fences[group_id].member_checksums
 
     def begin(self, group_id: str) -> None:
         """Begin a reset. Raises CoordinatorLoadInProgress if another is under way."""
@@ -73,16 +80,17 @@ class ResetFences:
         """Store a fence for a group's members, and for those that an earlier reset still waits for."""
         group_id, count = group.group_id, len(group.members)
         client_ids = {member.client_id for member in group.members.values()}
-        is_for_all = False
+        checksums, is_for_all = [*map(_checksum, islice(group.members, MAX_MEMBER_IDS))], False
         if self.stands(group_id, now_ms):
             earlier = self._fences[group_id]
             count, is_for_all = max(count, earlier.members), not earlier.client_ids
             client_ids.update(earlier.client_ids)
+            checksums = [*dict.fromkeys(checksums + earlier.member_checksums)][:MAX_MEMBER_IDS]
         if not count:
             written(None)
             return
         named = [] if is_for_all or len(client_ids) > MAX_CLIENT_IDS else sorted(client_ids)
-        value = ResetFenceValue(until_ms=now_ms + FENCE_MS, members=count, client_ids=named)
+        value = ResetFenceValue(until_ms=now_ms + FENCE_MS, members=count, client_ids=named, member_checksums=checksums)
 
         def stored(outcome: int | KafkaError, _: int) -> None:
             if not isinstance(outcome, KafkaError):
@@ -108,3 +116,7 @@ class ResetFences:
         over = (key for key, fence in self._fences.items() if now_ms >= fence.until_ms and key not in self.under_way)
         for group_id in list(islice(over, most)):
             self.lift(group_id)
+
+
+def _checksum(member_id: str) -> int:
+    return zlib.crc32(member_id.encode("utf-8", "surrogatepass"))

@@ -10,6 +10,7 @@ from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup
 from walrusmq.broker.groups.rebalances import CAME_BACK
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import READ, on_group
+from walrusmq.broker.handlers.steps.removed_members import join_alone
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import InconsistentGroupProtocol, KafkaError, NotCoordinator, UnknownMemberId
 from walrusmq.protocol.messages.join_group import JoinGroupRequest, JoinGroupResponse
@@ -44,6 +45,8 @@ def _join(request: JoinGroupRequest, context: Context) -> JoinGroupResponse | De
             request.member_id, InconsistentGroupProtocol(f"a member can offer at most {MAX_PROTOCOLS} protocols")
         )
     coordinator = context.node.groups()
+    if coordinator.was_removed_by_reset(request.group_id, request.member_id):
+        return join_alone(request)
     client_host = f"/{context.connection.client_host}"
     try:
         group = coordinator.group_to_join(request, client_host)

@@ -19,6 +19,7 @@ from walrusmq.broker.groups.offsets import NO_EXPIRY_MS, CommittedOffset, TopicP
 from walrusmq.broker.handlers.context import Context, Services
 from walrusmq.broker.handlers.guards.needs import GROUP, READ, Whole, each_topic, on_group, topic_refusal
 from walrusmq.broker.handlers.steps.audit import audit, who
+from walrusmq.broker.handlers.steps.removed_members import code_for_commit
 from walrusmq.broker.metadata.commands import AGEING_LEVEL
 from walrusmq.broker.metadata.image import TopicImage
 from walrusmq.broker.metadata.topics import OFFSETS_TOPIC
@@ -104,7 +105,7 @@ async def offset_commit(request: OffsetCommitRequest, context: Context) -> Offse
         try:
             _check_member(request, accepted, context)
         except KafkaError as error:
-            fail(accepted, error.code)
+            fail(accepted, code_for_commit(error, request.group_id, request.member_id, context))
         else:
             await store(request.group_id, accepted, context)
             if request.generation_id_or_member_epoch < 0:
@@ -154,9 +155,10 @@ async def _reset_live(
         await check_live_reset(shards, context.slicer, group_id)
         if accepted:
             await reset_live(shards, group_id, store_offsets)
-            history = context.node.groups().history
+            history, shard = context.node.groups().history, shards.find(group_id)
+            group = None if shard is None else shard.groups.get(group_id)
             history.explain(group_id, "", f"by {who(context)}", Cause.RESET)
-            history.record(Change(group_id, Cause.RESET, None, 0))
+            history.record(Change(group_id, Cause.RESET, None, 0 if group is None else len(group.members)))
         response.live_error_code = ErrorCode.NONE
     except KafkaError as error:
         fail(accepted, error.code)

@@ -95,7 +95,9 @@ async def _group(
         context.access.require(DESCRIBE, GROUP, requested.group_id)
         size.check()
         group = context.node.groups().group(requested.group_id)
-        if isinstance(group, ConsumerGroup):
+        # Java raises if it is refused, and a processor asks for its offsets right after its transaction has failed.
+        was_reset = context.node.groups().was_removed_by_reset(requested.group_id, requested.member_id or "")
+        if isinstance(group, ConsumerGroup) and not was_reset:
             group.check_fetch(requested.member_id, requested.member_epoch)
         committed = context.node.groups().committed
         unstable: Collection[TopicPartition] = ()

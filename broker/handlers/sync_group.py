@@ -7,6 +7,7 @@ from walrusmq.broker.groups.consumer import classic_requests
 from walrusmq.broker.groups.consumer.consumer_group import ConsumerGroup
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.guards.needs import READ, on_group
+from walrusmq.broker.handlers.steps.removed_members import sync_alone
 from walrusmq.broker.server.handling import handles
 from walrusmq.protocol.errors import ErrorCode, KafkaError
 from walrusmq.protocol.messages.sync_group import SyncGroupRequest, SyncGroupResponse
@@ -27,6 +28,8 @@ def sync_group(request: SyncGroupRequest, context: Context) -> SyncGroupResponse
         group = coordinator.group_of_members(request.group_id)
     except KafkaError as error:
         return SyncGroupResponse(error_code=error.code)
+    if coordinator.was_removed_by_reset(request.group_id, request.member_id):
+        return sync_alone(request)
     if not isinstance(group, ClassicGroup | ConsumerGroup):
         return SyncGroupResponse(error_code=ErrorCode.UNKNOWN_MEMBER_ID)
     response = coordinator.waiting(group.group_id, SyncGroupResponse(error_code=ErrorCode.NOT_COORDINATOR))

@@ -3,5 +3,5 @@
 - ``monitoring`` opens the HTTP port, and serves the ``endpoints`` and the overview behind the guards in ``security/``.
 - ``readiness`` decides what /readyz says. After startup, it waits for ``catching_up``, which counts missing replicas.
 - ``node_metrics`` connects each metric to its source. ``share_metrics`` does the same for share groups.
-- ``clients`` lists the connections, and finds the producers and groups that ``doctor`` warns of.
+- ``clients`` lists the connections, and finds the producers and groups that ``walrusmq doctor`` warns of.
 """

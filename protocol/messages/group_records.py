@@ -101,6 +101,8 @@ class ResetFenceValue:
     until_ms: int = field(Int64, "0+")
     members: int = field(Int32, "0+")
     client_ids: list[str] = field(Array(String), "0+")
+    member_checksums: list[int] = field(Array(Int64), "0+", tag=0)
+    """The CRC-32 of each member's id."""
 
 
 RECORD_TYPES: dict[type, int] = {

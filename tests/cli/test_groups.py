@@ -11,9 +11,10 @@ import pytest
 from support.broker_process import installed_command
 from support.raw_client import RawClient
 
-from walrusmq.blocking import Producer, ShareConsumer
+from walrusmq.blocking import Consumer, Producer, ShareConsumer
 from walrusmq.broker.handlers import api_versions, offset_commit
 from walrusmq.cli import main
+from walrusmq.client import TopicPartition
 from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from walrusmq.testing import Broker
 from walrusmq.testing.local_broker import LocalBroker
@@ -268,3 +269,20 @@ def test_clients_are_listed_and_what_they_send_stays_text(broker: Broker, capsys
     assert found["writes"] == [{"topic": "watched", "acks": -1, "idempotent": True, "transactional": False}]
     assert said(capsys, "clients", "--group", "nobody") == "No such client is connected.\n"
     assert "1 to 1000 characters" in said(capsys, "clients", "--topic", "", code=2)
+
+
+def test_a_running_group_is_reset_only_with_live_and_a_dry_run_leaves_it_alone(broker: Broker, capsys) -> None:
+    broker.create_topic("running", partitions=2)
+    said(capsys, "produce", "running", "--partition", "0", "a", "b")
+    reset = ("groups", "reset", "runners", "-p", "0", "--to", "0")
+    with Consumer(broker.bootstrap_servers, "running", group="runners", enable_auto_commit=False) as consumer:
+        assert [consumer.getone().value, consumer.getone().value] == [b"a", b"b"]
+        consumer.commit({TopicPartition("running", 0): 2})
+        assert "stop the group's members first, or add --live" in said(capsys, *reset, code=1)
+        assert main([*reset, "--live", "--dry-run"]) == 0
+        assert "no offset in running-1" in capsys.readouterr().err
+        assert [
+            each["reason"] for each in json.loads(said(capsys, "groups", "describe", "runners", "--json"))["rebalances"]
+        ] == ["joined"]
+        said(capsys, *reset, "--live")
+        assert consumer.getone().value == b"a"

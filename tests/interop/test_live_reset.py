@@ -5,6 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 import threading
+import time
 from collections import Counter
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -12,10 +13,14 @@ from pathlib import Path
 import pytest
 from interop.test_exactly_once import command_of
 from support.clusters import cluster
+from support.group_members import join_request
+from support.raw_client import RawClient
 from support.waiting import eventually
 
 from walrusmq.blocking import Admin, Consumer, Producer
+from walrusmq.broker.handlers.steps.removed_members import PLAIN_ASSIGNORS
 from walrusmq.client import BrokerError, TopicPartition
+from walrusmq.protocol.messages.join_group import JoinGroupRequestProtocol
 
 WORKER = [sys.executable, str(Path(__file__).with_name("group_worker.py"))]
 SETTINGS = {
@@ -181,3 +186,27 @@ def test_each_client_follows_a_reset_while_the_coordinator_is_killed(nodes, tmp_
             rewind(workers, during=killing.start)
         if "transactional" in kind:
             check_outputs(workers)
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(400)
+@pytest.mark.parametrize("kind", [each for each in ALL if "consumer" not in each and "transactional" not in each])
+def test_each_classic_client_follows_a_reset_in_the_middle_of_a_rebalance(start_broker, tmp_path, request, kind):
+    def begin_rebalance() -> None:
+        """A member that has its id, but doesn't join with it, keeps the others waiting."""
+        protocols = [JoinGroupRequestProtocol(name=name, metadata=b"") for name in PLAIN_ASSIGNORS]
+        joining = join_request("g", protocols=protocols, session_timeout_ms=60_000)
+        with RawClient(workers.bootstrap) as client:
+            assert client.ask(joining, 9).member_id
+        workers.start("m1", workers.processes["m0"].args[: -4 - len(kind.split())], kind)
+        workers.until(lambda: workers.admin.describe_group("g").state == "PreparingRebalance")
+        time.sleep(2)  # two heartbeats: nothing shows whether the first member has rejoined
+
+    with workers_of(start_broker(SETTINGS).bootstrap, tmp_path, "g") as workers:
+        begin(workers, [kind], request)
+        begin_rebalance()
+        workers.admin.reset_group("g", {TopicPartition("g", each): 2 for each in range(PARTITIONS)}, live=True)
+        again = [(index, offset) for index in range(PARTITIONS) for offset in range(2, workers.sent)]
+        workers.until(lambda: all(workers.handled()[each] > 1 for each in again))
+        workers.until(workers.are_settled)
+        workers.until(workers.are_done)

@@ -232,9 +232,9 @@ async def reset(
         if only_back:
             after = {where: min(old, new) for where, new in after.items() if (old := before.get(where)) is not None}
         if live and not is_shared:
-            await admin.reset_group(name, {} if dry_run else after, live=True)
+            await _reset_live(admin, name, {} if dry_run else after, {*before, *after})
         elif after and not dry_run:
-            await (admin.reset_share_group if is_shared else admin.reset_group)(name, after)
+            await (admin.reset_share_group(name, after) if is_shared else _reset_empty(admin, name, after))
     if as_json:
         moves = [{**where._asdict(), "before": before.get(where), "after": after[where]} for where in sorted(after)]
         click.echo(json.dumps({"group": name, "dry_run": dry_run, "partitions": moves}, indent=2))
@@ -246,6 +246,33 @@ async def reset(
     show_table(("TOPIC", "PARTITION", "BEFORE", "AFTER"), rows, key_columns=2)
     if dry_run:
         click.echo("Nothing was changed.", err=True)
+
+
+async def _reset_empty(admin: Admin, name: str, offsets: Mapping[TopicPartition, int]) -> None:
+    from walrusmq.client.admin import HAS_MEMBERS
+
+    try:
+        await admin.reset_group(name, offsets)
+    except BrokerError as error:
+        if error.code not in HAS_MEMBERS:
+            raise
+        raise Failed(f"{explained(error)}, or add --live") from None
+
+
+async def _reset_live(
+    admin: Admin, name: str, offsets: Mapping[TopicPartition, int], with_offsets: set[TopicPartition]
+) -> None:
+    """Reset a running group, and warn of the partitions in which its members will have no offset to continue at."""
+    try:
+        members = (await admin.describe_group(name)).members
+    except BrokerError as error:
+        if error.code is not ErrorCode.GROUP_ID_NOT_FOUND:
+            raise
+        members = ()
+    await admin.reset_group(name, offsets, live=True)
+    if unknown := sorted({where for member in members for where in member.partitions} - with_offsets):
+        names = ", ".join(map(str, unknown))
+        tell(f"The group has no offset in {names}: there, its members begin anew at auto.offset.reset.", err=True)
 
 
 async def _is_share_group(admin: Admin, name: str, is_asked_for: bool) -> bool:

@@ -22,6 +22,12 @@ async def list_rebalances(self: Any, group: str) -> list[Rebalance]:
     """The causes of a group's last ten rebalances, the oldest first.
 
     A coordinator knows only the rebalances since it took the group over. Empty with Apache Kafka, which keeps none.
+
+    >>> async with Admin("localhost:9092") as admin:
+    ...     await admin.create_topic("visits", partitions=1)
+    ...     await admin.reset_group("counting", "earliest", "visits", live=True)
+    ...     print([each.reason.partition(" (")[0] for each in await admin.list_rebalances("counting")])
+    ['its offsets were reset']
     """
     response = await self._cluster.ask_coordinator(
         group,

@@ -79,5 +79,10 @@ async def find_times(
 
     From a group's offset to the end, that tells how long the group is behind. It requires reading the log. A partition
     is left out if it has no such record, or can't be read within two seconds.
+
+    >>> async with Admin("localhost:9092") as admin:
+    ...     await admin.create_topic("parcels", partitions=1)
+    ...     print(await admin.find_times({TopicPartition("parcels", 0): (0, 0)}))
+    {}
     """
     return await counting.find_times(self._cluster, spans, isolation_of(isolation_level))

@@ -20,6 +20,7 @@ from walrusmq.broker.groups.members import (
     bytes_of_group,
 )
 from walrusmq.protocol.errors import (
+    CoordinatorLoadInProgress,
     CoordinatorNotAvailable,
     ErrorCode,
     GroupMaxSizeReached,
@@ -125,8 +126,14 @@ class Generations:
             self._prepare_rebalance(now_ms)
 
     def remove_all(self, now_ms: int) -> None:
-        """Remove all members, and those that are about to join. The group is then empty."""
+        """Remove all members, and those that are about to join. The group is then empty.
+
+        Those that wait for a response keep their ids, and send JoinGroup again: see ``removed_members.py``.
+        """
         self._check_alive()
+        for member_id in list(self._answers.joins):
+            self._answers.fail_join(member_id, CoordinatorLoadInProgress(f"group {self.group_id} is being reset"))
+        self._fail_all_syncs(RebalanceInProgress(f"group {self.group_id} is being reset"), now_ms)
         self._pending.clear()
         for member_id in list(self.members):
             self._remove(member_id, UnknownMemberId("the group has been reset"), None)

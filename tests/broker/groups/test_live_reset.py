@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import struct
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -16,16 +15,19 @@ from support.group_members import (
     join_request,
     loaded,
     make_coordinator,
-    subscription,
+    sync_request,
 )
 from support.group_members import stable_member as static_member
+from support.waiting import until
 from support.wire_transactions import Route, WireProducer
 
 from walrusmq.broker.groups import reset_fences
 from walrusmq.broker.handlers import offset_commit
+from walrusmq.client.committed import decode_assignment
 from walrusmq.protocol.errors import ErrorCode
 from walrusmq.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
 from walrusmq.protocol.messages.leave_group import LeaveGroupRequest, MemberIdentity
+from walrusmq.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
 from walrusmq.protocol.messages.txn_offset_commit import (
     TxnOffsetCommitRequest,
     TxnOffsetCommitRequestPartition,
@@ -109,25 +111,37 @@ async def test_a_member_that_comes_back_with_the_same_id_cannot_use_its_old_epoc
         assert await reset(wire, 2) == (0, "")
     async with started(tmp_path) as (_, wire):
         assert await commit(wire, "g", 9, **old) == UNKNOWN
+        asking = [OffsetFetchRequestGroup(group_id="g", member_id=each, member_epoch=2, topics=None) for each in "mx"]
+        assert [each.error_code for each in (await wire.ask(OffsetFetchRequest(groups=asking), 9)).groups] == [
+            0,
+            UNKNOWN,
+        ]
         new = await join_consumer(wire, "m")
         assert await commit(wire, "g", 9, **old) == ErrorCode.STALE_MEMBER_EPOCH
         assert await committed(wire, "g") == (2, "")
         assert await commit(wire, "g", 3, **new) == 0
 
 
-async def test_a_removed_cooperative_member_must_give_up_its_partitions_to_join(tmp_path) -> None:
-    owned = struct.pack(">ih1sii", 1, 1, b"t", 1, 0)
-    claiming = {"metadata": struct.pack(">h", 1) + subscription("t")[2:] + owned}
-    async with started(tmp_path) as (_, wire):
-        await join_consumer(wire, "a")
-        joined = await wire.ask(join_request("g", member_id="b", **claiming), 9)
-        assert not joined.error_code
-        await reset(wire, 2)
-        await join_consumer(wire, "a")
-        assert (await wire.ask(join_request("g", member_id="b", **claiming), 9)).error_code == UNKNOWN
-        static = await wire.ask(join_request("g", group_instance_id="i", **claiming), 9)
-        assert static.error_code == ErrorCode.MEMBER_ID_REQUIRED
-        assert not (await wire.ask(join_request("g", group_instance_id="i"), 9)).error_code
+async def test_a_member_that_was_rejoining_gets_no_partitions_before_it_learns_of_its_removal(tmp_path) -> None:
+    async with started(tmp_path) as (node, wire), await Wire.to(node) as operator:
+        member = await static_member(wire, "g")
+        assert (await operator.ask(join_request("g"), 9)).error_code == ErrorCode.MEMBER_ID_REQUIRED  # holds the join
+        rejoining = join_request("g", member_id=member.member_id, group_instance_id="i")
+        wire.send(rejoining, 9)
+        await until(lambda: node.coordinator.group("g").state.value == "PreparingRebalance")
+        assert await reset(operator, 2) == (0, "")
+        assert (await wire.receive(rejoining, 9)).error_code == ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+    async with started(tmp_path) as (node, wire):
+        joined = await wire.ask(rejoining, 9)
+        synced = await wire.ask(sync_request("g", member.member_id, joined.generation_id), 5)
+        assert (joined.error_code, synced.error_code, decode_assignment(bytes(synced.assignment))) == (0, 0, ())
+        member.generation = joined.generation_id
+        assert [await member.heartbeat(wire), await commit(wire, "g", 9, **named(member))] == [UNKNOWN] * 2
+        wire.client_id = "kafka-python-3.0"
+        assert await commit(wire, "g", 9, **named(member)) == ErrorCode.REBALANCE_IN_PROGRESS
+        rejoining.protocols[0].name = "stream"
+        assert (await wire.ask(rejoining, 9)).error_code == UNKNOWN
+        assert not node.coordinator.group("g").members
 
 
 async def test_a_commit_that_was_checked_before_the_reset_is_not_stored_after_it(tmp_path, monkeypatch) -> None:
