@@ -29,6 +29,8 @@ pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 
 TOPICS = ("used", "idle")
 """The second one gets its first record, and so its folder, after the backup."""
+SALVAGE_WAIT_MS = 10
+"""An old ``topics/`` has short logs, and a reader waits while they are salvaged."""
 BETWEEN_RESTORES_MS = 5000
 """Epochs stay unique only while they rise less than twice a second between two restores."""
 
@@ -129,7 +131,7 @@ async def test_a_backup_that_is_restored_twice_reuses_nothing(tmp_path: Path, re
         async with running_node(data, clock=ClockAhead(run * BETWEEN_RESTORES_MS)) as node:
             for topic in TOPICS:
                 if run:
-                    assert await values_from(node, topic, last[topic].offset + 1) == [], "a reader reaches the end"
+                    assert await values_from(node, topic, last[topic].offset + 1, SALVAGE_WAIT_MS) == [], "at the end"
                 given = await write(node, topic, b"new")
                 if run:
                     assert given.producer_id > last[topic].producer_id
@@ -138,7 +140,7 @@ async def test_a_backup_that_is_restored_twice_reuses_nothing(tmp_path: Path, re
                     assert await values_from(node, topic, last[topic].offset + 1) == [b"new"]
                 await node.rollovers.begin(node.led.by_name[topic][0], "recovery")
                 last[topic] = await write(node, topic, b"later")
-            assert (await values_from(node, "used"))[0] == b"saved"
+            assert (await values_from(node, "used", 0, SALVAGE_WAIT_MS))[0] == b"saved"
             check_image(node.image)
 
 
