@@ -9,6 +9,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import accumulate
 
+from walrusmq.runtime.clock import is_dated
 from walrusmq.segments.log.sealed_log import SealedLog
 from walrusmq.segments.log.transactions import Aborts
 from walrusmq.segments.segment import SealedSegment
@@ -122,9 +123,9 @@ async def expired(
     """The new log start offset under retention, or None if nothing has expired.
 
     `open_size` is the open segment's size in bytes. A negative limit means no limit. As in Kafka, whole segments are
-    removed, oldest first. A segment expires by age if its largest timestamp (ms) is too old. Without timestamps,
-    `written_ms` gives its file's time. It expires by size if at least `retention_bytes` remain without it. It also
-    expires if all its records were deleted before it was sealed.
+    removed, oldest first. A segment expires by age if its largest timestamp (ms) is too old. Without timestamps, or
+    with one from the future, `written_ms` gives its file's time. It expires by size if at least `retention_bytes`
+    remain without it. It also expires if all its records were deleted before it was sealed.
     """
     start: int | None = None
     excess = open_size + sum(segment.size_bytes for segment in sealed) - retention_bytes if retention_bytes >= 0 else -1
@@ -132,7 +133,7 @@ async def expired(
         if segment.end_offset > log_start_offset and excess < segment.size_bytes:
             if retention_ms < 0:
                 break
-            newest_ms = segment.max_timestamp if segment.max_timestamp >= 0 else await written_ms(segment)
+            newest_ms = segment.max_timestamp if is_dated(segment.max_timestamp, now_ms) else await written_ms(segment)
             if newest_ms >= now_ms - retention_ms:
                 break
         excess -= segment.size_bytes

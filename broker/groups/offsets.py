@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import NamedTuple
 
 from walrusmq.broker.coordination.records import RecordTable, RecordType, StateRecord
@@ -133,20 +133,21 @@ def bytes_of_offset(committed: CommittedOffset) -> int:
 
 
 def expired(
-    partitions: Mapping[int, CommittedOffset], *, empty_since_ms: int | None, retention_ms: int, now_ms: int
-) -> list[int]:
+    partitions: Mapping[int, CommittedOffset], *, empty_since_ms: int | None, retention_ms: int, now_ms: int,
+    dated: Callable[[int], int] = int,
+) -> list[int]:  # fmt: skip
     """The partitions with expired offsets, in a topic that has no subscribers (KIP-211).
 
     The retention counts from the commit, or from ``empty_since_ms``, when the group lost its last member, whichever is
-    later. An expiry time from the client takes precedence.
+    later. An expiry time from the client takes precedence. ``dated`` corrects a time that lies ahead.
     """
-    return [index for index, each in partitions.items() if now_ms >= _end_ms(each, empty_since_ms, retention_ms)]
 
+    def end_ms(committed: CommittedOffset) -> int:
+        if committed.expire_ms != NO_EXPIRY_MS:
+            return committed.expire_ms
+        return max(dated(committed.commit_ms), dated(empty_since_ms or 0)) + retention_ms
 
-def _end_ms(committed: CommittedOffset, empty_since_ms: int | None, retention_ms: int) -> int:
-    if committed.expire_ms != NO_EXPIRY_MS:
-        return committed.expire_ms
-    return max(committed.commit_ms, empty_since_ms or 0) + retention_ms
+    return [index for index, each in partitions.items() if now_ms >= end_ms(each)]
 
 
 def offset_record(group_id: str, key: TopicPartition, committed: CommittedOffset) -> StateRecord:

@@ -56,6 +56,7 @@ from walrusmq.protocol.messages.group_records import (
 from walrusmq.protocol.messages.offset_commit import CURSOR_METADATA
 from walrusmq.protocol.primitives import ZERO_UUID
 from walrusmq.protocol.records.markers import Marker
+from walrusmq.runtime.clock import is_ahead
 from walrusmq.runtime.time_slicer import Steps
 from walrusmq.segments.leader.tickets import Origin
 
@@ -104,6 +105,8 @@ class GroupShard:
         """The memory reserved for the unacknowledged commits, by client address."""
         self._ending: set[int] = set()
         """The producers whose marker is being applied."""
+        self._ahead: dict[str, dict[int, int]] = {}
+        """By group: its times that lie ahead, and when each was first seen. Retention counts from then."""
         self.made_ms = now_ms
         self._taken_over_ms = 0
         """When this node began to load the shard; 0 if there was nothing to load."""
@@ -416,13 +419,22 @@ class GroupShard:
     def expired(self, group_id: str, retention_ms: int, now_ms: int) -> Iterator[Removal]:
         """A group's offsets that have expired (KIP-211)."""
         group = self.groups.get(group_id)
+        seen_ms = self._ahead.pop(group_id, {})
+
+        def dated(time_ms: int) -> int:
+            if not is_ahead(time_ms, now_ms):
+                return time_ms
+            return self._ahead.setdefault(group_id, {}).setdefault(time_ms, seen_ms.get(time_ms, now_ms))
+
         in_use = None if group is None else group.topics_in_use()
         if group is None or in_use is None:
             return
         empty_since_ms = group.empty_since_ms if not group.has_members and group.protocol_type is not None else None
         for topic, partitions in list(self.offsets.of(group_id).items()):
             if topic not in in_use:
-                over = expired(partitions, empty_since_ms=empty_since_ms, retention_ms=retention_ms, now_ms=now_ms)
+                over = expired(
+                    partitions, empty_since_ms=empty_since_ms, retention_ms=retention_ms, now_ms=now_ms, dated=dated
+                )
                 over = [index for index in over if not self._is_needed_cursor(topic, index, partitions[index])]
                 yield from [Removal(group_id, (topic, index), partitions[index]) for index in over]
 
@@ -466,6 +478,7 @@ class GroupShard:
     def _forget(self, group: Group) -> None:
         """Forget a group, and answer its waiting requests."""
         del self.groups[group.group_id]
+        self._ahead.pop(group.group_id, None)
         group.retire()
         self.collect(group)
         self.effects.append(Alarm(group.group_id, None))

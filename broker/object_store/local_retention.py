@@ -15,6 +15,7 @@ from walrusmq.broker.metadata.store_claim import is_in_folder
 from walrusmq.broker.object_store.bucket import StoreError
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.clock import is_dated
 from walrusmq.runtime.work_queue import WorkQueue
 from walrusmq.segments.leader.partition_lookups import written_ms
 from walrusmq.segments.log.producer_files import save_producers
@@ -92,16 +93,19 @@ class LocalRetention:
     def _candidates(self, partition: Partition, before_ms: int) -> Steps[list[tuple[SealedSegment, bool]]]:
         """List the segments that may be past local retention, oldest first. Each has a flag: true if it surely is.
 
-        For a segment without timestamps, the caller must check the file's age. As in Kafka, a segment is due by size if
-        the later segments alone reach the limit.
+        For a segment without timestamps, or with one from the future, the caller must check the file's age. As in
+        Kafka, a segment is due by size if the later segments alone reach the limit.
         """
         config, later_bytes, found = partition.config, partition.log.position, []
+        now_ms = self._parts.clock.now_ms()
         for segment in partition.chain.sealed[::-1]:
             if segment.stored_key and self._staying(partition, segment) != segment.holders:
                 if 0 <= config.local_retention_bytes <= later_bytes:
                     found.append((segment, True))
+                elif config.local_retention_ms >= 0 and not is_dated(segment.max_timestamp, now_ms):
+                    found.append((segment, False))
                 elif config.local_retention_ms >= 0 and segment.max_timestamp < before_ms:
-                    found.append((segment, segment.max_timestamp >= 0))
+                    found.append((segment, True))
             later_bytes += segment.size_bytes
             yield
         return found[::-1]

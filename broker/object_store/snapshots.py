@@ -43,6 +43,7 @@ from walrusmq.broker.object_store.snapshot_objects import (
 )
 from walrusmq.broker.settings.topic_configs import topic_defaults
 from walrusmq.protocol.errors import KafkaError
+from walrusmq.runtime.clock import is_ahead
 from walrusmq.runtime.time_slicer import Steps, batches
 
 if TYPE_CHECKING:
@@ -139,7 +140,7 @@ class Snapshots:
             self._newest_ms, self._sealed_ms, self._due_ms = None, None, 0
             self._health.worked(WHAT)
             return
-        if self._newest_ms is None:
+        if self._newest_ms is None or self._newest_ms > now_ms:  # after a wrong clock, the age counts from now
             self._newest_ms = now_ms
         # A due time more than one interval ahead means that the interval or the clock has changed, so it is ignored.
         if 0 < self._due_ms - now_ms <= self._interval_ms:
@@ -172,7 +173,8 @@ class Snapshots:
         await self._claim.check()
         kept = await snapshots_in(self._bucket, await self._claim.folder())
         if kept:
-            self._newest_ms = kept[-1].taken_ms
+            if not is_ahead(kept[-1].taken_ms, now_ms):
+                self._newest_ms = kept[-1].taken_ms
             if 0 <= now_ms - kept[-1].taken_ms < self._interval_ms and kept[-1].log_index >= self._wanted_index:
                 return kept[-1]
         if self._sealed_ms is None or not 0 <= now_ms - self._sealed_ms < self._interval_ms:

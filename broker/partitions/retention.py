@@ -15,7 +15,7 @@ from walrusmq.broker.partitions.remote_reads import HolderUnreachable
 from walrusmq.broker.partitions.rollovers import Rollovers
 from walrusmq.metrics import Metrics
 from walrusmq.protocol.errors import KafkaError, KafkaStorageError
-from walrusmq.runtime.clock import Clock
+from walrusmq.runtime.clock import Clock, is_ahead
 from walrusmq.runtime.time_slicer import TimeSlicer
 from walrusmq.segments.chain import expired
 from walrusmq.segments.leader.partition import Partition
@@ -24,9 +24,14 @@ from walrusmq.segments.segment import SealedSegment, place_of
 
 logger = logging.getLogger("walrusmq.retention")
 
+FROM_THE_FUTURE = (
+    "the oldest segment is dated in the future, so a clock is or was wrong. Correct the clock. The segment then "
+    "expires with the partition's next record, unless you delete its records sooner"
+)
+
 
 class _FileTimes:
-    """File modification times for one retention check. They give a segment's age if its records lack timestamps."""
+    """File modification times for one retention check. They give a segment's age if its timestamps don't."""
 
     def __init__(self, partition: Partition, now_ms: int, unreachable: set[tuple[int, ...]]) -> None:
         """``unreachable`` collects the sets of nodes that didn't answer in this check. They aren't asked again."""
@@ -37,12 +42,14 @@ class _FileTimes:
         self._known_id = 0
         """The segments up to this id were written no later than `_known_ms`."""
         self._known_ms = 0
+        self.ahead_ms = 0
+        """If a segment's age is unknown because its time and all later ones lie ahead: by how much."""
 
     async def written_ms(self, segment: SealedSegment) -> int:
         """Return the latest time at which a segment can have been written. Ask for segments from oldest to newest.
 
-        If the segment's file is lost or unreachable, the time of the next segment's file is used. An empty segment
-        counts as infinitely old.
+        If the segment's file is lost, unreachable or from the future, the time of the next segment's file is used. An
+        empty segment counts as infinitely old.
         """
         if not segment.size_bytes:
             return 0
@@ -52,19 +59,25 @@ class _FileTimes:
 
     async def _first_known(self, first: SealedSegment) -> tuple[int, int]:
         """The id and time of the first segment, from this one on, whose file has a time."""
-        partition = self._partition
+        partition, now_ms, ahead_ms = self._partition, self._now_ms, 0
         for place in range(place_of(self.sealed, first.id) or 0, len(self.sealed)):
             segment = self.sealed[place]
             if not segment.size_bytes or (segment.holders in self._unreachable and not segment.stored_key):
                 continue
+            if ahead_ms and is_ahead(segment.max_timestamp, now_ms):  # this node's clock may be behind all files
+                continue
             try:
-                return segment.id, await written_ms(partition, segment)
+                if not is_ahead(time_ms := await written_ms(partition, segment), now_ms):
+                    return segment.id, time_ms
+                ahead_ms = ahead_ms or time_ms - now_ms
             except KafkaStorageError as error:
                 if isinstance(error, HolderUnreachable):
                     self._unreachable.add(segment.holders)
                 if segment is first:
                     logger.warning("%s: segment %d expires with the next one: %s", partition, segment.id, error)
-        return partition.log.segment.id, open_written_ms(partition) or self._now_ms
+        if (open_ms := open_written_ms(partition)) is None or is_ahead(open_ms, now_ms):
+            open_ms, self.ahead_ms = now_ms, ahead_ms
+        return partition.log.segment.id, open_ms
 
 
 class Retention:
@@ -85,11 +98,19 @@ class Retention:
         self._rollovers = rollovers
         self._metrics = metrics
         self._slicer = slicer
+        self._held_up: set[Partition] = set()
+        """The partitions whose oldest segment is dated so far ahead that it stays for twice its retention or more."""
+
+    def problems(self) -> list[str]:
+        """For ``walrusmq doctor``. No topic is named, since ACLs may hide it."""
+        count = sum(not each.is_gone for each in self._held_up)
+        return [f"retention is held up in {count} of its partitions: {FROM_THE_FUTURE}"] if count else []
 
     async def apply(self) -> None:
         """Drop the segments that are past retention. A partition that fails is logged, and affects no other."""
         now_ms = self._clock.now_ms()
         unreachable: set[tuple[int, ...]] = set()
+        self._held_up = {each for each in self._held_up if not each.is_gone}
         async for partition in self._slicer.each(self._led):
             try:
                 if not partition.is_gone:
@@ -111,6 +132,11 @@ class Retention:
         # The partition may have moved, or its limits may have changed, while the files' times were being fetched.
         if partition.is_gone or partition.config != config:
             return
+        if not 0 <= config.retention_ms < times.ahead_ms:
+            self._held_up.discard(partition)
+        elif partition not in self._held_up:
+            self._held_up.add(partition)
+            logger.warning("%s: retention is held up: %s", partition, FROM_THE_FUTURE)
         if start is not None:
             await self._move_log_start(partition, start)
         # records may arrive already expired: seal them now, and the next check drops them, as in Kafka

@@ -20,6 +20,7 @@ from walrusmq.broker.restore import later_segments, new_image
 from walrusmq.broker.restore.first_batches import StoredGroups
 from walrusmq.broker.restore.from_tails import use_tails
 from walrusmq.broker.restore.source import Source, Sources, utc
+from walrusmq.runtime.clock import is_ahead, is_dated
 from walrusmq.segments.segment import place_of
 
 if TYPE_CHECKING:
@@ -205,13 +206,14 @@ class Survey:
 
     def summary(self, now_ms: int) -> str:
         taken_ms, counts = self.source.name.taken_ms, (f"{what} {count:,}" for what, count in self.counts().items())
-        return f"its snapshot of {utc(taken_ms)} ({in_words(now_ms - taken_ms)} old): {', '.join(counts)}"
+        age = "a clock is or was wrong" if is_ahead(taken_ms, now_ms) else f"{in_words(now_ms - taken_ms)} old"
+        return f"its snapshot of {utc(taken_ms)} ({age}): {', '.join(counts)}"
 
     def recency_lines(self, now_ms: int) -> list[str]:
         """The lines of the report that say how recent the restored records are."""
         topics = self._topics()
         times = (each.max_timestamp for topic in topics for chain in topic.partitions for each in chain.sealed)
-        newest_ms, lines = min(max(times, default=-1), now_ms), []
+        newest_ms, lines = min(max((each for each in times if is_dated(each, now_ms)), default=-1), now_ms), []
         if newest_ms >= 0:
             lines.append(f"the newest record is from {utc(newest_ms)} ({in_words(now_ms - newest_ms)} old)")
         if self.later_segments:

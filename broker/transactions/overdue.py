@@ -27,6 +27,7 @@ from walrusmq.protocol.messages.internal.claim_transactions import (
     OpenInPartition,
 )
 from walrusmq.protocol.records.markers import NO_NUMBER, Marker
+from walrusmq.runtime.clock import is_ahead
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.time_slicer import batches
 from walrusmq.segments.sync.commit import settles
@@ -62,6 +63,9 @@ class _Open(NamedTuple):
     first_offset: int
     last_seen_ms: int
 
+    def is_overdue(self, now_ms: int) -> bool:
+        return now_ms - self.last_seen_ms >= OVERDUE_MS or is_ahead(self.last_seen_ms, now_ms)
+
 
 class HangingTransactions:
     """Asks the coordinators about overdue transactions, and aborts one only if none of them claims it."""
@@ -91,7 +95,7 @@ class HangingTransactions:
 
     async def check(self) -> None:
         """Ask all coordinators about the overdue transactions, and abort those that none claims."""
-        before_ms = self._parts.clock.now_ms() - OVERDUE_MS
+        now_ms = self._parts.clock.now_ms()
         overdue: list[_Open] = []
         partition: Partition
         async for partition in self._parts.slicer.each(self._led):
@@ -100,7 +104,7 @@ class HangingTransactions:
             except KafkaError as error:
                 logger.warning("%s can't be checked for hanging transactions: %s", partition, error)
             else:
-                overdue += [each for each in found if each is not None and each.last_seen_ms <= before_ms]
+                overdue += [each for each in found if each is not None and each.is_overdue(now_ms)]
         try:
             for some in batches(overdue, MAX_ASKED):
                 for each, is_claimed in zip(some, await self._ask_all(some, aborts=False), strict=True):

@@ -24,6 +24,7 @@ from walrusmq.broker.transactions.transaction import (
     transaction_record,
 )
 from walrusmq.protocol.errors import ConcurrentTransactions, KafkaError, PolicyViolation
+from walrusmq.runtime.clock import is_ahead
 from walrusmq.runtime.fair_share import FairBudget
 from walrusmq.runtime.time_slicer import Steps
 
@@ -113,6 +114,8 @@ class TransactionShard:
         """Apply a stored record."""
         key = record.key.transactional_id
         stored = None if record.value is None else transaction_of(record.value)
+        if stored is not None and is_ahead(stored.updated_ms, self._taken_over_ms):
+            stored = stored._replace(updated_ms=self._taken_over_ms)
         entry = self._entries.setdefault(key, _Entry(None, self._taken_over_ms))
         self._apply(key, entry, stored)
         if stored is None:

@@ -12,6 +12,7 @@ from walrusmq.protocol.errors import (
     KafkaStorageError,
 )
 from walrusmq.protocol.records.scan import DamagedLog
+from walrusmq.runtime.clock import is_dated
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.log.partition_folder import LOG
 from walrusmq.segments.reads.lookups import first_in_chain, first_in_log
@@ -95,12 +96,14 @@ def open_written_ms(partition: Partition) -> int | None:
 def is_open_past(partition: Partition, timestamp: int) -> bool:
     """Whether the open segment has records, and all of them are older than `timestamp` (ms).
 
-    For records without timestamps, the file's modification time counts. Raises OSError.
+    For records without timestamps, or with one from the future, the file's modification time counts. Raises OSError.
     """
     log = partition.log
     if log.end_offset == log.segment.first_offset:
         return False
-    newest_ms = log.indexes.max_timestamp if log.indexes.max_timestamp >= 0 else open_written_ms(partition)
+    newest_ms: int | None = log.indexes.max_timestamp
+    if not is_dated(log.indexes.max_timestamp, partition.resources.clock.now_ms()):
+        newest_ms = open_written_ms(partition)
     return newest_ms is not None and newest_ms < timestamp
 
 

@@ -77,4 +77,6 @@ class Thresholds:
             return "entries"
         if log.position >= config.segment_bytes:
             return "bytes"
+        if log.started_ms > now_ms:  # the clock has gone back, so the age counts from now
+            log.started_ms = now_ms
         return "age" if now_ms - log.started_ms >= config.segment_ms else None

@@ -28,6 +28,7 @@ from walrusmq.protocol.errors import (
 from walrusmq.protocol.records.crc import crc32c
 from walrusmq.protocol.records.header import MAX_SEQUENCE, TRANSACTIONAL, BatchHeader
 from walrusmq.protocol.records.markers import NO_NUMBER, Marker
+from walrusmq.runtime.clock import is_ahead
 
 REMEMBERED_BATCHES = 5
 """As many as a producer may have in flight (max.in.flight.requests.per.connection with idempotence)."""
@@ -222,6 +223,8 @@ class Producers:
             for batch in state.batches:
                 if batch.base_sequence == base_sequence and batch.last_sequence == last_sequence:
                     return batch
+        if is_ahead(self._complete_ms - HAND_OVER_MS, now_ms) or is_ahead(self._crowded_ms, now_ms):
+            self._lower_future_times(now_ms)
         if self._refusals:
             self._refuse_behind(producer_id, epoch, base_sequence, now_ms)
         may_be_early = (
@@ -244,8 +247,8 @@ class Producers:
             raise InvalidProducerEpoch(f"producer {producer_id} sent epoch {epoch}, its epoch here is {state.epoch}")
         if epoch > state.epoch and base_sequence == 0:
             return None
-        is_ahead = epoch > state.epoch or comes_after(base_sequence, state.next_sequence)
-        if is_ahead and state.end_offset < self.restored_offset:
+        is_later = epoch > state.epoch or comes_after(base_sequence, state.next_sequence)
+        if is_later and state.end_offset < self.restored_offset:
             return None
         expected = state.next_sequence if epoch == state.epoch else 0
         raise OutOfOrderSequenceNumber(
@@ -342,6 +345,8 @@ class Producers:
         refusal = self._refusals.get(producer_id)
         if refusal is None:
             return
+        if is_ahead(refusal.until_ms - REFUSAL_MS, now_ms):
+            self._lower_future_times(now_ms)
         if self._awake_ms(now_ms) >= refusal.until_ms:
             del self._refusals[producer_id]
         elif refusal.epoch == epoch and comes_after(base_sequence, refusal.base_sequence):
@@ -399,6 +404,7 @@ class Producers:
 
     def snapshot(self, now_ms: int) -> Snapshot:
         """The current state, without producers that have expired."""
+        self._lower_future_times(now_ms)
         oldest = now_ms - self.expiration_ms
         return [
             ProducerSnapshot(key, each.epoch, each.last_seen_ms, tuple(each.batches), each.sender, each.transactions)
@@ -454,8 +460,23 @@ class Producers:
         self._totals.change(count, count + 1)
         return state
 
+    def _lower_future_times(self, now_ms: int) -> None:
+        """After a wrong clock, let everything that is dated in the future count from now."""
+        awake_ms = self._awake_ms(now_ms)
+        self._complete_ms = min(self._complete_ms, awake_ms + HAND_OVER_MS)
+        self._crowded_ms = min(self._crowded_ms, now_ms + CROWDED_MS)
+        for producer_id, refusal in self._refusals.items():
+            if is_ahead(refusal.until_ms - REFUSAL_MS, now_ms):
+                self._refusals[producer_id] = refusal._replace(until_ms=awake_ms + REFUSAL_MS)
+        for state in self._states.values():
+            if is_ahead(state.last_seen_ms, now_ms):
+                state.last_seen_ms = now_ms
+            if is_ahead(state.transactions.marker_ms, now_ms):
+                state.transactions = state.transactions._replace(marker_ms=now_ms)
+
     def _make_room(self, now_ms: int) -> None:
         """Evict expired producers, then the longest idle ones of the sender with the most producers."""
+        self._lower_future_times(now_ms)
         states = {key: state for key, state in self._states.items() if not state.must_stay(now_ms)}
         expired = now_ms - self.expiration_ms
         of_sender = Counter(state.sender for state in states.values())

@@ -11,6 +11,20 @@ perf_counter = system.perf_counter
 """Like ``time.perf_counter``, but freezegun can't replace it."""
 
 
+AHEAD_MS = 60_000
+"""How far the clocks of healthy machines may differ."""
+
+
+def is_ahead(time_ms: int, now_ms: int) -> bool:
+    """Whether a past event is dated in the future. One of the two clocks is wrong, so the time says nothing."""
+    return time_ms > now_ms + AHEAD_MS
+
+
+def is_dated(timestamp: int, now_ms: int) -> bool:
+    """Whether a record's timestamp tells its age: it has one, and that isn't ahead."""
+    return 0 <= timestamp <= now_ms + AHEAD_MS
+
+
 class Clock(Protocol):
     """Wall time for timestamps, and monotonic time for timeouts."""
 

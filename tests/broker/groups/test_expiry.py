@@ -224,3 +224,16 @@ def test_the_cursor_of_get_lasts_as_long_as_its_entries(tmp_path: Path) -> None:
         assert group_ids(node) == set()
 
     run(tmp_path, first, second)
+
+
+def test_an_offset_from_the_future_ages_from_when_it_is_noticed(tmp_path: Path) -> None:
+    async def first(node: Node, wire: Wire, clock: MovedClock) -> None:
+        clock.ms += 100 * RETENTION_MS
+        assert await commit(wire, "g", 1) == 0
+        clock.ms -= 100 * RETENTION_MS
+        for step_ms, offset in ((0, 1), (RETENTION_MS - 1, 1), (1, -1)):
+            clock.ms += step_ms
+            await node.coordinator.expire_offsets()
+            assert await committed(wire, "g") == (offset, "")
+
+    run(tmp_path, first)

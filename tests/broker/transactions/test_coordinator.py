@@ -371,6 +371,19 @@ async def test_idle_ids_expire_and_give_their_memory_back(tmp_path: Path) -> Non
         assert coordinator.memory.used == 0
 
 
+async def test_an_id_from_the_future_ages_from_the_next_start(tmp_path: Path) -> None:
+    clock = StoppedClock()
+    async with node_with_topic(tmp_path, clock=clock) as (node, wire):
+        await started(wire, "idle")
+    clock.ms -= 86_400_000
+    async with node_with_topic(tmp_path, clock=clock, transactional_id_expiration_ms=1000) as (node, wire):
+        coordinator = node.services.transactions()
+        await until(lambda: not coordinator.is_loading)
+        clock.seconds += 1.1
+        await coordinator.expire_ids()
+        assert await node.slicer.run(coordinator.transactions()) == []
+
+
 async def test_the_ids_that_have_been_idle_longest_make_room_for_new_ones(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from support.clocks import MovedClock
 from support.copied_topic import Nodes, copied_topic
 from support.embedded import Wire, batch_of, create_topic, running_node
 from support.embedded_clusters import roll
@@ -170,6 +171,16 @@ async def test_a_hanging_transaction_is_aborted_once_it_is_overdue(
         assert await Route([node]).committed("t") == []
         await until(lambda: node.metrics.hanging_transactions == 1)
     assert "t-0: aborted the transaction of producer 999 that began at offset 0" in caplog.text
+
+
+async def test_a_hanging_transaction_from_the_future_counts_as_overdue(tmp_path: Path) -> None:
+    clock = MovedClock(2_000_000_000_000)
+    async with running_node(tmp_path, clock=clock) as node, await Wire.to(node) as wire:
+        await create_topic(wire, "t")
+        await open_without_coordinator(node, 999)
+        clock.ms -= 1_800_000
+        await node.services.transaction_peers().overdue.check()
+        assert node.metrics.hanging_transactions == 1
 
 
 @pytest.mark.parametrize(

@@ -272,3 +272,16 @@ def test_verdicts_match_a_model(traffic: list[tuple[int, int, int, int]], start:
             with pytest.raises(expected):
                 log.append(sequence, entries, id=id, epoch=epoch)
         log.producers.restore(decode_snapshot(encode_snapshot(log.producers.snapshot(NOW_MS))))
+
+
+def test_after_a_wrong_clock_waits_and_ages_count_from_now() -> None:
+    log, ahead_ms = Log(), NOW_MS + 100 * DAY_MS
+    log.append(0, now_ms=ahead_ms)
+    log.producers.await_hand_over(ahead_ms)
+    log.producers.refuse(8, 0, 0, KafkaStorageError("full"), ahead_ms)
+    with pytest.raises(NotLeaderOrFollower):
+        log.append(2)
+    with pytest.raises(OutOfOrderSequenceNumber):
+        log.append(2, now_ms=NOW_MS + HAND_OVER_MS)
+    assert log.producers.refused(NOW_MS + REFUSAL_MS) == []
+    assert log.producers.snapshot(NOW_MS + DAY_MS) == []

@@ -24,6 +24,7 @@ from simulation.brokers.mistakes import Edit, _edited
 from simulation.brokers.plan import Plan
 from simulation.brokers.wire import RETRY_S, Client, Unanswered
 from simulation.brokers.world import STARTS, BrokerWorld
+from simulation.brokers.wrong_clocks import HOUR_MS
 from simulation.events import US_PER_S
 from simulation.statistics import Statistics
 from simulation.violations import Violation
@@ -62,7 +63,6 @@ GRACE_MS = 1_500
 STORED_S = 8
 """Enough for a tail and a snapshot, or else for a seal and its upload."""
 TRANSACTION_MS = 3_000
-HOUR_MS = 3_600_000
 QUICKER = (
     (assembly, "CHECK_S", 0.5),
     (backlog, "GRACE_MS", GRACE_MS),

@@ -17,7 +17,7 @@ from dataclasses import replace
 from typing import Any
 
 from greenlet import getcurrent
-from simulation.brokers import registry, shares, system
+from simulation.brokers import registry, shares, system, wrong_clocks
 from simulation.brokers.administrator import Operator
 from simulation.brokers.bit_rot import BitRot
 from simulation.brokers.careless import healthy_turmoil
@@ -164,6 +164,7 @@ class BrokerWorld:
             "transaction.state.log.num.partitions": 2,
             "auto.leader.rebalance.enable": not plan.assigned,
             **shares.SETTINGS,
+            **wrong_clocks.SETTINGS,
         }
         if plan.copies == 1:
             given |= {"default.replication.factor": 1, "offsets.topic.replication.factor": 1}
@@ -274,6 +275,7 @@ class BrokerWorld:
         self.queue.start()
         self.run_for(US_PER_S // 2)
         pause_in_some_seeds(self)
+        wrong_clocks.jump_in_some_seeds(self)
         if not fill_in_some_seeds(self):
             self.sick_disks.last()
         self.faults.begin()

@@ -1,6 +1,7 @@
 """Scripts for orders of events that random seeds rarely reach. Importing this package adds them all to `PLANS`."""
 
 from simulation.brokers.scenarios import (
+    clocks,
     disks,
     failovers,
     flipped_bits,
@@ -15,6 +16,7 @@ from simulation.brokers.scene import PLANS
 
 __all__ = [
     "PLANS",
+    "clocks",
     "disks",
     "failovers",
     "flipped_bits",
