@@ -8,13 +8,12 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from typing import Any, Self
-from urllib.request import urlopen
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
-from prometheus_client.parser import text_string_to_metric_families
 from testcontainers.core.network import Network
 
+from benchmarks.target import metrics_at
 from walrusmq.testing import WalrusMQContainer
 
 HTTP_PORT = 9094
@@ -51,12 +50,7 @@ def http_address(node: WalrusMQContainer) -> str:
 
 def metrics(node: WalrusMQContainer) -> dict[str, float]:
     """The node's metrics by name, each summed over its labels."""
-    sums: dict[str, float] = {}
-    with urlopen(f"http://{http_address(node)}/metrics", timeout=PATIENCE_S) as page:
-        for family in text_string_to_metric_families(page.read().decode()):
-            for sample in family.samples:
-                sums[sample.name] = sums.get(sample.name, 0) + sample.value
-    return sums
+    return metrics_at(http_address(node))
 
 
 class ContainerCluster(ExitStack):

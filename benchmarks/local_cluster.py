@@ -14,7 +14,7 @@ from pathlib import Path
 
 from confluent_kafka.cimpl import NewTopic
 
-from benchmarks.target import PATIENCE_S, POLL_S, Target, logged, serve_command, spawn, wait_ready
+from benchmarks.target import PATIENCE_S, POLL_S, Target, logged, metrics_at, serve_command, spawn, wait_ready
 from walrusmq.client import Admin
 from walrusmq.protocol.messages.describe_quorum import (
     DescribeQuorumRequest,
@@ -34,6 +34,7 @@ class LocalNode:
         self.folder = folder
         self.schema_registry = ""
         """The address of its schema registry, if it has one."""
+        self._http = ""
         self._program = program
         self._settings = settings
         self._process: subprocess.Popen[bytes]
@@ -52,6 +53,7 @@ class LocalNode:
         if "gateway.listen" in self._settings:
             self._settings["gateway.listen"] = str(details["gateway_listen"])
         self.schema_registry = str(details.get("schema_registry_url") or "").removeprefix("http://")
+        self._http = str(details.get("http_listen"))
         return took_s
 
     def stop(self) -> None:
@@ -78,6 +80,10 @@ class LocalNode:
         made = target.admin.create_topics(topics, operation_timeout=PATIENCE_S, request_timeout=PATIENCE_S)
         for future in made.values():
             future.result(PATIENCE_S)
+
+    def metrics(self) -> dict[str, float]:
+        """The node's metrics by name, each summed over its labels."""
+        return metrics_at(self._http)
 
     @property
     def pid(self) -> int:

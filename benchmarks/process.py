@@ -38,6 +38,13 @@ def resident_mb(pid: int) -> float:
     return pages * os.sysconf("SC_PAGE_SIZE") / BYTES_PER_MB
 
 
+def peak_mb(pid: int) -> float:
+    """Return the process's peak resident memory since the last call."""
+    status = dict(line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
+    Path(f"/proc/{pid}/clear_refs").write_text("5")
+    return int(status["VmHWM"].split()[0]) / 1000
+
+
 @dataclass(slots=True)
 class Usage:
     """CPU seconds of the broker and of this process over an interval; the broker's are None if unknown."""

@@ -12,7 +12,6 @@ import shutil
 import signal
 import tempfile
 import time
-from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
@@ -20,7 +19,7 @@ from confluent_kafka.cimpl import NewTopic
 
 from benchmarks import target
 from benchmarks.local_cluster import LocalNode
-from benchmarks.process import cpu_s
+from benchmarks.process import cpu_s, peak_mb
 from benchmarks.report import machine
 from walrusmq.blocking import Admin
 from walrusmq.broker.metadata.commands import ResourceType
@@ -77,25 +76,10 @@ def snapshots(bucket: Path) -> list[Path]:
     return [each for each in bucket.glob("*/snapshots/*") if "#" not in each.name]
 
 
-def wait_for(is_done: Callable[[], object]) -> None:
-    deadline = time.monotonic() + PATIENCE_S
-    while not is_done():
-        if time.monotonic() > deadline:
-            raise RuntimeError("the node doesn't finish")
-        time.sleep(POLL_S)
-
-
 def is_idle(pid: int) -> bool:
     before_s = cpu_s(pid)
     time.sleep(2 * POLL_S)
     return cpu_s(pid) - before_s < 2 * IDLE_CPU_S
-
-
-def peak_mb(pid: int) -> float:
-    """Return the process's peak resident memory since the last call."""
-    status = dict(line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
-    Path(f"/proc/{pid}/clear_refs").write_text("5")
-    return int(status["VmHWM"].split()[0]) / 1000
 
 
 def measure(segments: int) -> list[float]:
@@ -113,11 +97,11 @@ def measure(segments: int) -> list[float]:
         try:
             pid = node.target.pid
             assert pid is not None
-            wait_for(lambda: is_idle(pid))
+            target.wait_for(lambda: is_idle(pid))
             figures = [cpu_s(pid), peak_mb(pid)]
             with Admin(node.target.bootstrap) as admin:
                 admin.ask(alter_request(ResourceType.BROKER, "", {"remote.snapshot.interval.ms": "3600000"}))
-            wait_for(lambda: snapshots(bucket) and is_idle(pid))
+            target.wait_for(lambda: is_idle(pid) and snapshots(bucket))
             figures += [cpu_s(pid) - figures[0], peak_mb(pid)]
         finally:
             node.stop()

@@ -9,16 +9,20 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
+from urllib.request import urlopen
 
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
+from prometheus_client.parser import text_string_to_metric_families
 
 PATIENCE_S = 30.0
 POLL_S = 0.002
+SLOW_POLL_S = 0.1
+"""For conditions that cost the broker some work."""
 LOG_NAME = "broker.log"
 #: Only this many partitions of a large topic are measured.
 MAX_ASKED_PARTITIONS = 64
@@ -105,6 +109,25 @@ def own_broker(settings: Mapping[str, str], prefix: Sequence[str] = ()) -> Itera
             process.terminate()
             process.wait(PATIENCE_S)
             sys.stderr.write(logged(folder))
+
+
+def metrics_at(address: str) -> dict[str, float]:
+    """A node's metrics by name, each summed over its labels."""
+    sums: dict[str, float] = {}
+    with urlopen(f"http://{address}/metrics", timeout=PATIENCE_S) as page:
+        for family in text_string_to_metric_families(page.read().decode()):
+            for sample in family.samples:
+                sums[sample.name] = sums.get(sample.name, 0) + sample.value
+    return sums
+
+
+def wait_for(is_done: Callable[[], object]) -> None:
+    """Raises RuntimeError after `PATIENCE_S`."""
+    deadline = time.monotonic() + PATIENCE_S
+    while not is_done():
+        if time.monotonic() > deadline:
+            raise RuntimeError("the broker doesn't finish")
+        time.sleep(SLOW_POLL_S)
 
 
 def wait_ready(process: subprocess.Popen[bytes], ready: Path) -> dict[str, object]:

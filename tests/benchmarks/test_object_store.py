@@ -24,3 +24,11 @@ def test_the_growth_with_stored_segments_has_a_row_for_each_size() -> None:
     command = [sys.executable, "-m", "benchmarks.stored_segments", "--segments", "50", "500"]
     done = subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True, text=True, check=True)
     assert [line.split(" | ")[0] for line in done.stdout.splitlines()[-3:-1]] == ["| 50", "| 500"]
+
+
+@pytest.mark.soak
+def test_quiet_partitions_gain_no_segments_and_upload_each_byte_a_few_times() -> None:
+    command = [sys.executable, "-m", "benchmarks.tails", "--load", "3", "30000", "16"]
+    done = subprocess.run(command, cwd=Path(__file__).parents[2], capture_output=True, text=True, check=True)
+    segments, ratio = done.stdout.splitlines()[-1].split(" | ")[3:5]
+    assert (segments, 2 < float(ratio) < 8) == ("3", True)
