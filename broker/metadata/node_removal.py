@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterator
 from dataclasses import replace
-from itertools import cycle, takewhile
-from operator import attrgetter
+from itertools import cycle
 from typing import NamedTuple
 
 from walrusmq.broker.metadata.command_checks import check_incarnation, incarnations_of, node_set
@@ -13,7 +12,7 @@ from walrusmq.broker.metadata.commands import NEVER_REGISTERED, RemoveNode
 from walrusmq.broker.metadata.image_parts import PartitionImage, TopicImage
 from walrusmq.broker.metadata.image_state import ImageState
 from walrusmq.broker.metadata.refusals import NodeInUse, NodeNotRegistered
-from walrusmq.broker.metadata.tails import Tail, of_segment
+from walrusmq.broker.metadata.tails import stored_of
 from walrusmq.broker.metadata.transaction_facts import pass_on_aborts
 from walrusmq.protocol.errors import PolicyViolation
 from walrusmq.runtime.time_slicer import Steps
@@ -50,7 +49,7 @@ def offsets_only_on(image: ImageState, partition: PartitionImage, gone: Containe
         trusted = image.trusted_members(partition) if opened.is_replicated else ()
         if all(member in gone for member in trusted):
             has_heir = any(member not in gone and member in image.nodes for member in opened.members)
-            stored = [] if has_heir else [each.end_offset for each in _stored_tails(partition)]
+            stored = [] if has_heir else [each.end_offset for each in stored_of(partition.tails, partition.open.id)]
             ranges.append(Offsets(max(opened.first_offset, partition.log_start_offset, *stored), None))
     merged: list[Offsets] = []
     for each in ranges:
@@ -59,11 +58,6 @@ def offsets_only_on(image: ImageState, partition: PartitionImage, gone: Containe
         else:
             merged.append(each)
     return merged
-
-
-def _stored_tails(partition: PartitionImage) -> list[Tail]:
-    """The open segment's tails, up to the first that is lost."""
-    return list(takewhile(attrgetter("stored_key"), of_segment(partition.tails, partition.open.id)))
 
 
 def check_registration(image: ImageState, node_id: int, incarnation: int) -> None:
@@ -156,7 +150,7 @@ def _after_gap(image: ImageState, topic: TopicImage, partition: PartitionImage, 
 
 def _keep_tails(partition: PartitionImage, changed: PartitionImage) -> None:
     """Put the tails of the lost open segment before its successor, as sealed segments."""
-    tails, opened = _stored_tails(partition), changed.open
+    tails, opened = stored_of(partition.tails, partition.open.id), changed.open
     kept = [each for each in tails if each.end_offset > partition.log_start_offset]
     changed.sealed += [
         replace(each.as_segment(), id=number, leader=partition.open.leader)

@@ -1,13 +1,16 @@
 """*Tails* are the pieces of an open segment that are in the object store. No I/O.
 
 A segment's tails follow each other from its first byte. They stay in the metadata until the whole segment is uploaded.
-Only a restore reads them, or a cluster that has lost all copies of the segment.
+Only a restore reads them, or a node that finds no other copy of their records.
 """
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from itertools import takewhile
+from operator import attrgetter
 from typing import NamedTuple
 
 from walrusmq.broker.metadata.commands import CommandTail
@@ -72,6 +75,24 @@ def image_tail(saved: CommandTail) -> Tail:
 
 def of_segment(tails: Iterable[Tail], segment_id: int) -> list[Tail]:
     return [each for each in tails if each.segment_id == segment_id]
+
+
+def stored_of(tails: Iterable[Tail], segment_id: int) -> list[Tail]:
+    """A segment's tails, up to the first that is lost."""
+    return list(takewhile(attrgetter("stored_key"), of_segment(tails, segment_id)))
+
+
+def extended(segment: SealedSegment, tails: Sequence[Tail]) -> SealedSegment:
+    """The metadata of a segment that ends with its tails, because its file has lost the records in the last ones."""
+    newest = max(tails, key=attrgetter("max_timestamp"))
+    return replace(
+        segment, end_offset=tails[-1].end_offset, size_bytes=tails[-1].end_position,
+        max_timestamp=newest.max_timestamp, max_timestamp_offset=newest.max_timestamp_offset,
+        abort_count=sum(each.abort_count for each in tails),
+        crossing_aborts=tuple(
+            abort for each in tails for abort in each.crossing_aborts if abort.first_offset < segment.first_offset
+        ),
+    )  # fmt: skip
 
 
 def begin_of_next(tails: Sequence[Tail], end_position: int) -> int:

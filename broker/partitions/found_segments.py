@@ -27,6 +27,7 @@ from walrusmq.broker.metadata.image import ClusterImage
 from walrusmq.broker.metadata.image_parts import TopicImage
 from walrusmq.broker.metadata.placement import is_compacted
 from walrusmq.broker.metadata.proposer import Proposer
+from walrusmq.broker.metadata.tails import extended, stored_of
 from walrusmq.broker.metadata.transaction_facts import command_aborts
 from walrusmq.broker.partitions.led_partitions import LedPartitions
 from walrusmq.broker.partitions.rollovers import RETRY_S, Rollovers, rollover_command
@@ -144,7 +145,21 @@ class StartupRepair:
         """Whether the files may differ from the metadata. After a clean stop, only compaction causes that."""
         opener, key, partition = self._store.opener, (topic.id, index), topic.partitions[index]
         is_compacted_here = is_compacted(topic, self._settings) and opener.has_files(key)
-        return is_compacted_here or opener.may_have_lost(key, partition.sealed, partition.open)
+        may_have_lost = opener.may_have_lost(key, partition.sealed, partition.open)
+        return is_compacted_here or may_have_lost or self._ends_before_tails(topic, index)
+
+    def _ends_before_tails(self, topic: TopicImage, index: int) -> bool:
+        """Whether the open log lacks records that the object store has."""
+        partition = self._image.partition(topic.id, index)
+        if not (tails := stored_of(partition.tails, partition.open.id)):
+            return False
+        try:
+            size = self._store.files.size_of(
+                self._store.folder_of(topic.name, topic.id, index).file(tails[0].segment_id, LOG)
+            )
+        except OSError:  # opening the partition reports it
+            return False
+        return (size or 0) < tails[-1].end_position
 
     async def _check_or_postpone(self, led: LedPartitions, topic: TopicImage, index: int) -> None:
         try:
@@ -167,6 +182,13 @@ class StartupRepair:
     async def _has_lost_end(self, topic: TopicImage, index: int) -> bool:
         """Whether the open log is missing or short, so that nobody knows its last offset. Raises OSError."""
         store, key, partition = self._store, (topic.id, index), self._image.partition(topic.id, index)
+        if self._ends_before_tails(topic, index):
+            logger.error(
+                "%s-%d has lost the end of its open segment. What the object store has is brought back, and the "
+                "partition continues after a gap in its offsets",
+                topic.name, index,
+            )  # fmt: skip
+            return True
         if not store.opener.may_have_lost(key, partition.sealed, partition.open):
             return False
         verdict = await store.background.run(store.opener.check_size(topic.name, key, partition.sealed, partition.open))
@@ -185,7 +207,7 @@ class StartupRepair:
             if not is_compacted(topic, self._settings):
                 chain = list(partition.sealed), partition.open, partition.log_start_offset
                 await self._store.background.run(partial(found.set_aside_given_up, *chain))
-            if found.has_log(partition.open.id):
+            if found.has_log(partition.open.id) or stored_of(partition.tails, partition.open.id):
                 await self._seal(topic, index, found, leader_epoch=partition.open.leader_epoch)
             first_offset = self._image.partition(topic.id, index).open.first_offset
             await self._seal(topic, index, found, min_end_offset=offset_beyond(first_offset, self._clock.now_ms()))
@@ -226,8 +248,13 @@ class StartupRepair:
         """Seal the open segment. The next one has ``leader_epoch``, or else a new epoch."""
         partition = self._image.partition(topic.id, index)
         opened, min_end_offset = partition.open, max(min_end_offset, partition.log_start_offset)
+        tails = stored_of(partition.tails, opened.id)
+        min_end_offset = max([min_end_offset, *(each.end_offset for each in tails)])
         sealing = partial(found.seal, list(partition.sealed), opened, min_end_offset)
         segment, still_open = await self._store.background.run(sealing)
+        if tails and segment.size_bytes < tails[-1].end_position and segment.end_offset == tails[-1].end_offset:
+            # The file is then too short for its segment, and is repaired from the tails.
+            segment, still_open = extended(segment, tails), tails[-1].transactions
         keeps_epoch = leader_epoch is not None and leader_epoch <= opened.leader_epoch
         reason = RolloverReason.MANUAL if keeps_epoch else RolloverReason.RECOVERY
 

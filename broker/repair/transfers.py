@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypeVar
 
 from walrusmq.broker.metadata.holders import live_holders
 from walrusmq.broker.metadata.image import ClusterImage, StaleMove
+from walrusmq.broker.metadata.tails import of_segment
 from walrusmq.broker.repair.copy_reads import CopyReads, LogName
 from walrusmq.consensus.transport.errors import TransportError
 from walrusmq.protocol.errors import (
@@ -341,7 +342,7 @@ class Transfers:
                 copy = await self.begin_copy(held)
                 failures = await self._pull_gaps(held, copy, sources)
                 is_cut_off = sources and all(isinstance(failures.get(each), TransportError) for each in sources)
-                if is_cut_off and not segment.stored_key:
+                if is_cut_off and not self._objects_of(held):
                     raise ReplicaNotAvailable(f"no node can be reached ({'; '.join(_described(failures))})")
                 while not copy.is_whole:
                     self._check_wanted(held)
@@ -442,7 +443,7 @@ class Transfers:
         """Get at least the next batch, from the first source that has it intact. Raises as `complete`."""
         begin, problems = copy.position, []
         kind: type[KafkaError] = CorruptMessage
-        sources = [*sources, STORE] if transfer.held.segment.stored_key else sources
+        sources = [*sources, STORE] if self._objects_of(transfer.held) else sources
         for source in sorted(sources, key=lambda each: each != transfer.source):
             try:
                 problem = await self._pull_from(source, transfer.held, copy)
@@ -466,7 +467,7 @@ class Transfers:
         begin, log, end = copy.position, LogName(*held.key), held.segment.size_bytes
         while copy.position == begin:
             if source == STORE:
-                data = await self._stored().read_log(held.segment, copy.wanted_position)
+                data = await self._read_stored(held, copy.wanted_position)
             else:
                 data = await self._copy_reads.read(source, log, LOG, copy.wanted_position, end)
             if not data:
@@ -476,6 +477,22 @@ class Transfers:
                 return damage
         return None
 
+    def _objects_of(self, held: LocalSegment) -> list[tuple[int, SealedSegment]]:
+        """What the object store has of a log, each with its first byte: the whole, or else its tails."""
+        segment, topic = held.segment, self._image.topics.get(held.topic_id)
+        if segment.stored_key:
+            return [(0, segment)]
+        if segment.generation or topic is None or self.stored is None:
+            return []
+        tails = of_segment(topic.partitions[held.index].tails, segment.id)
+        return [(each.position, each.as_segment()) for each in tails if each.stored_key]
+
+    async def _read_stored(self, held: LocalSegment, position: int) -> bytes:
+        for start, stored in self._objects_of(held):
+            if start <= position < start + stored.size_bytes:
+                return await self._stored().read_log(stored, position - start)
+        return b""
+
     def _stored(self) -> StoredLogs:
         if self.stored is None:
             raise KafkaStorageError("this node has no remote.storage.url")
@@ -483,7 +500,7 @@ class Transfers:
 
     async def _written_ms(self, source: int, held: LocalSegment) -> int:
         if source == STORE:
-            return await self._stored().written_ms(held.segment)
+            return await self._stored().written_ms(held.segment) if held.segment.stored_key else -1
         try:
             return await self._copy_reads.written_ms(source, LogName(*held.key))
         except TransportError as error:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import os
+import shutil
 from contextlib import asynccontextmanager
+from pathlib import Path
 
 import pytest
 from support.buckets import MemoryBucket
@@ -156,6 +159,33 @@ async def test_a_lost_tail_is_uploaded_again(tmp_path, bucket):
         await next_snapshot(old)
     async with restored(tmp_path, bucket) as new:
         assert await values(new) == [b"a" * 500, b"b"]
+
+
+def flip_bit(log):
+    log.write_bytes(log.read_bytes().replace(b"aaaa", b"aaba", 1))
+
+
+@pytest.mark.parametrize(
+    "harm",
+    [flip_bit, Path.unlink, lambda log: os.truncate(log, 100), lambda log: shutil.rmtree(log.parents[1])],
+    ids=["damaged", "missing", "short", "no topics folder"],
+)
+@pytest.mark.parametrize("is_clean", [False, True], ids=["killed", "stopped"])
+async def test_the_only_copy_of_an_open_segment_is_repaired_from_its_tails(tmp_path, bucket, harm, is_clean):
+    async with tailing(tmp_path, bucket) as old, await Wire.to(old) as wire:
+        await store(old, b"a" * 2000)
+        aborted = await TransactionalProducer.started(wire)
+        assert [await aborted.write("t", b"aborted"), await aborted.abort()] == [0, 0]
+        await until(lambda: not old.led.get("t", 0).log.transactions.open)
+        await store(old, b"b")
+        log = Path(old.led.get("t", 0).log.file.path)
+        if is_clean:
+            await old.stop()
+    for journal in log.parents[1].glob("journal-*") if harm is flip_bit else ():
+        journal.write_bytes(journal.read_bytes().replace(b"aaaa", b"aaba", 1))
+    harm(log)
+    async with running_node(tmp_path / "old", **in_memory(bucket, **QUICK)) as node:
+        assert await committed_values(node) == [b"a" * 2000, b"b"]
 
 
 @pytest.mark.parametrize("part", ["/tails/", "/snapshots/"])

@@ -449,6 +449,25 @@ class StoreWorld(BrokerWorld):
         self.run_until(self._not_serving, STARTS)
         self.write(cluster)
 
+    def lose_log(self, cluster: Cluster) -> None:
+        """The only copy of the open segment is cut short after a clean stop. Its tails bring everything back."""
+        self.trickle(cluster)
+        self._chance.choice([self.write, self.transact])(cluster)
+        machine = cluster.machines[0]
+        partition = machine.node.led.by_name.get(cluster.topic, {}).get(0)
+        if len(cluster.machines) > 1 or self._harmed or not partition.log.position:
+            return
+        log_path = partition.log.file.path
+        machine.stop(US_PER_S)
+        self.run_until(lambda: machine.node, STARTS, 10_000)
+        for path, file in machine.disk.files(TOPICS):
+            if path == log_path:
+                del file.cached[self._chance.randrange(len(file.cached)) :]
+                file.sync(file.cached)
+        self._pause(1)
+        self.run_until(self._not_serving, STARTS)
+        self.write(cluster)
+
     def wrong_clock(self, cluster: Cluster) -> None:
         """The clocks are hours off for a while, during which a segment begins and a snapshot is taken."""
         by_ms = self._chance.choice([8, 8, -8]) * HOUR_MS
@@ -630,7 +649,7 @@ ACTIONS = (
 )  # fmt: skip
 TAIL_ACTIONS = (
     "trickle", "transact", "transact", "crash", "crash", "wrong_clock", "restore_later", "restore_later",
-    "restore_older",
+    "restore_older", "lose_log", "lose_log",
 )  # fmt: skip
 
 
@@ -669,6 +688,12 @@ STORE_MISTAKES = (
         Plot(("clone", "write", "outage", "write", "outage")),
         KEPT,
         (Edit("broker.object_store.turns:Turns.verify", "            if is_own:", "            if True:"),),
+    ),
+    StoreMistake(
+        "a restore forgets the transactions that are open where the tails end",
+        Plot(("transact", "restore") * 4, upload_ms=300, segment_entries=1_000),
+        COMMITTED,
+        (Edit("broker.restore.from_tails:_insert", "transactions=last.transactions)", "transactions=())"),),
     ),
 )
 
