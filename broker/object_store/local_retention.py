@@ -93,19 +93,21 @@ class LocalRetention:
     def _candidates(self, partition: Partition, before_ms: int) -> Steps[list[tuple[SealedSegment, bool]]]:
         """List the segments that may be past local retention, oldest first. Each has a flag: true if it surely is.
 
-        For a segment without timestamps, or with one from the future, the caller must check the file's age. As in
-        Kafka, a segment is due by size if the later segments alone reach the limit.
+        For a segment without timestamps, or with one from the future, the caller must check the file's age. The
+        latter is also due once a later segment is. As in Kafka, a segment is due by size if the later segments
+        alone reach the limit.
         """
         config, later_bytes, found = partition.config, partition.log.position, []
-        now_ms = self._parts.clock.now_ms()
+        now_ms, is_later_due = self._parts.clock.now_ms(), False
         for segment in partition.chain.sealed[::-1]:
             if segment.stored_key and self._staying(partition, segment) != segment.holders:
                 if 0 <= config.local_retention_bytes <= later_bytes:
                     found.append((segment, True))
                 elif config.local_retention_ms >= 0 and not is_dated(segment.max_timestamp, now_ms):
-                    found.append((segment, False))
+                    found.append((segment, is_later_due and segment.max_timestamp >= 0))
                 elif config.local_retention_ms >= 0 and segment.max_timestamp < before_ms:
                     found.append((segment, True))
+            is_later_due = is_later_due or 0 <= segment.max_timestamp < before_ms
             later_bytes += segment.size_bytes
             yield
         return found[::-1]

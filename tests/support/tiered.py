@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +14,7 @@ from support.waiting import until
 
 from walrusmq.broker.metadata.commands import NamedValue, ResourceType, SetConfigs
 from walrusmq.broker.node import Node
+from walrusmq.broker.object_store.uploads import Uploads
 
 QUICK: dict[str, Any] = {**SETTINGS, "log_retention_check_interval_ms": 50, "log_cleaner_backoff_ms": 20}
 
@@ -50,3 +51,14 @@ async def fetch_error(node: Node, offset: int = 0) -> int:
 
 def warnings(node: Node) -> str:
     return "\n".join(node.monitoring.readiness.warnings())
+
+
+def hold_uploads(monkeypatch: Any, is_held: Callable[[Any], object]) -> None:
+    """Make the upload of a sealed segment wait while ``is_held`` says so."""
+    upload = Uploads._upload
+
+    async def held(self, current):
+        await until(lambda: not is_held(current))
+        return await upload(self, current)
+
+    monkeypatch.setattr(Uploads, "_upload", held)

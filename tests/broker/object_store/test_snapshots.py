@@ -13,23 +13,13 @@ from support.embedded_clusters import roll
 from support.reading import read_compacted
 from support.restores import commit, kept, next_snapshot, old_node, restored_node, seal, values
 from support.sealed_copies import sealed
+from support.tiered import hold_uploads
 from support.waiting import until
 
 from walrusmq.broker.metadata.commands import DeleteTopic
 from walrusmq.broker.object_store import snapshots
 from walrusmq.broker.object_store.snapshot_objects import SnapshotName
-from walrusmq.broker.object_store.uploads import Uploads
 from walrusmq.client import Admin
-
-
-def hold_uploads(monkeypatch, is_held):
-    upload = Uploads._upload
-
-    async def held(self, current):
-        await until(lambda: not is_held(current))
-        return await upload(self, current)
-
-    monkeypatch.setattr(Uploads, "_upload", held)
 
 
 async def test_objects_stay_until_the_last_snapshot_that_names_them_expires(tmp_path):

@@ -9,18 +9,21 @@ from pathlib import Path
 
 import pytest
 from support.buckets import MemoryBucket
-from support.embedded import Wire, create_topic, running_node
+from support.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.embedded_clusters import put, roll
-from support.restores import QUICK, commit, committed, next_snapshot, url_of, values
+from support.restores import QUICK, commit, committed, next_snapshot, old_node, restored_node, url_of, values
 from support.sealed_copies import sealed
-from support.tiered import configure, in_memory, stored
+from support.tiered import configure, hold_uploads, in_memory, stored
 from support.transactional_producer import TransactionalProducer
 from support.waiting import until
 
 from walrusmq.broker.metadata.commands import RecordTails
-from walrusmq.broker.object_store import backlog
+from walrusmq.broker.object_store import backlog, snapshots
 from walrusmq.broker.object_store.bucket import StoreError
+from walrusmq.broker.restore.check import check_store
+from walrusmq.broker.restore.source import NotRestorable
 from walrusmq.broker.settings import Settings
+from walrusmq.broker.settings.store_settings import RestoreUrl
 from walrusmq.client import Consumer
 
 
@@ -147,6 +150,45 @@ async def test_transactions_that_are_open_where_the_tails_end_are_aborted(tmp_pa
             del bucket.objects[sealed(old)[0].stored_key]
     async with restored(tmp_path, bucket) as new:
         assert await committed_values(new) == [b"x" * 1000, *[b"later"] * is_continued]
+
+
+async def test_compaction_waits_for_the_upload_and_the_tails_count_until_its_result_is_stored(
+    tmp_path, bucket, monkeypatch
+):
+    monkeypatch.setattr(snapshots, "UPLOADS_WAIT_S", 0.05)
+    held_from = [0]
+    hold_uploads(monkeypatch, lambda current: current.segment.generation >= held_from[0])
+    async with tailing(tmp_path, bucket, log_cleaner_backoff_ms=10**6) as old, await Wire.to(old) as wire:
+        await configure(old, cleanup_policy="compact")
+        for value in (b"old", b"new"):
+            await wire.ask(produce("t", batch_of(value, key=b"k")), 9)
+        await in_tails(old)
+        await next_snapshot(old)
+        async with old.object_store.snapshots._taking:
+            await roll([old], "t", old.node_id)
+            await old.partitions.cleaner.compact_all()
+            assert not sealed(old)[0].generation
+            held_from[0] = 1
+            await stored([old])
+            await old.partitions.cleaner.compact_all()
+            assert sealed(old)[0].generation
+        await next_snapshot(old)
+    async with restored(tmp_path, bucket) as new:
+        assert (await values(new))[-1] == b"new"
+
+
+async def test_a_missing_tail_is_reported_and_the_others_come_back(tmp_path):
+    async with old_node(tmp_path, remote_storage_upload_ms=20, monitor_check_ms=20) as old:
+        await store(old, b"d" * 1000, b"e")
+        name = await next_snapshot(old)
+    (tmp_path / "bucket" / tails(old)[0].stored_key).unlink()
+    checked = await check_store(RestoreUrl.of(url_of(tmp_path)), old.settings)
+    assert [each.what for each in checked.survey.missing] == ["offsets 2 to 3 of t-0"]
+    with pytest.raises(NotRestorable, match="segments are missing or damaged"):
+        async with restored_node(tmp_path):
+            pass
+    async with restored_node(tmp_path, restore=f"{url_of(tmp_path)}/{name.key}") as new:
+        assert await values(new) == [b"a", b"b", b"e"]
 
 
 async def test_a_lost_tail_is_uploaded_again(tmp_path, bucket):
