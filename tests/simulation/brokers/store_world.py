@@ -392,6 +392,12 @@ class StoreWorld(BrokerWorld):
     def _marks_in(self, keys: Iterable[str]) -> set[bytes]:
         return {mark for key in keys if self._is_intact(key) for mark in MARK.findall(self.bucket.objects[key])}
 
+    def _synced(self, cluster: Cluster) -> set[bytes]:
+        """The records that must survive a power loss. Without syncs, only those that were uploaded."""
+        if self.plot.fsync == "batch":
+            return set(cluster.owed)
+        return cluster.owed & self._marks_in(each.stored_key for each in (*cluster.segments(), *cluster.tails()))
+
     def _unhealed(self) -> Iterator[str]:
         for cluster in self.clusters:
             copies = len(cluster.machines) if self.plot.local_retention_bytes is None and not cluster.given else 0
@@ -437,11 +443,10 @@ class StoreWorld(BrokerWorld):
             self._do(together())
 
     def crash(self, cluster: Cluster) -> None:
-        """All machines lose power in the middle of their work. Without syncs, only what was uploaded is safe."""
+        """All machines lose power in the middle of their work."""
         self._chance.choice([self.write, self.trickle, self.transact])(cluster)
         self._pause(self._chance.uniform(0, self.plot.upload_ms / 1000))
-        if self.plot.fsync == "never":
-            cluster.owed &= self._marks_in(each.stored_key for each in (*cluster.segments(), *cluster.tails()))
+        cluster.owed = self._synced(cluster)
         for machine in cluster.machines:
             machine.lose_power()
             self.events.after(self._chance.randint(1, US_PER_S), machine.start)
@@ -560,7 +565,7 @@ class StoreWorld(BrokerWorld):
         """A snapshot of a running node's volume is started, at once or after the original has gone on."""
         if len(cluster.machines) > 1 or len(self.clusters) == MAX_CLUSTERS:
             return
-        clone = Cluster([], cluster.topic, set(cluster.owed), set(cluster.known), cluster.given)
+        clone = Cluster([], cluster.topic, self._synced(cluster), set(cluster.known), cluster.given)
         disk, original = self._add_machine(clone).disk, cluster.machines[0].disk
         disk.root, disk.unsynced = copy.deepcopy((original.root, original.unsynced))
         disk.lose_power()
