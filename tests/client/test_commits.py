@@ -356,3 +356,16 @@ async def test_a_blocking_program_commits_only_what_it_has_handled(bootstrap, to
     done = await asyncio.to_thread(subprocess.run, words, capture_output=True, text=True, timeout=60)
     assert (done.returncode, "Traceback" in done.stderr) == (0, False), done.stderr
     assert await committed(bootstrap, topic) == 2
+
+
+async def test_a_commit_that_a_slow_record_holds_up_stays_due(bootstrap, topic, monkeypatch):
+    tries, commit = [], committer.Committer.commit_automatically
+    monkeypatch.setattr(
+        committer.Committer, "commit_automatically", lambda *given, **how: tries.append(1) or commit(*given, **how)
+    )
+    await fill(bootstrap, topic, records=1)
+    quick = {"heartbeat_interval_ms": 10, "auto_commit_interval_ms": 1000}
+    async with Consumer(bootstrap, topic, group=topic, **quick) as consumer:
+        await consumer.getone()
+        await until(lambda: len(tries) > 20)  # with one try in each interval, this would time out
+        assert await committed(bootstrap, topic) == 0

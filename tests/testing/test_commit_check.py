@@ -248,9 +248,8 @@ def test_a_wrong_argument_is_refused_at_once(walrus, wrong):
         walrus.assert_at_least_once("billing", **wrong)
 
 
-@pytest.mark.parametrize("config", [{"enable_idempotence": False}, {"max_in_flight_requests_per_connection": 1}])
-def test_a_producer_that_asks_for_metadata_behind_its_held_output_does_not_look_safe(broker, config):
-    producer = KafkaProducer(bootstrap_servers=broker.bootstrap_servers, **config)
+def test_a_producer_that_asks_for_metadata_behind_its_held_output_does_not_look_safe(broker):
+    producer = KafkaProducer(bootstrap_servers=broker.bootstrap_servers)
 
     def handle(service, record):
         producer.send("invoices", record.value())

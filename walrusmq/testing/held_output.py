@@ -5,7 +5,7 @@ because they count only once it commits. Its commit waits instead.
 
 But a waiting request blocks its connection. A service that needs the connection for something else would stand still,
 and so look safe. A retriable error frees the connection. If the test has chosen topics, their records get that error at
-once. Otherwise they get it after a *turn*, if another request waits behind them, or if their producer is sure to retry.
+once. Otherwise they get it after a *turn*, if another request waits behind them.
 """
 
 from __future__ import annotations
@@ -17,7 +17,6 @@ from typing import Any, NamedTuple
 
 from walrusmq.broker.handlers.context import Context
 from walrusmq.broker.handlers.produce import copy_batches
-from walrusmq.broker.handlers.records.stale_clients import is_idempotent
 from walrusmq.broker.metadata.topics import is_internal
 from walrusmq.broker.server.handling import CLOSE_CONNECTION
 from walrusmq.protocol.errors import ErrorCode
@@ -94,12 +93,10 @@ class HeldOutput:
         if request.acks and (self._topics is not None or is_freeing or not all(map(self._is_output, written))):
             return self._refuse(serve, request, context)
         copy_batches(request)
-        may_block = asyncio.Event()
-        if request.acks and is_idempotent(output.topic_data[0].partition_data[0].records):
-            may_block.set()  # its client may keep further requests to itself
-        elif request.acks:
-            context.connection.on_next_request(may_block.set)
-        return self._held(serve, request, context, may_block)
+        is_blocking = asyncio.Event()
+        if request.acks:
+            context.connection.on_next_request(is_blocking.set)
+        return self._held(serve, request, context, is_blocking)
 
     def _refuse(self, serve: Handler, request: Any, context: Context) -> Any:
         error = ErrorCode.NOT_ENOUGH_REPLICAS
@@ -111,11 +108,11 @@ class HeldOutput:
         return bool(topic) and topic not in self.inputs and not is_internal(topic)
 
     async def _held(
-        self, serve: Handler, request: Any, context: Context, may_block: asyncio.Event | None = None
+        self, serve: Handler, request: Any, context: Context, is_blocking: asyncio.Event | None = None
     ) -> Any:
         turn_ends_s = perf_counter() + self._turn_s
         while not self._is_released:  # another thread sets this, for the nodes of a whole cluster
-            if may_block is not None and may_block.is_set() and perf_counter() > turn_ends_s:
+            if is_blocking is not None and is_blocking.is_set() and perf_counter() > turn_ends_s:
                 self._freed[context.connection.sender] = perf_counter()
                 return self._refuse(serve, request, context)
             await asyncio.sleep(POLL_S)
