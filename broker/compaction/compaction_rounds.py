@@ -26,6 +26,7 @@ from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import NotEnoughReplicas, UnknownTopicId
 from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.background import Background, Pace
+from walrusmq.runtime.clock import is_ahead, is_dated
 from walrusmq.runtime.files import Files
 from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_reads import crossing_aborts
@@ -150,14 +151,15 @@ class CompactionRounds:
         clean = bisect_right(sealed, cleaned.offset, key=_end_of)
         dirty = sealed[clean:]
         if rules.min_lag_ms:
-            sealed[clean:] = await self._read(partition, dirty, partial(_dated, self._store.files, folder, dirty))
+            dating = partial(_dated, self._store.files, folder, dirty, now_ms)
+            sealed[clean:] = await self._read(partition, dirty, dating)
         plan = await self._parts.slicer.run(plan_cleaning(sealed, cleaned.offset, now_ms, rules.min_lag_ms))
         plan = plan._replace(dirty=dirty[: len(plan.dirty)])  # `_read` compares them with the metadata
         is_due = now_ms >= cleaned.expiry_ms or (plan.dirty and plan.dirty_ratio > rules.min_dirty_ratio)
         if not is_due and plan.dirty and rules.max_lag_ms != FOREVER:
             oldest = partial(first_timestamp, self._store.files, folder, plan.dirty[0])
-            # without a timestamp, it may be overdue
-            is_due = await self._read(partition, plan.dirty[:1], oldest) <= now_ms - rules.max_lag_ms
+            first_ms = await self._read(partition, plan.dirty[:1], oldest)
+            is_due = not is_dated(first_ms, now_ms) or first_ms <= now_ms - rules.max_lag_ms  # in doubt, it is overdue
         return DueRound(partition, rules, plan, cleaned) if is_due else None
 
     async def run(self, due: DueRound) -> None:
@@ -343,11 +345,17 @@ class CompactionRounds:
         return bool(segment.size_bytes) and self._store.holds_alone(segment) and not await self._background.run(size_of)
 
 
-def _dated(files: Files, folder: PartitionFolder, sealed: Sequence[SealedSegment]) -> list[SealedSegment]:
-    """Return the segments, using the file's modification time for each that has no timestamps. Raises OSError."""
-    return [
-        replace(segment, max_timestamp=files.modified_ms(folder.log_of(segment)))
-        if segment.max_timestamp < 0 < segment.size_bytes
-        else segment
-        for segment in sealed
-    ]
+def _dated(files: Files, folder: PartitionFolder, sealed: Sequence[SealedSegment], now_ms: int) -> list[SealedSegment]:
+    """Return the segments, each with a time that tells its age. Raises OSError.
+
+    Without timestamps, or with one from the future, the file's time counts. If that lies ahead, the next one's does.
+    """
+    dated, later_ms = [], now_ms
+    for segment in reversed(sealed):
+        time_ms = segment.max_timestamp
+        if segment.size_bytes and not is_dated(time_ms, now_ms):
+            time_ms = files.modified_ms(folder.log_of(segment))
+        time_ms = later_ms if is_ahead(time_ms, now_ms) else time_ms
+        later_ms = time_ms if segment.size_bytes else later_ms
+        dated.append(segment if time_ms == segment.max_timestamp else replace(segment, max_timestamp=time_ms))
+    return dated[::-1]

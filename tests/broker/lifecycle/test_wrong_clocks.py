@@ -102,6 +102,21 @@ async def test_a_file_from_the_future_expires_with_the_next_record(tmp_path, clo
         assert await start_after_retention(node) >= 1
 
 
+@pytest.mark.parametrize(
+    "lag",
+    [{"min_compaction_lag_ms": str(DAY_MS)}, {"max_compaction_lag_ms": str(DAY_MS), "min_cleanable_dirty_ratio": "1"}],
+)
+async def test_a_record_from_the_future_holds_up_no_compaction(tmp_path, clock, lag):
+    async with node_with_topic(
+        tmp_path, clock, {"cleanup_policy": "compact", **lag}, log_cleaner_backoff_ms=20
+    ) as node:
+        for _ in range(2):
+            await put(node, YEAR_MS)
+        await roll([node], "t", node.node_id)
+        clock.off_ms = 2 * DAY_MS
+        await until(lambda: sealed(node)[0].generation)
+
+
 async def test_local_retention_drops_a_record_from_the_future(tmp_path, clock):
     async with node_with_topic(tmp_path, clock, {"local_retention_ms": "1"}, **in_memory(MemoryBucket())) as node:
         await put(node, YEAR_MS)
