@@ -255,6 +255,9 @@ RETENTION_BYTES = Metric(
 )
 COMPACTION_BYTES = Metric("walrus_compaction_removed_bytes_total", Kind.COUNTER, "Bytes that compaction removed.")
 COMPACTIONS = Metric("walrus_compactions_total", Kind.COUNTER, "Compactions of partitions by this node.")
+MERGED_SEGMENTS = Metric(
+    "walrus_compaction_merged_segments_total", Kind.COUNTER, "Small segments that compaction merged into larger ones."
+)
 COMPACTION_FAILURES = Metric(
     "walrus_compaction_failures_total", Kind.COUNTER, "Failed compactions. The node retries after a minute."
 )

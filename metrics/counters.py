@@ -102,6 +102,7 @@ class Metrics:
     retention_bytes: int = _value_of(catalogue.RETENTION_BYTES)
     compaction_bytes: int = _value_of(catalogue.COMPACTION_BYTES)
     compactions: int = _value_of(catalogue.COMPACTIONS)
+    merged_segments: int = _value_of(catalogue.MERGED_SEGMENTS)
     compaction_failures: int = _value_of(catalogue.COMPACTION_FAILURES)
     repaired_segments: int = _value_of(catalogue.REPAIRED_SEGMENTS)
     repaired_bytes: int = _value_of(catalogue.REPAIRED_BYTES)

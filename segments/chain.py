@@ -18,7 +18,7 @@ from walrusmq.segments.segment import SealedSegment
 class Chain:
     """The metadata of a partition's sealed segments. `make_log` opens a segment's log when it is first read."""
 
-    __slots__ = ("_crossing", "_first_offsets", "_logs", "_make_log", "_max_timestamps", "holds", "sealed")
+    __slots__ = ("_crossing", "_first_offsets", "_logs", "_make_log", "_max_timestamps", "changes", "holds", "sealed")
 
     def __init__(
         self,
@@ -30,6 +30,8 @@ class Chain:
         """The metadata, oldest first."""
         self.holds = holds
         """Whether a segment's files are on this node."""
+        self.changes = 0
+        """Counts the changes, so that periodic work can skip a chain that it has seen."""
         self._make_log = make_log
         self._logs: dict[int, SealedLog] = {}
         self._first_offsets = [segment.first_offset for segment in self.sealed]
@@ -50,7 +52,7 @@ class Chain:
         return bisect_left(self._max_timestamps, timestamp)
 
     def at_epoch(self, epoch: int) -> int:
-        """The index of the first segment with a greater leader epoch, or else the chain's length."""
+        """The index of the first segment that ends in a greater leader epoch, or else the chain's length."""
         return bisect_right(self.sealed, epoch, key=lambda segment: segment.leader_epoch)
 
     def crossing_aborts(self) -> Aborts:
@@ -74,7 +76,7 @@ class Chain:
         self.sealed.append(segment)
         self._first_offsets.append(segment.first_offset)
         self._logs[segment.id] = log
-        self._max_timestamps = self._crossing = None
+        self._changed()
 
     def drop_below(self, offset: int) -> list[SealedSegment]:
         """Remove the segments that end at or before `offset`, and return their metadata."""
@@ -84,21 +86,35 @@ class Chain:
         del self._first_offsets[:count]
         for segment in dropped:
             self._let_go(segment.id)
-        self._max_timestamps = self._crossing = None
+        self._changed()
         return dropped
 
     def replace(self, place: int, segment: SealedSegment) -> None:
         """Replace the metadata of the segment at an index, for example after a compaction or a change of its copies."""
         self._let_go(self.sealed[place].id)
-        self.sealed[place] = segment
-        self._max_timestamps = self._crossing = None
+        self.sealed[place], self._first_offsets[place] = segment, segment.first_offset
+        self._changed()
+
+    def absorb(self, place: int, segment: SealedSegment) -> list[SealedSegment]:
+        """Like `replace`, for a segment that may be merged. Removes its earlier pieces, and returns their metadata."""
+        start = bisect_right(self.sealed, segment.first_offset, hi=place, key=lambda each: each.end_offset)
+        pieces = self.sealed[start:place]
+        self.replace(place, segment)
+        for piece in pieces:
+            self._let_go(piece.id)
+        del self.sealed[start:place], self._first_offsets[start:place]
+        return pieces
 
     def remove(self, place: int) -> None:
         """Remove the segment at an index, because compaction or damage has left it without records."""
         self._let_go(self.sealed[place].id)
         del self.sealed[place]
         del self._first_offsets[place]
+        self._changed()
+
+    def _changed(self) -> None:
         self._max_timestamps = self._crossing = None
+        self.changes += 1
 
     def _let_go(self, segment_id: int) -> None:
         log = self._logs.pop(segment_id, None)

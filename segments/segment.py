@@ -7,9 +7,9 @@ restore skips many epochs. Segment ids begin at 1.
 
 from __future__ import annotations
 
-from bisect import bisect_left
-from collections.abc import Sequence
-from dataclasses import dataclass, field
+from bisect import bisect_left, bisect_right
+from collections.abc import Container, Sequence
+from dataclasses import dataclass, field, replace
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -39,12 +39,23 @@ class Abort(NamedTuple):
     marker_offset: int
 
 
+class EpochSpan(NamedTuple):
+    """The offsets of a segment that were written in one leader epoch."""
+
+    epoch: int
+    first_offset: int
+    end_offset: int
+
+
 @dataclass(frozen=True, slots=True)
 class SealedSegment:
     """An immutable segment with its exact metadata.
 
     It covers the offsets from `first_offset` up to, but not including, `end_offset`. `max_timestamp_offset` is the base
     offset of the first batch whose header has the largest timestamp (ms).
+
+    A *merged* segment replaces a run of neighbours, its *pieces*. It has the id, the leader and the epoch of the last
+    piece. So an id always stands for the same end offset, but a later generation may begin earlier.
     """
 
     id: int
@@ -75,6 +86,17 @@ class SealedSegment:
 
     If so, it was sealed without gaps in its offsets, and all of its batches have its epoch.
     """
+    epochs: tuple[EpochSpan, ...] = ()
+    """The leader epochs of a merged segment's batches. Empty for any other segment."""
+
+    @property
+    def spans(self) -> tuple[EpochSpan, ...]:
+        """Like `epochs`, for any segment."""
+        return self.epochs or (EpochSpan(self.leader_epoch, self.first_offset, self.end_offset),)
+
+    def epoch_at(self, offset: int) -> int:
+        """The leader epoch of the segment's first batch at or after an offset."""
+        return span_at(self.epochs, offset).epoch if self.epochs else self.leader_epoch
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,6 +131,47 @@ def is_taken_over(sealed: Sequence[SealedSegment], opened: OpenSegment) -> bool:
         return sealed[-1].leader != opened.leader or (was_replicated and sealed[-1].leader_epoch != opened.leader_epoch)
     keeps_epoch = bool(sealed) and sealed[-1].leader_epoch == opened.leader_epoch
     return opened.id > 1 and opened.leader_epoch > 0 and not keeps_epoch
+
+
+def span_at(spans: Sequence[EpochSpan], offset: int) -> EpochSpan:
+    """The first span that ends after an offset, or else the last."""
+    return spans[min(bisect_right(spans, offset, key=attrgetter("end_offset")), len(spans) - 1)]
+
+
+def extend_spans(spans: list[EpochSpan], span: EpochSpan) -> None:
+    """Add the next offsets to a list of spans. Only a higher epoch begins a new span."""
+    if spans and span.epoch <= spans[-1].epoch:
+        spans[-1] = spans[-1]._replace(end_offset=max(span.end_offset, spans[-1].end_offset))
+    else:
+        spans.append(span)
+
+
+def merged(pieces: Sequence[SealedSegment], epochs: Container[int] | None = None) -> SealedSegment:
+    """The last piece, extended over the others. It still lacks the generation, size and times of the merged log.
+
+    `epochs` are those that still have batches. The others are forgotten, like those of a segment that is emptied.
+    """
+    spans: list[EpochSpan] = []
+    for span in (span for piece in pieces for span in piece.spans):
+        if epochs is None or span.epoch in epochs or span.epoch == pieces[-1].leader_epoch:
+            extend_spans(spans, span)
+    first_offset, end_offset = pieces[0].first_offset, pieces[-1].end_offset
+    aborts = (abort for piece in pieces for abort in piece.crossing_aborts)
+    return replace(
+        pieces[-1],
+        first_offset=first_offset,
+        epochs=tuple(spans),
+        abort_count=sum(piece.abort_count for piece in pieces),
+        crossing_aborts=tuple(
+            each for each in aborts if each.first_offset < first_offset or each.marker_offset >= end_offset
+        ),
+    )
+
+
+def merged_over(sealed: Sequence[SealedSegment], segment_id: int) -> SealedSegment | None:
+    """The merged segment that may have replaced a segment which the chain lacks. Only its offsets tell for sure."""
+    place = bisect_left(sealed, segment_id, key=attrgetter("id"))
+    return sealed[place] if place < len(sealed) and sealed[place].id != segment_id and sealed[place].epochs else None
 
 
 def place_of(sealed: Sequence[SealedSegment], segment_id: int) -> int | None:

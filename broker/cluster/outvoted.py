@@ -14,6 +14,7 @@ from __future__ import annotations
 import logging
 import os
 from functools import partial
+from itertools import chain
 from operator import attrgetter
 
 from walrusmq.broker.metadata.image import ClusterImage, PartitionImage
@@ -24,7 +25,7 @@ from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import read_whole, write_durably
 from walrusmq.segments.log.set_aside import OUTVOTED, SET_ASIDE, path_aside
 from walrusmq.segments.restarts.folder_use import METADATA_FOLDER, TOPICS_FOLDER
-from walrusmq.segments.segment import PartitionKey, SealedSegment, place_of
+from walrusmq.segments.segment import PartitionKey, SealedSegment, merged_over, place_of
 from walrusmq.segments.store import SegmentStore
 
 logger = logging.getLogger("walrusmq.cluster")
@@ -124,8 +125,12 @@ def _is_known(segment_id: int, me: int, ours: PartitionImage | None, theirs: Par
         # If this node is the only replica, no other node can have written later segments. Startup recovers them.
         is_only_member = theirs.open.members == (me,)
         return is_only_member or (segment_id == theirs.open.id and me in theirs.open.members)
-    if (sealed := _sealed(theirs, segment_id)) is None:
+    if (sealed := _sealed(theirs, segment_id) or merged_over(theirs.sealed, segment_id)) is None:
         return False
+    # A merge after the divergence leaves nothing to compare. But a later segment may show that the piece is older.
+    later = (each.holders for each in theirs.sealed if each.id > segment_id)
+    if sealed.epochs and any(me in nodes for nodes in chain(later, [theirs.open.members])):
+        return True
     own = None if ours is None else _sealed(ours, segment_id)
     return me in sealed.holders or (own is not None and _content_of(own) == _content_of(sealed))
 

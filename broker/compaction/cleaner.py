@@ -71,6 +71,8 @@ class Cleaner:
                 due = await self._due(partition, rules._replace(min_dirty_ratio=-1.0))
                 if due is not None:
                     await self._loaded_rounds().run(due)
+                if self._loaded_rounds().may_merge(partition):
+                    await self._loaded_rounds().merge(partition, rules)
 
     def _backoff_s(self) -> float:
         return max(self._parts.settings.log_cleaner_backoff_ms / 1000, SHORTEST_BACKOFF_S)
@@ -132,6 +134,9 @@ class Cleaner:
         ]
         for each in sorted(due, key=lambda each: each.plan.dirty_ratio, reverse=True):
             await self._tried(each.partition, rounds.run(each))
+        async for partition, rules in self._parts.slicer.each(await self._compacted()):
+            if rounds.may_merge(partition):
+                await self._tried(partition, rounds.merge(partition, rules))
 
     def _loaded_rounds(self) -> CompactionRounds:
         if self._rounds is None:

@@ -1,4 +1,5 @@
 """Decides when a partition is due for compaction, and compacts it on a thread. One such run is a *round*.
+After a round, small segments are merged in the same way.
 
 Each rewritten segment is a new *generation* of its log, which the other replicas then copy. A generation replaces the
 old one only when the metadata log records it, so a round can be interrupted at any moment.
@@ -23,7 +24,7 @@ from walrusmq.broker.metadata.tails import held_from
 from walrusmq.broker.node_parts import NodeParts
 from walrusmq.broker.repair.holder_changes import Answers, HolderChanges, refusals
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
-from walrusmq.protocol.errors import NotEnoughReplicas, UnknownTopicId
+from walrusmq.protocol.errors import KafkaError, NotEnoughReplicas, UnknownTopicId
 from walrusmq.protocol.records.scan import DamagedLog
 from walrusmq.runtime.background import Background, Pace
 from walrusmq.runtime.clock import is_ahead, is_dated
@@ -32,7 +33,7 @@ from walrusmq.segments.leader.partition import Partition
 from walrusmq.segments.leader.partition_reads import crossing_aborts
 from walrusmq.segments.log.partition_folder import PartitionFolder
 from walrusmq.segments.log_config import FOREVER, Compaction
-from walrusmq.segments.sealed.compacted_files import CompactedFiles, first_timestamp
+from walrusmq.segments.sealed.compacted_files import CompactedFiles, RenumberedEpoch, first_timestamp
 from walrusmq.segments.sealed.compaction import (
     DEFAULT_MAX_KEYS,
     CleaningPlan,
@@ -41,6 +42,7 @@ from walrusmq.segments.sealed.compaction import (
     plan_cleaning,
 )
 from walrusmq.segments.sealed.local_segments import LocalSegment
+from walrusmq.segments.sealed.merging import plan_merges
 from walrusmq.segments.segment import SealedSegment
 from walrusmq.segments.store import SegmentStore
 
@@ -98,6 +100,10 @@ class CompactionRounds:
         """The progress that the metadata lacks, and the leader epoch for which it holds."""
         self._lost: dict[Partition, set[SealedSegment]] = {}
         """The segments whose only log is gone. They stay in the metadata, and rounds skip them as consumers do."""
+        self._renumbered: dict[Partition, set[int]] = {}
+        """The ids of the segments for which a merge has raised `RenumberedEpoch`."""
+        self._merged_at: dict[Partition, tuple[int, int]] = {}
+        """The chain's count of changes and the cleaned offset, when nothing was left to merge."""
 
     async def stop(self) -> None:
         """Abandon the current round, and stop the thread."""
@@ -106,8 +112,9 @@ class CompactionRounds:
 
     def forget_closed(self) -> None:
         """Forget the partitions that are gone."""
-        self._unrecorded = {each: known for each, known in self._unrecorded.items() if not each.is_gone}
-        self._lost = {each: segments for each, segments in self._lost.items() if not each.is_gone}
+        for known in (self._unrecorded, self._lost, self._renumbered, self._merged_at):
+            for partition in [each for each in known if each.is_gone]:
+                del known[partition]
 
     def _readable(self, partition: Partition) -> list[SealedSegment]:
         lost, sealed = self._lost.get(partition), partition.chain.sealed
@@ -215,7 +222,7 @@ class CompactionRounds:
         return self._cleaned(partition).erased_index != due.cleaned.erased_index
 
     async def _mark(self, partition: Partition, cleaned: Cleaned, epoch: int) -> None:
-        """Record how far a round has come. Raises _SegmentsGone, KafkaError."""
+        """Record how far a round has come. Raises _SegmentsGone."""
         self._unrecorded[partition] = cleaned, epoch
         # If a skipped log is put back, this round's keys must still be applied to it.
         if self._image.feature_level < AGEING_LEVEL or not self._is_whole(partition):
@@ -226,7 +233,10 @@ class CompactionRounds:
             )
         except (StaleCompaction, UnknownTopicId) as error:
             raise _SegmentsGone from error
-        del self._unrecorded[partition]
+        except KafkaError as error:
+            logger.info("%s is compacted, but another leader may repeat the round: %s", partition, error)
+        else:
+            del self._unrecorded[partition]
 
     def _files_of(self, partition: Partition, rules: Compaction) -> CompactedFiles:
         partition.load()
@@ -272,7 +282,53 @@ class CompactionRounds:
         may_leave: bool,
     ) -> int:
         """Compact one segment, and return its new size. Raises _SegmentsGone."""
-        await self._restore_gaps(partition, [segment])  # again, because a round can take minutes
+        new = await self._rewrite(
+            partition, [segment], lambda now, generation: files.compact(now[0], newest, generation, may_leave=may_leave)
+        )
+        return (new or segment).size_bytes
+
+    def may_merge(self, partition: Partition) -> bool:
+        """Whether `merge` could find work. This doesn't look at the segments."""
+        if self._image.feature_level < AGEING_LEVEL or not partition.config.is_only_compacted:
+            return False
+        if partition.is_gone or partition.topic_id not in self._image.topics:
+            return False
+        is_known = self._merged_at.get(partition) == (partition.chain.changes, self._cleaned(partition).offset)
+        return not is_known and len(self._image.live_nodes) >= self._needed(partition)
+
+    async def merge(self, partition: Partition, rules: Compaction) -> None:
+        """Merge the runs of small segments that are compacted. The last segment stays, as the next one builds on it."""
+        config, cleaned_offset = partition.config, self._cleaned(partition).offset
+        state, lost = (partition.chain.changes, cleaned_offset), self._lost.get(partition, set())
+        renumbered = self._renumbered.get(partition, set())
+
+        def may_merge(segment: SealedSegment) -> bool:
+            # A restore from an older snapshot looks for the pieces' objects.
+            is_ready = segment.end_offset <= cleaned_offset and (bool(segment.stored_key) or not config.is_stored)
+            return is_ready and self._store.holds(segment) and segment.id not in renumbered and segment not in lost
+
+        runs = await self._parts.slicer.run(plan_merges(partition.chain.sealed[:-1], config.segment_bytes, may_merge))
+        for pieces in runs:
+            if partition.is_gone:
+                return
+            try:
+                await self._rewrite(partition, pieces, self._files_of(partition, rules).merge)
+            except RenumberedEpoch as error:
+                self._renumbered.setdefault(partition, set()).add(error.segment_id)
+                return
+            except _SegmentsGone:
+                return
+            self._metrics.merged_segments += len(pieces)
+            logger.info("merged segments %d to %d of %s", pieces[0].id, pieces[-1].id, partition)
+        self._merged_at[partition] = state
+
+    async def _rewrite(
+        self, partition: Partition, pieces: Sequence[SealedSegment],
+        write: Callable[[Sequence[SealedSegment], int], SealedSegment | None],
+    ) -> SealedSegment | None:  # fmt: skip
+        """Replace segments with the new generation of the last, unless ``write`` returns None. Raises _SegmentsGone."""
+        await self._restore_gaps(partition, pieces)  # again, because a round can take minutes
+        segment = pieces[-1]
         name = SegmentName(partition.topic_id, partition.index, segment.id)
         current = find_sealed(self._image, name)
         if partition.is_gone or current is None or current.segment.generation != segment.generation:
@@ -280,23 +336,28 @@ class CompactionRounds:
         confirmed = self._changes.own_confirmation()
         try:
             current, generation = await self._changes.begin_generation(current)
-            work = partial(files.compact, current.segment, newest, generation, may_leave=may_leave)
-            new = await self._read(partition, [current.segment], work)
+            pieces = [*pieces[:-1], current.segment]
+            new = await self._read(partition, pieces, partial(write, pieces, generation))
             if new is None:
                 self._changes.transfers.abandon(name, generation)
-                return segment.size_bytes
+                return None
             try:
-                await self._record(partition, current, new, confirmed)
+                await self._record(partition, current, new, confirmed, pieces[:-1])
             except (StaleCompaction, StaleMove, UnknownTopicId):
                 await self._background.run(partial(partition.log.folder.remove_log, segment.id, generation))
+                if len(pieces) > 1 and find_sealed(self._image, name) == current:  # another piece has changed
+                    await self._changes.record(current, current.segment.holders)  # the other nodes drop their copies
                 raise
         except (StaleCompaction, StaleMove, UnknownTopicId) as error:
             raise _SegmentsGone from error
         finally:
             self._changes.transfers.kept_generations(name)
-        return new.size_bytes
+        return new
 
-    async def _record(self, partition: Partition, current: LocalSegment, new: SealedSegment, answers: Answers) -> None:
+    async def _record(
+        self, partition: Partition, current: LocalSegment, new: SealedSegment, answers: Answers,
+        merged: Sequence[SealedSegment],
+    ) -> None:  # fmt: skip
         """Have the other replicas copy a new generation, and then record it in the metadata log. Raises KafkaError."""
         image, changes = self._image, self._changes
         if partition.is_gone or find_sealed(image, name_of(current)) != current:
@@ -307,7 +368,7 @@ class CompactionRounds:
         unstored = replace(current.segment, stored_key="")  # the store has only the old generation
         wanted = wanted_holders(image, image.partition(partition.topic_id, partition.index), unstored, partition.config)
         answers |= await changes.ask(
-            current, [each for each in wanted if each not in answers and image.is_live(each)], new
+            current, [each for each in wanted if each not in answers and image.is_live(each)], new, merged=merged
         )
         holders = [each for each, answer in answers.items() if isinstance(answer, Confirmation)]
         if partition.is_gone or find_sealed(image, name_of(current)) != current:
@@ -316,7 +377,7 @@ class CompactionRounds:
             # Raise the segment's version, so that all nodes discard their copies of the new generation.
             await changes.record(current, current.segment.holders)
             raise NotEnoughReplicas(f"too few nodes have copied the compacted segment {new.id}: {refusals(answers)}")
-        await changes.record(current, holders, answers, new, is_compaction=True)
+        await changes.record(current, holders, answers, new, is_compaction=True, merged=merged)
 
     def _needed(self, partition: Partition) -> int:
         """How many nodes must have a new generation before it counts."""

@@ -158,4 +158,4 @@ async def _find_record(partition: Partition, timestamp: int, end: int, image: Pa
 def _leader_epoch_at(offset: int, image: PartitionImage) -> int:
     """The leader epoch of the segment that the offset falls into."""
     place = bisect_right(image.sealed, offset, key=lambda segment: segment.end_offset)
-    return image.sealed[place].leader_epoch if place < len(image.sealed) else image.open.leader_epoch
+    return image.sealed[place].epoch_at(offset) if place < len(image.sealed) else image.open.leader_epoch

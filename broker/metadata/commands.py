@@ -187,6 +187,14 @@ class NewTail:
 
 
 @declared_struct
+class MergedPiece:
+    """A sealed segment that a merge replaces, as its leader has read it."""
+
+    segment_id: int = field(Int32, "0+")
+    version: int = field(Int32, "0+")
+
+
+@declared_struct
 class NamedValue:
     """A config's name and value; null removes it."""
 
@@ -427,6 +435,10 @@ class SetHolders:
     """The key of the segment's verified object, or "" for none. Null keeps the key, unless the generation changes."""
     is_compaction: bool = field(Bool, "2+", ignorable=True)
     """Whether compaction wrote the new generation. Any other may bring old values back: see `MarkCleaned`."""
+    merged: list[MergedPiece] = field(Array(MergedPiece), "2+")
+    """The segments just before this one, which its new generation includes. Refused if any of them has changed."""
+    merged_epochs: list[int] = field(Array(Int32), "2+")
+    """The leader epochs that have batches in the merged log."""
 
 
 @message(api_key=None, kind="data", versions="0", flexible="0+")

@@ -73,6 +73,8 @@ class HoldersChanged(NamedTuple):
 
     old: SealedSegment
     new: SealedSegment | None
+    merged: tuple[SealedSegment, ...] = ()
+    """The segments before ``old`` that ``new`` replaces too."""
 
 
 class Cleaned(NamedTuple):

@@ -47,7 +47,7 @@ from walrusmq.protocol.errors import (
     InvalidRequest,
     OffsetOutOfRange,
 )
-from walrusmq.segments.segment import OpenSegment, SealedSegment, place_of
+from walrusmq.segments.segment import OpenSegment, SealedSegment, merged, place_of
 
 
 def _count_lost(image: ImageState, leader: int) -> None:
@@ -185,7 +185,7 @@ def _set_holders(image: ImageState, index: int, command: SetHolders) -> HoldersC
         raise StaleMove(f"segment {command.segment_id} is gone, or has changed since version {command.version}")
     old = partition.sealed[place]
     is_same_log = command.generation == old.generation
-    stored_key = _stored_key(image, old, command)
+    stored_key, pieces = _stored_key(image, old, command), _merged_pieces(partition, place, command)
     if not command.holders and not stored_key:
         del partition.sealed[place]
         pass_on_aborts(partition.sealed, place, old, is_lost=is_same_log)
@@ -198,12 +198,24 @@ def _set_holders(image: ImageState, index: int, command: SetHolders) -> HoldersC
         )
     holders = node_set(image, command.holders, "the holders") if command.holders else ()
     check_confirmed(image, command.confirmed_by, set(holders) - set(old.holders if is_same_log else ()))
-    new = replace(old, holders=holders, stored_key=stored_key)
+    new = merged([*pieces, old], set(command.merged_epochs)) if pieces else old
+    new = replace(new, holders=holders, stored_key=stored_key)
     if not is_same_log:
         new = with_log_of(new, command)
         if not command.is_compaction:
             _erase_cleaned(image, index, partition)
-    return HoldersChanged(old, _changed_segment(image, partition, place, new))
+    del partition.sealed[place - len(pieces) : place]
+    image.sealed_segment_count -= len(pieces)
+    return HoldersChanged(old, _changed_segment(image, partition, place - len(pieces), new), pieces)
+
+
+def _merged_pieces(partition: PartitionImage, place: int, command: SetHolders) -> tuple[SealedSegment, ...]:
+    pieces = tuple(partition.sealed[max(0, place - len(command.merged)) : place])
+    if [(each.id, each.version) for each in pieces] != [(each.segment_id, each.version) for each in command.merged]:
+        raise StaleMove(f"a segment that was merged into segment {command.segment_id} is gone, or has changed")
+    if pieces and not (command.holders and command.generation > partition.sealed[place].generation):
+        raise InvalidRequest(f"a merge into segment {command.segment_id} needs a new generation, and holders")
+    return pieces
 
 
 def _stored_key(image: ImageState, old: SealedSegment, command: SetHolders) -> str:

@@ -39,7 +39,7 @@ from walrusmq.protocol.primitives import ZERO_UUID, Array, Bool, Bytes, Int16, I
 from walrusmq.protocol.schema import field, message
 from walrusmq.protocol.schema import struct as declared_struct
 from walrusmq.runtime.time_slicer import Steps
-from walrusmq.segments.segment import OpenSegment, SealedSegment
+from walrusmq.segments.segment import EpochSpan, OpenSegment, SealedSegment
 
 SNAPSHOT_VERSION = 8
 """Version 1 added generations; 2, live nodes; 3, removed nodes; 4, deleted topics; 5, floors; 6, copies;
@@ -77,6 +77,15 @@ class SavedNode:
 
 
 @declared_struct
+class SavedEpochSpan:
+    """An EpochSpan."""
+
+    epoch: int = field(Int32, "0+")
+    first_offset: int = field(Int64, "0+")
+    end_offset: int = field(Int64, "0+")
+
+
+@declared_struct
 class SavedSealedSegment:
     """A SealedSegment."""
 
@@ -95,6 +104,7 @@ class SavedSealedSegment:
     crossing_aborts: list[CommandAbort] = field(Array(CommandAbort), "7+", ignorable=True)
     stored_key: str = field(String, "7+", ignorable=True)
     was_replicated: bool = field(Bool, "7+", tag=0, ignorable=True)
+    epochs: list[SavedEpochSpan] = field(Array(SavedEpochSpan), "8+", ignorable=True)
 
 
 @declared_struct
@@ -418,6 +428,10 @@ def _saved_topic(topic: TopicImage) -> Steps[SavedTopic]:
     )
 
 
+def _spans(saved: list[SavedEpochSpan]) -> tuple[EpochSpan, ...]:
+    return tuple(EpochSpan(each.epoch, each.first_offset, each.end_offset) for each in saved)
+
+
 def _sealed(
     saved: Iterable[SavedSealedSegment], interned: dict[tuple[int, ...], tuple[int, ...]]
 ) -> Steps[list[SealedSegment]]:
@@ -433,7 +447,7 @@ def _sealed(
                 each.id, each.leader, epoch, first_offset, offset, each.size_bytes, each.max_timestamp,
                 each.max_timestamp_offset, interned.setdefault(holders, holders), each.generation, each.version,
                 each.abort_count, image_aborts(each.crossing_aborts) if each.crossing_aborts else (), each.stored_key,
-                each.was_replicated,
+                each.was_replicated, _spans(each.epochs) if each.epochs else (),
             )
         )  # fmt: skip
         if not len(sealed) % SEGMENTS_PER_BLOCK:

@@ -13,9 +13,10 @@ MAX_BATCHED_TRANSACTIONS = 200
 
 
 def is_too_long_to_batch(command: object) -> bool:
-    """Whether a command names very many transactions."""
+    """Whether a command names very many transactions, segments or epochs."""
     count = len(command.open_transactions) if isinstance(command, RolloverSegment) else 0
     count += len(command.crossing_aborts) if isinstance(command, RolloverSegment | SetHolders) else 0
+    count += len(command.merged) + len(command.merged_epochs) if isinstance(command, SetHolders) else 0
     return count > MAX_BATCHED_TRANSACTIONS
 
 

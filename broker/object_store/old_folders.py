@@ -135,6 +135,7 @@ async def original_of(image: ClusterImage, segment: SealedSegment, downloads: Do
         original = replace(segment, stored_key=f"{url}/{key}" if url else key)
         if original == segment or not await downloads.is_intact(original):
             continue
-        if parse_header(await bucket.get(key, 0, HEADER_BYTES)).partition_leader_epoch == segment.leader_epoch:
+        first = parse_header(await bucket.get(key, 0, HEADER_BYTES))
+        if first.partition_leader_epoch == segment.epoch_at(first.base_offset):
             return original
     return None

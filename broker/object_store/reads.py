@@ -173,7 +173,7 @@ class StoredReads:
         region.handle.pin()  # the next call may unpin the file, which we still need
         try:
             cut = cut_committed(
-                files, region, cached.indexes.offsets, table.aborts, offsets, block.end_offset, segment.leader_epoch
+                files, region, cached.indexes.offsets, table.aborts, offsets, block.end_offset, segment.epoch_at(offset)
             )
             if isinstance(cut.records, bytes):
                 return cut.records

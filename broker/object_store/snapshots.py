@@ -281,6 +281,9 @@ class Snapshots:
             topic, before = self._image.topics.get(topic_id), last.topics.get(topic_id)
             if topic is not None and before is not None and index < len(before.partitions):
                 chain = self._chain(topic_id, index, topic.partitions[index])
+                if was_merged_since(chain, before.partitions[index]):  # a restore finds later objects by their keys
+                    self._chains[topic_id, index] = before.partitions[index]
+                    continue
                 chain.sealed = with_earlier(chain, before.partitions[index].sealed)
                 chain.tails = earlier_tails(chain, before.partitions[index])
 
@@ -386,6 +389,12 @@ def expired_among(names: list[SnapshotName], count: int, interval_ms: int) -> li
             spaced.append(name)
     staying = {*[*spaced, names[-1]][-count:], max(names)}
     return [name for name in names if name not in staying]
+
+
+def was_merged_since(partition: PartitionImage, earlier: PartitionImage) -> bool:
+    """Whether a segment has other bounds than in an earlier snapshot, so that the two chains can't be combined."""
+    known = {(each.id, each.first_offset) for each in earlier.sealed}
+    return any(each.epochs and (each.id, each.first_offset) not in known for each in partition.sealed)
 
 
 def with_earlier(partition: PartitionImage, earlier: list[SealedSegment]) -> list[SealedSegment]:

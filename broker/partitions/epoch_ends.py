@@ -30,6 +30,8 @@ async def end_of_epoch(partition: Partition, chain: PartitionImage, epoch: int) 
         return None
     sealed = chain.sealed
     place = bisect_right(sealed, epoch, key=attrgetter("id"))
+    if place < len(sealed) and sealed[place].epochs:  # segments with renumbered epochs are never merged
+        return found
     first = sealed[place] if place < len(sealed) else chain.open
     renumbered = end_offset_for_epoch(partition, first.leader_epoch)
     if first.id <= epoch or renumbered is None or renumbered[1] <= found[1]:

@@ -220,11 +220,15 @@ class StartupRepair:
         """Record what the metadata lacks. Raises KafkaError, OSError."""
         found, run = self._store.opener.found_segments(topic.name, (topic.id, index)), self._store.background.run
         partition = self._image.partition(topic.id, index)
+        gathered = await run(partial(found.gather_sealed, list(partition.sealed), partition.open))
+        for segment in gathered:
+            await self._replace(topic, index, segment)
+        await run(partial(found.split_later, partition.open))
         sealed = list(partition.sealed)
         compacted = await run(partial(found.list_logs, sealed, partition.open))
         for segment in compacted:
             await self._replace(topic, index, await run(partial(found.other_generation, sealed, segment)))
-        count = len(compacted)
+        count = len(gathered) + len(compacted)
         while found.was_sealed(opened := self._image.partition(topic.id, index).open):
             # Keep the offsets and the epoch that are in the batches, because consumers may have committed them.
             following = found.first_batch_after(opened.id)

@@ -157,7 +157,7 @@ class Inspection:
                     yield batch
                 return
             except DamagedLog as damage:
-                place = LogPlace(max(0, header.base_offset), header.partition_leader_epoch)
+                place = LogPlace(max(0, header.base_offset), None)  # a merged log has several epochs
                 position = next_whole_batch(self.read, damage.position, end, next_offset, place) or end
                 yield Damage(damage.position, position - damage.position, damage.reason)
 

@@ -278,7 +278,7 @@ class LedPartitions:
             self._opened_next(partition, image.open, next((each for each in image.sealed if each.id == last.id), None))
         move_log_start(partition, image.log_start_offset)
         known = {segment.id: segment for segment in image.sealed}
-        for segment in list(partition.chain.sealed):
+        for segment in partition.chain.sealed[::-1]:  # a merged segment comes before its other pieces
             self._replace_sealed(partition, segment, known.get(segment.id))
 
     def follow(self, index: int, command: Any, result: Any) -> None:

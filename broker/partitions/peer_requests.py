@@ -133,8 +133,6 @@ class PeerRequests:
         """Read a sealed segment that this node holds."""
         try:
             held = self._held(request)
-            if held.segment.generation < request.generation:
-                raise KafkaStorageError(f"it doesn't know generation {request.generation} of the segment yet")
             batch_range = await self._store.read_held(held, request.offset, request.max_bytes)
         except (KafkaError, OSError) as error:
             return ReadSegmentResponse(error_code=int(KafkaStorageError.code), error_message=str(error))
@@ -158,6 +156,8 @@ class PeerRequests:
         place = place_of(sealed, request.segment_id)
         if place is None or not self._store.holds(sealed[place]):
             raise KafkaStorageError(f"segment {request.segment_id} isn't here")
+        if sealed[place].generation < request.generation:
+            raise KafkaStorageError(f"it doesn't know generation {request.generation} of the segment yet")
         topic = self._image.topics[request.topic_id]
         return LocalSegment(topic.name, topic.id, request.partition, sealed[place])
 

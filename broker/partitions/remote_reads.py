@@ -152,6 +152,7 @@ class RemoteReads:
             segment_id=segment.id,
             timestamp=timestamp,
             start_offset=start_offset,
+            generation=segment.generation if segment.epochs else 0,
         )
         try:
             response: FindTimestampResponse = await self._ask_holders(segment.holders, request, READ_TIMEOUT_MS)

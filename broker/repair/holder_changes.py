@@ -12,7 +12,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
-from walrusmq.broker.metadata.commands import COPIES_LEVEL, Confirmation, SetHolders
+from walrusmq.broker.metadata.commands import COPIES_LEVEL, Confirmation, MergedPiece, SetHolders
 from walrusmq.broker.metadata.image import StaleMove
 from walrusmq.broker.metadata.transaction_facts import command_aborts
 from walrusmq.broker.repair.transfers import ASK_TIMEOUT_MS, find_sealed, name_of
@@ -54,9 +54,12 @@ class HolderChanges:
 
     async def ask(
         self, current: LocalSegment, nodes: Sequence[int], new: SealedSegment | None = None, *,
-        must_verify: bool = False,
+        must_verify: bool = False, merged: Sequence[SealedSegment] = (),
     ) -> Answers:  # fmt: skip
-        """Ask nodes to hold the segment, or its ``new`` generation, which this node has written."""
+        """Ask nodes to hold the segment, or its ``new`` generation, which this node has written.
+
+        ``merged`` are the earlier segments that the new generation includes.
+        """
         segment = new or current.segment
         request = HoldSegmentRequest(
             **name_of(current)._asdict(),
@@ -66,6 +69,7 @@ class HolderChanges:
             max_timestamp=segment.max_timestamp,
             applied_index=self._image.applied_index,
             must_verify=must_verify,
+            merged_from=merged[0].id if merged else 0,
         )
         return dict(zip(nodes, await asyncio.gather(*(self._ask(each, request) for each in nodes)), strict=True))
 
@@ -107,6 +111,7 @@ class HolderChanges:
     async def record(
         self, current: LocalSegment, holders: Iterable[int], answers: Mapping[int, Confirmation | KafkaError] = {},
         new: SealedSegment | None = None, *, stored_key: str | None = None, is_compaction: bool = False,
+        merged: Sequence[SealedSegment] = (),
     ) -> None:  # fmt: skip
         """Record the segment's holders. With no holders, the segment is removed, unless it is in the object store.
 
@@ -134,6 +139,8 @@ class HolderChanges:
             abort_count=segment.abort_count,
             crossing_aborts=command_aborts(segment.crossing_aborts),
             is_compaction=is_compaction,
+            merged=[MergedPiece(segment_id=each.id, version=each.version) for each in merged],
+            merged_epochs=[span.epoch for span in segment.epochs] if merged else [],
         )
         await self._proposer.propose_batched(command)
 

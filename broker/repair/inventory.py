@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any
@@ -25,14 +25,15 @@ from walrusmq.broker.metadata.commands import (
 )
 from walrusmq.broker.metadata.holders import shortage
 from walrusmq.broker.repair.mending import Mending
-from walrusmq.broker.repair.transfers import SegmentName, find_sealed
+from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.runtime.backoff import Backoff
 from walrusmq.runtime.tasks import Tasks
 from walrusmq.runtime.work_queue import WorkQueue
 from walrusmq.segments.log.partition_folder import LOG, OF_A_SEGMENT, PartitionFolder
 from walrusmq.segments.sealed.copied_files import cut, first_offsets_in, is_of_another_segment
-from walrusmq.segments.segment import place_of
+from walrusmq.segments.sealed.local_segments import LocalSegment
+from walrusmq.segments.segment import merged_over, place_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -42,7 +43,6 @@ if TYPE_CHECKING:
     from walrusmq.broker.repair.copy_reads import CopyReads
     from walrusmq.broker.repair.holder_changes import HolderChanges
     from walrusmq.segments.log_config import LogConfig
-    from walrusmq.segments.sealed.local_segments import LocalSegment
     from walrusmq.segments.segment import PartitionKey, SealedSegment
     from walrusmq.segments.store import SegmentStore
 
@@ -136,7 +136,7 @@ class Inventory:
             case RolloverSegment():  # even the leader's own file may be missing, or have bytes of a failed write
                 self._changed(command, [result.sealed])
             case SetHolders():
-                self._changed(command, [result.old])
+                self._changed(command, [*result.merged, result.old])
             case MoveSegment():
                 self._changed(command, [result])
             case MoveLogStart() if self._store.get(command.topic_id, command.partition) is None:
@@ -348,14 +348,19 @@ class Inventory:
         if size:
             read = partial(first_offsets_in, self._store.files, folder.file(name.segment_id, LOG, generation))
             offsets = await self._transfers.run(name, read)
-            if current is not None:
+            sharing = _sharing(partition, name.segment_id, offsets, may_be_merged=generation > 0)
+            if sharing and (current is None or config.compaction is not None):
+                is_known = True
+            elif current is not None:
                 is_known = not is_of_another_segment(offsets, current.segment)
             elif is_known := bool(offsets):
                 has_left = config.compaction is not None or _was_sealed_empty(partition, name.segment_id, offsets[-1])
                 is_known = (has_left and not findings.may_be_unknown) or offsets[-1] < partition.log_start_offset
             if not is_known:
                 work = partial(folder.set_aside_unknown, *log)
-            elif current is not None and await self._is_needed(current, generation, size):
+            elif (current is not None and await self._is_needed(current, generation, size)) or (
+                await self._is_any_in_need(topic, name.partition, sharing)
+            ):
                 findings.unneeded_since_s[generation] = None
                 return None
             elif not self._is_leaving():  # a leaving node skips the delay, since it may be gone by then
@@ -384,12 +389,37 @@ class Inventory:
             return True
         return is_current and shortage(image, image.partition(current.topic_id, current.index), segment) is not None
 
+    async def _is_any_in_need(self, topic: TopicImage, index: int, segments: Iterable[SealedSegment]) -> bool:
+        """Whether a log from before or after a merge may be the last copy of one. Raises KafkaError, OSError."""
+        for segment in segments:
+            other = LocalSegment(topic.name, topic.id, index, segment)
+            if self._store.holds(segment):
+                size, findings = await self._transfers.size_of(other), self._findings.get(name_of(other))
+                if size < segment.size_bytes or (findings is not None and findings.damage):
+                    return True
+            elif await self._is_needed(other, -1, 0) or await self._is_last_copy(other):
+                return True
+        return False
+
     async def _is_last_copy(self, current: LocalSegment) -> bool:
         """Whether an uploaded segment has no other live holder, and no intact object either. Raises KafkaError."""
         segment, stored = current.segment, self._transfers.stored
         if not segment.stored_key or self._store.holds(segment) or await self._mending.is_held_elsewhere(current):
             return False
         return stored is None or not await stored.is_intact(segment)
+
+
+def _sharing(
+    partition: PartitionImage, segment_id: int, offsets: list[int], *, may_be_merged: bool
+) -> list[SealedSegment]:
+    """The segments with other ids whose records a log has: the merged segment of a piece, or a merged log's pieces."""
+    sealed, whole = partition.sealed, merged_over(partition.sealed, segment_id)
+    if whole is not None and any(whole.first_offset <= each < whole.end_offset for each in offsets):
+        return [whole]
+    if not (offsets and may_be_merged):
+        return []
+    end = bisect_left(sealed, segment_id, key=attrgetter("id"))
+    return sealed[bisect_right(sealed, offsets[0], hi=end, key=attrgetter("end_offset")) : end]
 
 
 def _was_sealed_empty(partition: PartitionImage, segment_id: int, first_offset: int) -> bool:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from walrusmq.broker.metadata.commands import COPIES_LEVEL
 from walrusmq.broker.metadata.holders import live_holders
+from walrusmq.broker.metadata.placement import is_compacted
 from walrusmq.broker.repair.copy_reads import CopyReads, LogName
 from walrusmq.broker.repair.transfers import SegmentName, find_sealed, name_of
 from walrusmq.consensus.transport.errors import TransportError
@@ -28,7 +29,8 @@ from walrusmq.segments.sealed.copied_files import first_offsets_in, is_intact
 
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
-    from walrusmq.broker.repair.holder_changes import HolderChanges
+    from walrusmq.broker.repair.holder_changes import Answers, HolderChanges
+    from walrusmq.segments.sealed.gathering import StrayLog
     from walrusmq.segments.sealed.local_segments import LocalSegment
     from walrusmq.segments.segment import SealedSegment
     from walrusmq.segments.store import SegmentStore
@@ -95,9 +97,11 @@ class Mending:
         others = [each for each in held.segment.holders if each != me]
         if held.segment.stored_key and not has_bytes:
             await self._changes.record(held, others)
-        elif not others:
-            await self._mend_last(held, has_bytes, spare_generation)
-        elif not (has_bytes or spare_generation is not None) or await self.is_held_elsewhere(held):
+            return
+        sources = await self._other_sources(held)
+        if not others:
+            await self._mend_last(held, has_bytes, spare_generation, sources)
+        elif not (has_bytes or spare_generation is not None or sources) or await self.is_held_elsewhere(held):
             await self._changes.record(held, others)
         elif all(map(self._image.is_live, others)):  # no copy is whole, so one node must gather what is left
             await self._changes.record(held, [me])
@@ -129,17 +133,67 @@ class Mending:
         else:
             await self._transfers.run(name, partial(folder.set_aside_damaged, name.segment_id, generation))
 
-    async def _mend_last(self, held: LocalSegment, has_bytes: bool, spare_generation: int | None) -> None:
+    async def _other_sources(self, held: LocalSegment) -> list[StrayLog]:
+        """The logs here that have records of a segment from before or after a merge. Raises OSError."""
+        topic = self._image.topics.get(held.topic_id)
+        if topic is None or not (held.segment.epochs or is_compacted(topic, self._parts.settings)):
+            return []
+        partition, files, folder = topic.partitions[held.index], self._store.files, self._transfers.folder_of(held)
+        sealed, open_id = list(partition.sealed), partition.open.id
+
+        def find() -> list[StrayLog]:
+            from walrusmq.segments.sealed.gathering import sources_of, stray_logs
+
+            logs = set(folder.logs() if files.exists(folder.path) else ())
+            logs -= {(open_id, 0), *((each.id, each.generation) for each in sealed)}
+            found = sources_of(held.segment, stray_logs(files, folder, sorted(logs)))
+            return found and found + stray_logs(files, folder, [(held.segment.id, held.segment.generation)])
+
+        return await self._transfers.run(name_of(held), find)
+
+    async def _gather(self, held: LocalSegment, sources: list[StrayLog]) -> bool:
+        """Record what these logs have of a segment as its new generation. False if they have nothing."""
+        from walrusmq.segments.sealed.gathering import gather
+
+        changes, transfers = self._changes, self._transfers
+        name, folder, confirmed = name_of(held), transfers.folder_of(held), changes.own_confirmation()
+        held, generation = await changes.begin_generation(held)
+        while (name.segment_id, generation) in ((each.segment_id, each.generation) for each in sources):
+            transfers.keep(held, generation := generation + 1)  # the files may be newer than the metadata
+        old = held.segment
+        try:
+            (new,) = await transfers.run(name, partial(gather, self._store.files, folder, [(old, generation)], sources))
+        except OSError:
+            transfers.abandon(name, generation)
+            raise
+        is_whole = any(each.includes(old) and each.generation != old.generation for each in sources)
+        if not (new.size_bytes or is_whole):
+            return False
+        await self._record(held, new, confirmed, folder.log_of(old))
+        if not is_whole:
+            with suppress(FileNotFoundError):
+                await transfers.run(name, partial(folder.set_aside_damaged, old.id, old.generation))
+        self.log(
+            logging.WARNING if is_whole else logging.ERROR,
+            "no live node has %s (%s), so offsets %d to %d were gathered from the logs before or after its merge%s",
+            folder.log_of(old), held.topic, old.first_offset, old.end_offset - 1,
+            "" if is_whole else ". Consumers skip what those lack",
+        )  # fmt: skip
+        return True
+
+    async def _mend_last(
+        self, held: LocalSegment, has_bytes: bool, spare_generation: int | None, sources: list[StrayLog]
+    ) -> None:
         name, me, segment = name_of(held), self._parts.me.node_id, held.segment
         is_leaving, has_log = self._image.nodes[me].is_leaving, has_bytes or spare_generation is not None
-        if self.is_given_up(name, segment) and not (has_log or is_leaving):
+        if self.is_given_up(name, segment) and not (has_log or sources or is_leaving):
             return
         try:  # a node that was a holder, or a follower, may still have the missing batches
             await self._transfers.complete(held, [node.id for node in self._image.live_nodes if node.id != me])
         except CorruptMessage:
             try:
                 found = segment.generation if spare_generation is None else spare_generation
-                if has_log and await self._salvage(held, found):
+                if await self._gather(held, sources) if sources else has_log and await self._salvage(held, found):
                     return
             except OSError as error:
                 if error.errno != errno.EIO:
@@ -158,6 +212,19 @@ class Mending:
             self._given_up[name] = segment
             advice = "Consumers skip them. If there is a copy of the file, put it back and start again"
             self.log(logging.ERROR, "%s: %s is missing, and no live node has a copy. %s", what, path, advice)
+
+    async def _record(self, held: LocalSegment, new: SealedSegment, confirmed: Answers, path: str) -> None:
+        """Record what is left of a segment. The old log at ``path`` stays, so that the caller can set it aside."""
+        name, salvaged_logs = name_of(held), self._store.resources.salvaged_logs
+        salvaged_logs.add(path)
+        try:
+            await self._changes.record(held, confirmed if new.size_bytes else [], confirmed, new)
+        except KafkaError:  # the disk may have no room for the command
+            self._given_up[name] = held.segment
+            raise
+        finally:
+            salvaged_logs.discard(path)
+        self._given_up.pop(name, None)
 
     async def _salvage(self, held: LocalSegment, found: int) -> bool:
         """Record the intact batches of generation ``found`` as a new generation. False if there are none."""
@@ -179,16 +246,7 @@ class Mending:
             if find_sealed(self._image, name) == held:
                 await transfers.run(name, set_aside)
             return False
-        path, salvaged_logs = folder.file(old.id, LOG, found), self._store.resources.salvaged_logs
-        salvaged_logs.add(path)
-        try:
-            await changes.record(held, confirmed, confirmed, new)
-        except KafkaError:  # the disk may have no room for the command
-            self._given_up[name] = old
-            raise
-        finally:
-            salvaged_logs.discard(path)
-        self._given_up.pop(name, None)
+        await self._record(held, new, confirmed, path := folder.file(old.id, LOG, found))
         if not unreadable_bytes and new.size_bytes >= old.size_bytes:
             logger.warning("%s (%s) is intact, and consumers get its records again", path, held.topic)
             return True

@@ -33,9 +33,9 @@ from walrusmq.runtime.disk_space import DiskSpace
 from walrusmq.runtime.throttle import Throttle
 from walrusmq.runtime.whole_files import write_whole
 from walrusmq.segments.log.partition_folder import GAPS, LOG, PartitionFolder
-from walrusmq.segments.sealed.copied_files import PART_BYTES, LogCopy, set_aside_surplus
+from walrusmq.segments.sealed.copied_files import PART_BYTES, LogCopy, first_epoch_in, set_aside_surplus
 from walrusmq.segments.sealed.local_segments import LocalSegment
-from walrusmq.segments.segment import STORE, SealedSegment, place_of
+from walrusmq.segments.segment import STORE, SealedSegment, merged, merged_over, place_of
 
 if TYPE_CHECKING:
     from walrusmq.broker.node_parts import NodeParts
@@ -204,14 +204,15 @@ class Transfers:
         if request.generation > segment.generation:
             if request.size_bytes <= 0:
                 raise InvalidRequest(f"a log can't have {request.size_bytes} bytes")
+            whole = merged(self._pieces(name, request.merged_from)) if request.merged_from else segment
             new = replace(
-                segment, generation=request.generation, size_bytes=request.size_bytes,
+                whole, generation=request.generation, size_bytes=request.size_bytes,
                 max_timestamp=request.max_timestamp, stored_key="",
             )  # fmt: skip
             work = partial(self._complete, replace(current, segment=new), [asker])
         elif not self._store.holds(segment):
             work = partial(self._complete, current, self._sources(segment))
-        elif request.must_verify or await self._size_of(current) < segment.size_bytes:
+        elif request.must_verify or await self.size_of(current) < segment.size_bytes:
             work = partial(self._verify, current)
         else:
             return HoldSegmentResponse(is_held=True)
@@ -219,6 +220,13 @@ class Transfers:
         if kept.work is None:
             kept.work = self._begin(work())
         return HoldSegmentResponse(is_held=await self._outcome(kept, ANSWER_S))
+
+    def _pieces(self, name: SegmentName, first_id: int) -> list[SealedSegment]:
+        sealed = self._image.partition(name.topic_id, name.partition).sealed
+        first, last = place_of(sealed, first_id), place_of(sealed, name.segment_id)
+        if first is None or last is None or first >= last:
+            raise StaleMove(f"segment {first_id} is gone")
+        return sealed[first : last + 1]
 
     async def complete(self, current: LocalSegment, sources: Sequence[int]) -> None:
         """Make this node's copy whole, and keep it.
@@ -311,7 +319,7 @@ class Transfers:
             raise error if isinstance(error, KafkaError) else KafkaStorageError(str(error))
         return True
 
-    async def _size_of(self, held: LocalSegment) -> int:
+    async def size_of(self, held: LocalSegment) -> int:
         """Return the size of the local log, or 0 if it is missing. Raises KafkaStorageError."""
         path = self.folder_of(held).log_of(held.segment)
         try:
@@ -376,6 +384,9 @@ class Transfers:
         size = await self.run(name, partial(files.size_of, folder.file(name.segment_id, LOG)))
         sealed_bytes = 0 if current is None or current.segment.generation else current.segment.size_bytes
         if size and size > sealed_bytes:
+            if (whole := merged_over(partition.sealed, name.segment_id)) is not None:  # the failover ended its epoch
+                epoch = await self.run(name, partial(first_epoch_in, files, folder.file(name.segment_id, LOG)))
+                end_offset = next((each.first_offset for each in whole.epochs if each.epoch > epoch), whole.end_offset)
             await self.run(name, partial(set_aside_surplus, files, folder, name.segment_id, end_offset, sealed_bytes))
 
     async def begin_copy(self, held: LocalSegment) -> LogCopy:
@@ -388,7 +399,7 @@ class Transfers:
         copy = LogCopy(store.files, self.folder_of(held), held.segment)
 
         is_mended = held == find_sealed(self._image, name_of(held)) and store.holds(held.segment)
-        if not is_mended and (missing := held.segment.size_bytes - await self._size_of(held)) > 0:
+        if not is_mended and (missing := held.segment.size_bytes - await self.size_of(held)) > 0:
             space = await self.run(name_of(held), partial(DiskSpace.of, store.files, store.folder))
             await self._check_room(held, space.after(missing))
             self._check_wanted(held)

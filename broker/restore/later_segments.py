@@ -6,9 +6,11 @@ the segment's metadata can be derived from its batches. So the snapshot only has
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable
+from bisect import bisect_right
+from collections.abc import AsyncIterator, Container, Iterable
 from contextlib import suppress
 from dataclasses import replace
+from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple
 
 from walrusmq.broker.metadata.store_claim import SEGMENTS, begun_at, segment_in
@@ -18,7 +20,17 @@ from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_header
 from walrusmq.protocol.records.markers import Marker, read_marker
 from walrusmq.segments.log.transactions import Transactions
-from walrusmq.segments.segment import NO_TIMESTAMP, Abort, OpenSegment, OpenTransaction, SealedSegment
+from walrusmq.segments.segment import (
+    NO_TIMESTAMP,
+    Abort,
+    EpochSpan,
+    OpenSegment,
+    OpenTransaction,
+    SealedSegment,
+    extend_spans,
+    merged,
+    place_of,
+)
 
 if TYPE_CHECKING:
     from walrusmq.broker.metadata.image import PartitionImage
@@ -59,6 +71,7 @@ async def describe(
     transactions: Transactions | None = None
     size_bytes, end_offset, epoch = 0, 0, opened.leader_epoch
     max_timestamp = max_timestamp_offset = NO_TIMESTAMP
+    spans: list[EpochSpan] = []
     async for header, marker in _batches(bucket, unnamed):
         if transactions is None:
             follows = unnamed.segment_id == opened.id or header.base_offset == opened.first_offset
@@ -68,12 +81,14 @@ async def describe(
             max_timestamp, max_timestamp_offset = header.max_timestamp, header.base_offset
         size_bytes, end_offset = size_bytes + header.size_bytes, header.last_offset + 1
         epoch = max(epoch, header.partition_leader_epoch)
+        extend_spans(spans, EpochSpan(header.partition_leader_epoch, header.base_offset, end_offset))
     head = table_head(await bucket.get(unnamed.key, size_bytes)) if 0 < size_bytes < unnamed.size_bytes else None
     if transactions is None or head is None or not opened.first_offset <= head[0] < end_offset:
         raise DamagedObject(f"the object {unnamed.key} is damaged, or doesn't fit its partition")
     segment = SealedSegment(
         unnamed.segment_id, opened.leader, epoch, head[0], end_offset, size_bytes, max_timestamp, max_timestamp_offset,
         (), unnamed.generation, 0, transactions.abort_count, tuple(transactions.crossing), unnamed.key,
+        epochs=tuple(spans) if unnamed.generation and len(spans) > 1 else (),
     )  # fmt: skip
     return segment, transactions.still_open()
 
@@ -86,10 +101,61 @@ async def stored_as(downloads: Downloads, old: SealedSegment, unnamed: Unnamed) 
         found, _ = await describe(downloads.bucket_at(""), unnamed, opened)
         new = replace(
             found, leader_epoch=old.leader_epoch, end_offset=old.end_offset, crossing_aborts=old.crossing_aborts,
-            abort_count=len((await downloads.table(found)).aborts),
+            abort_count=len((await downloads.table(found)).aborts), epochs=old.epochs,
         )  # fmt: skip
     await downloads.verify(new)
     return new
+
+
+async def use_merged(downloads: Downloads, partition: PartitionImage, unnamed: Unnamed, faults: Container[str]) -> bool:
+    """If the object is a merged segment's, and has offsets that the partition lacks, put it in the place of its pieces.
+
+    That is the last resort, since it is more compacted than they are. ``faults`` are the keys of unreadable objects.
+    Returns whether the object is used. Raises StoreError.
+    """
+
+    def lacks_any(segments: Iterable[SealedSegment]) -> bool:
+        return any(each.size_bytes and (not each.stored_key or each.stored_key in faults) for each in segments)
+
+    sealed, opened, own = partition.sealed, partition.open, place_of(partition.sealed, unnamed.segment_id)
+    if own is None:
+        is_wanted, end = unnamed.segment_id >= opened.id and unnamed.generation > 0, len(sealed)
+    else:
+        is_wanted, end = unnamed.generation > sealed[own].generation and lacks_any(sealed[: own + 1]), own + 1
+    if not is_wanted:
+        return False
+    found, _ = await describe(downloads.bucket_at(""), unnamed, OpenSegment(0, opened.leader, 0, 0, ()))
+    start = bisect_right(sealed, found.first_offset, hi=end, key=attrgetter("end_offset"))
+    pieces, before = sealed[start:end], []
+    if pieces and pieces[0].first_offset < found.first_offset:
+        if pieces[0].stored_key or pieces[0].id == found.id:
+            return False
+        before = [replace(pieces[0], end_offset=found.first_offset)]  # a placeholder from `append`
+    if not (lacks_any(pieces) if own is not None else opened.first_offset < found.end_offset):
+        return False
+    aborts, still_open = merged(pieces).crossing_aborts if pieces and not before else (), opened.transactions
+    if own is None:  # follow the transactions that were open in it
+        earlier = tuple(each for each in opened.transactions if each.first_offset < found.first_offset)
+        rewound = OpenSegment(found.id, opened.leader, 0, found.first_offset, (), transactions=earlier)
+        found, still_open = await describe(downloads.bucket_at(""), unnamed, rewound)
+        aborts += found.crossing_aborts
+    whole = replace(
+        found,
+        end_offset=found.end_offset if own is None else sealed[own].end_offset,
+        abort_count=len((await downloads.table(found)).aborts),
+        crossing_aborts=tuple(each for each in aborts if each.first_offset < found.first_offset),
+    )
+    await downloads.verify(whole)
+    sealed[start:end] = [*before, whole]
+    if own is None:
+        partition.open = replace(
+            opened,
+            id=whole.id + 1,
+            leader_epoch=whole.leader_epoch,
+            first_offset=whole.end_offset,
+            transactions=still_open,
+        )
+    return True
 
 
 def append(partition: PartitionImage, segment: SealedSegment, still_open: Iterable[OpenTransaction]) -> None:

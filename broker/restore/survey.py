@@ -11,6 +11,7 @@ from itertools import groupby
 from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple
 
+from walrusmq.broker.metadata.commands import AGEING_LEVEL
 from walrusmq.broker.metadata.store_claim import begun_at
 from walrusmq.broker.metadata.topics import INTERNAL_TOPICS, OFFSETS_TOPIC
 from walrusmq.broker.object_store.bucket import StoreError, Throttled
@@ -138,7 +139,7 @@ class Survey:
                 if any(each.modified_ms <= shared_ms for each in later):
                     why = "they were stored after the snapshot, by this cluster or by a copy of it"
                     self.missing.append(Missing(f"later segments of {topic.name}-{index}", why))
-                await self._continue(topic, index, [each for each in later if each.modified_ms > shared_ms])
+                await self._continue(topic, index, [each for each in later if each.modified_ms > shared_ms], faults)
                 continue
             is_new = any(begun_at(each.key) > name.log_index for each in objects)
             if is_newest and is_new and topic_id not in self._dropped:
@@ -158,12 +159,30 @@ class Survey:
                     await self._own_fault(error)  # the segment is listed as missing
                 else:
                     partition.sealed[place] = new
-                    self._image.applied_index = max(self._image.applied_index, begun_at(unnamed.key))
+                    self._record_use(new)
+            await self._use_merged(partition, [unnamed], faults)
 
-    async def _continue(self, topic: TopicImage, index: int, later: Iterable[Unnamed]) -> None:
+    async def _use_merged(self, partition: PartitionImage, objects: Iterable[Unnamed], faults: Collection[str]) -> bool:
+        for unnamed in objects:
+            try:
+                if await later_segments.use_merged(self._downloads, partition, unnamed, faults):
+                    self._record_use(next(each for each in partition.sealed if each.id == unnamed.segment_id))
+                    return True
+            except StoreError as error:
+                await self._own_fault(error)
+        return False
+
+    def _record_use(self, segment: SealedSegment) -> None:
+        """The cluster had come as far as this object shows."""
+        self._image.applied_index = max(self._image.applied_index, begun_at(segment.stored_key))
+        if segment.epochs:
+            self._image.feature_level = max(self._image.feature_level, AGEING_LEVEL)
+
+    async def _continue(self, topic: TopicImage, index: int, later: Iterable[Unnamed], faults: Collection[str]) -> None:
         partition, bucket = topic.partitions[index], self._downloads.bucket_at("")
         for segment_id, alike in groupby(later, attrgetter("segment_id")):
-            for unnamed in alike:
+            objects = list(alike)
+            for unnamed in objects:
                 try:
                     segment, still_open = await later_segments.describe(bucket, unnamed, partition.open)
                     await self._downloads.verify(segment)
@@ -171,10 +190,11 @@ class Survey:
                     fault = await self._own_fault(error)
                 else:
                     later_segments.append(partition, segment, still_open)
-                    self._image.applied_index = max(self._image.applied_index, begun_at(unnamed.key))
+                    self._record_use(segment)
                     self.later_segments += topic.name not in INTERNAL_TOPICS
                     break
-            else:
+            await self._use_merged(partition, objects, faults)
+            if partition.open.id <= segment_id:
                 self.missing.append(Missing(f"segment {segment_id} of {topic.name}-{index}", str(fault)))
 
     def _record_missing(

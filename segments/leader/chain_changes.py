@@ -33,7 +33,7 @@ def move_log_start(partition: Partition, offset: int) -> list[SealedSegment]:
 
 
 def switch_generation(partition: Partition, segment_id: int, segment: SealedSegment | None) -> None:
-    """Read a sealed segment from its new, compacted file. A `segment` of None removes it from the chain."""
+    """Read a sealed segment from its compacted or merged file. A `segment` of None removes it from the chain."""
     place = place_of(partition.chain.sealed, segment_id)
     if place is None:
         return
@@ -42,7 +42,13 @@ def switch_generation(partition: Partition, segment_id: int, segment: SealedSegm
         partition.chain.remove(place)
         work = partial(_remove_segments, partition.resources.files, partition.log, [old])
     else:
-        partition.chain.replace(place, segment)
+        pieces = partition.chain.absorb(place, segment)
+        if pieces and not partition.chain.holds(segment):
+            return  # an earlier leader has merged them, and `Inventory` keeps them until that log is safe
+        if pieces:
+            work = partial(_remove_segments, partition.resources.files, partition.log, pieces)
+            what = f"removing the merged segments of {partition}"
+            partition.resources.removals.add(what, work, partition.config.file_delete_delay_ms)
         if partition.log.folder.log_of(old) in partition.resources.salvaged_logs:
             return
         work = partial(partition.log.folder.remove_log, old.id, old.generation)

@@ -67,10 +67,14 @@ def end_offset_for_epoch(partition: Partition, epoch: int) -> tuple[int, int] | 
         return None
     if epoch == partition.leader_epoch:
         return epoch, partition.log.end_offset
-    place = partition.chain.at_epoch(epoch)
-    following = partition.chain.sealed[place] if place < len(partition.chain) else partition.log.segment
-    existed = partition.chain.sealed[place - 1].leader_epoch if place else epoch
-    return existed, max(following.first_offset, partition.log_start_offset)
+    sealed, place = partition.chain.sealed, partition.chain.at_epoch(epoch)
+    existed, end_offset = sealed[place - 1].leader_epoch if place else epoch, partition.log.segment.first_offset
+    for span in sealed[place].spans if place < len(sealed) else ():
+        if span.epoch > epoch:
+            end_offset = span.first_offset
+            break
+        existed = span.epoch
+    return existed, max(end_offset, partition.log_start_offset)
 
 
 async def written_ms(partition: Partition, segment: SealedSegment) -> int:

@@ -123,7 +123,7 @@ def _read_sealed_committed(
     if records is None:
         return _NOTHING
     if isinstance(records, bytes):
-        cut = cut_remote(records, stable, segment.end_offset, segment.leader_epoch)
+        cut = cut_remote(records, stable, segment.end_offset, segment.epoch_at(offset))
     elif not partition.chain.holds(segment):
         cut = Cut(records, [], segment.end_offset)
     else:

@@ -33,6 +33,7 @@ MAX_NAMED_RANGES = 20
 
 _EPOCH_AND_MAGIC = Struct(">ib")
 _SMALL_EPOCH_AND_MAGIC = rb"(?s)\x00\x00..\x02"
+_ANY_EPOCH_AND_MAGIC = rb"(?s)....\x02"
 _EPOCH_AT = 12
 _UNWRITTEN = bytes(SECTOR_BYTES)
 
@@ -145,9 +146,13 @@ def _candidates(
 ) -> Iterator[tuple[int, BatchHeader]]:
     """Yield possible batch starts at or after `position`, by searching for the bytes of the leader epoch and the magic.
 
-    Both the segment's epoch and the epoch of the log's first batch are searched for.
+    Both the segment's epoch and the epoch of the log's first batch are searched for. Without a known epoch, or with
+    several, any will do.
     """
-    epochs = [] if place.leader_epoch is None else [place.leader_epoch]
+    if place.leader_epoch is None or len(place.epochs) > 1:
+        yield from _matches(read, position, end, next_offset, place, _ANY_EPOCH_AND_MAGIC)
+        return
+    epochs = [place.leader_epoch]
     if (first := header_at(read, 0, end)) is not None:
         epochs.append(first.partition_leader_epoch)
     patterns = {re.escape(_EPOCH_AND_MAGIC.pack(epoch, CURRENT_MAGIC)) for epoch in epochs}

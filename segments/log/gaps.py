@@ -9,7 +9,7 @@ the file, any rising offsets are accepted.
 from __future__ import annotations
 
 from array import array
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from struct import Struct
 
 from walrusmq.runtime.files import Files
@@ -42,6 +42,10 @@ class Gaps:
             self.starts.append(start)
             self.ends.append(end)
 
+    def __contains__(self, offset: int) -> bool:
+        at = bisect_right(self.starts, offset)
+        return at > 0 and offset < self.ends[at - 1]
+
     def skip(self, offset: int) -> int:
         """Where the next batch begins, after one that ends at `offset`."""
         at = bisect_left(self.starts, offset)
@@ -59,8 +63,18 @@ def encode_gaps(gaps: Gaps, segment: SealedSegment) -> bytes:
 def decode_gaps(data: bytes, segment: SealedSegment) -> Gaps | None:
     """The gaps in a file's content. None if it is invalid, or belongs to another log."""
     payload = unwrap(_KIND, _VERSION, data)
-    if payload is None or not payload.startswith(_head_of(segment)):
+    return None if payload is None or not payload.startswith(_head_of(segment)) else _gaps_in(payload)
+
+
+def decode_any_gaps(data: bytes) -> tuple[Gaps, int, int] | None:
+    """Like `decode_gaps`, for a log that has no metadata. Also returns its segment's first offset, and its size."""
+    if (payload := unwrap(_KIND, _VERSION, data)) is None:
         return None
+    first_offset, _, size_bytes = _HEAD.unpack_from(payload)
+    return _gaps_in(payload), first_offset, size_bytes
+
+
+def _gaps_in(payload: bytes) -> Gaps:
     offsets, gaps = little_endian(array("q", payload[_HEAD.size :])), Gaps()
     gaps.starts, gaps.ends = offsets[: len(offsets) // 2], offsets[len(offsets) // 2 :]
     return gaps

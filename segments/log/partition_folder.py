@@ -14,7 +14,7 @@ from contextlib import suppress
 from walrusmq.runtime.files import Files
 from walrusmq.runtime.whole_files import UNFINISHED, read_whole, remove_if_present, write_exactly, write_whole
 from walrusmq.segments.log.set_aside import DELETE_ADVICE, path_aside
-from walrusmq.segments.segment import SealedSegment
+from walrusmq.segments.segment import SealedSegment, merged_over
 
 logger = logging.getLogger("walrusmq.segments")
 
@@ -265,7 +265,7 @@ class PartitionFolder:
 
         A log with records is removed only if it was replaced or dropped, and every file in the metadata exists.
         Otherwise it is set aside. A log after the open segment is set aside too, because its rollover wasn't recorded.
-        Segments that have copies elsewhere are skipped, because `Inventory` decides about their files.
+        Segments that have copies elsewhere are skipped, because `Inventory` decides about their files and pieces.
         """
         generations = {segment.id: segment.generation for segment in sealed}
         shared = {segment.id for segment in sealed if not holds_alone(segment)}
@@ -277,7 +277,8 @@ class PartitionFolder:
             if parsed is None:
                 continue
             segment_id, generation, suffix = parsed
-            if (segment_id == open_id and not generation) or segment_id in shared:
+            owner_id = segment_id if (whole := merged_over(sealed, segment_id)) is None else whole.id
+            if (segment_id == open_id and not generation) or owner_id in shared:
                 continue
             if suffix == PRODUCERS and segment_id in generations:
                 continue

@@ -15,7 +15,7 @@ from walrusmq.protocol.records.header import HEADER_BYTES, BatchHeader, parse_he
 from walrusmq.protocol.records.legacy import CRC_COVERS_FROM, CURRENT_MAGIC, LOG_OVERHEAD_BYTES, MIN_BATCH_LENGTH
 from walrusmq.protocol.records.scan import DamagedLog, Read, scan_verified
 from walrusmq.segments.log.gaps import NO_GAPS, Gaps
-from walrusmq.segments.segment import OpenSegment, SealedSegment
+from walrusmq.segments.segment import EpochSpan, OpenSegment, SealedSegment, span_at
 
 SKIM_BLOCK_BYTES = 128 << 10
 """How much `skim_log` reads at once."""
@@ -45,12 +45,17 @@ class LogPlace(NamedTuple):
 
     Recovery sets this, because no later batch or known end can confirm that offset.
     """
+    epochs: tuple[EpochSpan, ...] = ()
+    """In a merged log, these take the place of `leader_epoch`, which is the last of them."""
 
     @classmethod
     def of_sealed(cls, segment: SealedSegment, gaps: Gaps | None) -> LogPlace:
         """The place of a sealed segment's log. The gaps come from `load_gaps`."""
-        other = -1 if segment.was_replicated else _max_other_epoch(segment)
-        return cls(segment.first_offset, segment.leader_epoch, segment.end_offset, segment.size_bytes, gaps, other)
+        other = -1 if segment.was_replicated or segment.epochs else _max_other_epoch(segment)
+        return cls(
+            segment.first_offset, segment.leader_epoch, segment.end_offset, segment.size_bytes, gaps, other,
+            epochs=segment.epochs,
+        )  # fmt: skip
 
     @classmethod
     def of_open(cls, segment: OpenSegment, end_offset: int, size_bytes: int) -> LogPlace:
@@ -66,7 +71,7 @@ def scan_log(
 
     Raises DamagedLog at the first batch that is torn or damaged, and OSError.
     """
-    epoch, end_offset = place.leader_epoch, place.end_offset
+    epoch, end_offset = None if len(place.epochs) > 1 else place.leader_epoch, place.end_offset
     has_gaps = place.gaps is not None and len(place.gaps.starts) > 0
     for found in scan_verified(read, position, end):
         at, header = found
@@ -87,7 +92,7 @@ def skim_log(read: Read, position: int, end: int, next_offset: int, place: LogPl
     It stops shortly before `end`, at a block that begins with a large batch, and at any batch with an unexpected
     offset, epoch or checksum. The caller must continue there with `scan_log`, which alone decides what is damage.
     """
-    if place.gaps is not None and len(place.gaps.starts) > 0:
+    if (place.gaps is not None and len(place.gaps.starts) > 0) or len(place.epochs) > 1:
         return
     leader_epoch = place.leader_epoch
     while end - position > SMALL_BATCH_BYTES:
@@ -157,8 +162,11 @@ def _check_offset(read: Read, at: int, end: int, header: BatchHeader, next_offse
 
 
 def _check_epoch(read: Read, at: int, end: int, header: BatchHeader, place: LogPlace) -> None:
-    if place.leader_epoch is not None and not _may_have_other_epoch(read, at, end, header, place):
-        raise DamagedLog(at, f"leader epoch {header.partition_leader_epoch} in a segment of epoch {place.leader_epoch}")
+    if place.leader_epoch is None:
+        return
+    epoch = span_at(place.epochs, header.base_offset).epoch if place.epochs else place.leader_epoch
+    if header.partition_leader_epoch != epoch and not _may_have_other_epoch(read, at, end, header, place):
+        raise DamagedLog(at, f"leader epoch {header.partition_leader_epoch} in a segment of epoch {epoch}")
 
 
 def _may_have_other_epoch(read: Read, at: int, end: int, header: BatchHeader, place: LogPlace) -> bool:

@@ -87,7 +87,7 @@ def cut_sealed_committed(files: Files, region: FileRegion, log: SealedLog, offse
     try:
         index, aborts = log.indexes().offsets, log.aborts()
         try:
-            return cut_committed(files, region, index, aborts, offsets, segment.end_offset, segment.leader_epoch)
+            return cut_committed(files, region, index, aborts, offsets, segment.end_offset, segment.epoch_at(offset))
         except KafkaStorageError:
             log.mark_suspect()
             raise

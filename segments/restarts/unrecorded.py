@@ -62,6 +62,40 @@ class FoundSegments:
         self._later: deque[tuple[int, BatchHeader]] = deque()
         """The id and the first batch of each segment after the open one."""
 
+    def gather_sealed(self, sealed: Sequence[SealedSegment], opened: OpenSegment) -> list[SealedSegment]:
+        """Rebuild the sealed segments whose logs are missing because the files are from before or after a merge.
+
+        Returns their new generations, in which a size of 0 means that compaction had emptied them. Raises OSError.
+        """
+        logs = set(self._folder.logs() if self._folder.is_made else ())
+        missing = [each for each in sealed if each.size_bytes and (each.id, each.generation) not in logs]
+        logs -= {(opened.id, 0), *((each.id, each.generation) for each in sealed)}
+        if not (missing and logs):
+            return []
+        from walrusmq.segments.sealed.gathering import gather, sources_of, stray_logs
+
+        strays, wanted, sources, included = stray_logs(self._files, self._folder, logs), [], {}, set()
+        for segment in missing:
+            found = sources_of(segment, strays)
+            if any(each.includes(segment) for each in found):
+                included.add(segment.id)
+            # Incomplete files must not replace a segment that has a copy elsewhere.
+            if found and (self._holds(segment) or (segment.id in included and opened.leader in segment.holders)):
+                generations = (generation for segment_id, generation in logs if segment_id == segment.id)
+                wanted.append((segment, max([segment.generation, *generations]) + 1))
+                sources.update(dict.fromkeys(found))
+        gathered = gather(self._files, self._folder, wanted, list(sources)) if wanted else []
+        return [each for each in gathered if each.size_bytes or each.id in included]
+
+    def split_later(self, opened: OpenSegment) -> None:
+        """Make ordinary logs of merged ones that are newer than the metadata. Raises OSError."""
+        logs = self._folder.logs((opened.id, 0)) if self._folder.is_made else []
+        if any(generation for _, generation in logs):
+            from walrusmq.segments.sealed.gathering import split_later_logs, stray_logs
+
+            if strays := stray_logs(self._files, self._folder, logs):
+                split_later_logs(self._files, self._folder, opened, strays)
+
     def list_logs(self, sealed: Sequence[SealedSegment], opened: OpenSegment) -> list[SealedSegment]:
         """List the folder, once. Returns the sealed segments that are here in another generation. Raises OSError."""
         recorded = {(opened.id, 0), *((segment.id, segment.generation) for segment in sealed)}

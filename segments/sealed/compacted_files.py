@@ -31,7 +31,7 @@ from walrusmq.segments.log.scanner import LogPlace, read_batch, scan_log
 from walrusmq.segments.log.transactions import NO_ABORTS, UNKNOWN_EPOCH, AbortFinder, Aborts, marker_at
 from walrusmq.segments.log_config import FOREVER
 from walrusmq.segments.sealed.compaction import CompactionRules, Kept, NewestOffsets, Outcomes, compacted
-from walrusmq.segments.segment import NO_TIMESTAMP, Abort, SealedSegment
+from walrusmq.segments.segment import NO_TIMESTAMP, Abort, SealedSegment, merged
 
 WRITE_BYTES = 1 << 20
 """How much compacted data is buffered before it is written."""
@@ -50,33 +50,52 @@ def salvage(
     try:
         size = min(files.size(fd), segment.size_bytes) if found == segment.generation else files.size(fd)
         stored = read_aborts(files, folder.file(segment.id, ABORTS, found), size, segment.end_offset)
-        crossing = [each for each in segment.crossing_aborts if each.marker_offset < segment.end_offset]
-        waiting, intact_bytes = deque(crossing if stored is None else stored), 0
-        old = replace(segment, generation=found)
+        old, intact_bytes = replace(segment, generation=found), 0
         gaps = load_gaps(files, folder.log_of(old), old) if size == segment.size_bytes else None
-        place = LogPlace.of_sealed(segment, gaps)._replace(size_bytes=size)
-        writer = _Writer(files, folder, old, generation, waiting)
-        try:
-            for kept in _intact(partial(_read_readable, files, fd), place):
-                while waiting and waiting[0].marker_offset <= kept.header.last_offset:
-                    if (abort := waiting.popleft()).marker_offset < kept.header.base_offset:
-                        writer.add(_new_marker(abort, segment))
-                writer.add(kept)
+
+        def batches() -> Iterator[Kept]:
+            nonlocal intact_bytes
+            place = LogPlace.of_sealed(segment, gaps)._replace(size_bytes=size)
+            for kept in intact_batches(partial(read_readable, files, fd), place):
                 intact_bytes += len(kept.data)
+                yield kept
             if not intact_bytes:
                 # If the disk can't read at all, raise instead of giving up the segment. The error may be temporary.
                 files.pread(fd, SECTOR_BYTES, 0)
-            for abort in waiting if intact_bytes else ():
-                writer.add(_new_marker(abort, segment))
-            new = writer.finish()
-        except BaseException:
-            writer.discard()
-            raise
+
+        new = write_salvaged(files, folder, segment, generation, batches(), stored, folder.log_of(old))
     finally:
         files.close(fd)
-    if not new.size_bytes:
-        writer.discard()
     return new, size - intact_bytes
+
+
+def write_salvaged(
+    files: Files, folder: PartitionFolder, segment: SealedSegment, generation: int, batches: Iterable[Kept],
+    aborts: Aborts | None, dated_by: str,
+) -> SealedSegment:  # fmt: skip
+    """Write what is left of a segment, as `salvage` does. Without ``aborts``, only the metadata's are known.
+
+    ``dated_by`` is the log whose modification time the new one gets. Raises OSError.
+    """
+    crossing = [each for each in segment.crossing_aborts if each.marker_offset < segment.end_offset]
+    waiting, is_empty = deque(crossing if aborts is None else aborts), True
+    writer = _Writer(files, folder, segment, generation, waiting, dated_by)
+    try:
+        for kept in batches:
+            while waiting and waiting[0].marker_offset <= kept.header.last_offset:
+                if (abort := waiting.popleft()).marker_offset < kept.header.base_offset:
+                    writer.add(_new_marker(abort, segment))
+            writer.add(kept)
+            is_empty = False
+        if is_empty:
+            writer.discard()
+            return replace(segment, generation=generation, size_bytes=0)
+        for abort in waiting:
+            writer.add(_new_marker(abort, segment))
+        return writer.finish()
+    except BaseException:
+        writer.discard()
+        raise
 
 
 def describe_loss(files: Files, folder: PartitionFolder, segment: SealedSegment, found: int) -> str:
@@ -86,18 +105,19 @@ def describe_loss(files: Files, folder: PartitionFolder, segment: SealedSegment,
     try:
         size = min(files.size(fd), segment.size_bytes) if found == segment.generation else files.size(fd)
         place = LogPlace.of_sealed(segment, load_gaps(files, path, old) if size == segment.size_bytes else None)
-        return describe_missing(partial(_read_readable, files, fd), 0, size, segment.first_offset, place)
+        return describe_missing(partial(read_readable, files, fd), 0, size, segment.first_offset, place)
     finally:
         files.close(fd)
 
 
 def _new_marker(abort: Abort, segment: SealedSegment) -> Kept:
     batch = bytearray(encode_marker(Marker(abort.producer_id, UNKNOWN_EPOCH, NO_NUMBER, False), NO_TIMESTAMP))
-    pack_place(batch, 0, abort.marker_offset, parse_header(batch).batch_length, segment.leader_epoch)
+    pack_place(batch, 0, abort.marker_offset, parse_header(batch).batch_length, segment.epoch_at(abort.marker_offset))
     return Kept(bytes(batch), parse_header(batch), is_as_it_was=False)
 
 
-def _intact(read: Read, place: LogPlace) -> Iterator[Kept]:
+def intact_batches(read: Read, place: LogPlace) -> Iterator[Kept]:
+    """The batches of a log, without the damaged ones. Raises OSError."""
     pace = Pace()
     for at, header in scan_intact(read, place.size_bytes, place):
         pace.step()
@@ -107,7 +127,7 @@ def _intact(read: Read, place: LogPlace) -> Iterator[Kept]:
             raise OSError(errno.EIO, str(damage)) from damage
 
 
-def _read_readable(files: Files, fd: int, size: int, position: int) -> bytes:
+def read_readable(files: Files, fd: int, size: int, position: int) -> bytes:
     """Read from a file, and return zeros for the sectors that the disk can't read."""
     try:
         return read_exactly(files, fd, size, position)
@@ -119,7 +139,7 @@ def _read_readable(files: Files, fd: int, size: int, position: int) -> bytes:
     borders = range(position - position % SECTOR_BYTES + SECTOR_BYTES, end, SECTOR_BYTES)
     if not borders:
         return bytes(size)
-    return b"".join(_read_readable(files, fd, after - at, at) for at, after in pairwise([position, *borders, end]))
+    return b"".join(read_readable(files, fd, after - at, at) for at, after in pairwise([position, *borders, end]))
 
 
 def first_timestamp(files: Files, folder: PartitionFolder, segment: SealedSegment) -> int:
@@ -132,6 +152,14 @@ def first_timestamp(files: Files, folder: PartitionFolder, segment: SealedSegmen
     finally:
         files.close(fd)
     return header.max_timestamp
+
+
+class RenumberedEpoch(Exception):
+    """A segment can't be merged: an upgrade or a restore has changed its epoch since some batches were written."""
+
+    def __init__(self, segment_id: int) -> None:
+        super().__init__(f"segment {segment_id} has batches of another epoch")
+        self.segment_id = segment_id
 
 
 class CompactedFiles:
@@ -211,6 +239,26 @@ class CompactedFiles:
             writer.discard()
             raise
 
+    def merge(self, pieces: Sequence[SealedSegment], generation: int) -> SealedSegment:
+        """Write the pieces' batches into a new generation of the last, and return its metadata. Raises RenumberedEpoch.
+
+        Only the empty batches are left out that marked the end of a piece.
+        """
+        aborts = [abort for piece in pieces if piece.abort_count for abort in self._aborts_of(piece)]
+        writer, epochs = _Writer(self._files, self._folder, merged(pieces), generation, aborts), set()
+        try:
+            for piece in pieces:
+                for header, data in self._batches(piece):
+                    if header.partition_leader_epoch != piece.epoch_at(header.base_offset):
+                        raise RenumberedEpoch(piece.id)
+                    if header.record_count or self._rules.is_producers_end(header) or piece is pieces[-1]:
+                        epochs.add(header.partition_leader_epoch)
+                        writer.add(Kept(data, header, is_as_it_was=True))
+            return replace(writer.finish(), epochs=merged(pieces, epochs).epochs)
+        except BaseException:
+            writer.discard()
+            raise
+
     def _copy_start(self, segment: SealedSegment, size_bytes: int, writer: _Writer) -> None:
         with closing(self._batches(segment)) as batches:
             while size_bytes:
@@ -261,14 +309,16 @@ class _Writer:
     """Writes a new generation of a segment's log."""
 
     def __init__(
-        self, files: Files, folder: PartitionFolder, segment: SealedSegment, generation: int, aborts: Iterable[Abort]
-    ) -> None:
+        self, files: Files, folder: PartitionFolder, segment: SealedSegment, generation: int, aborts: Iterable[Abort],
+        dated_by: str = "",
+    ) -> None:  # fmt: skip
         """`aborts` are the old log's aborted transactions. Each is kept if its marker is added to the new log."""
         self._aborts = AbortFinder(aborts)
         self._files = files
         self._folder = folder
         self._segment = segment
         self._generation = generation
+        self._dated_by = dated_by or folder.log_of(segment)
         self._indexes = SegmentIndexes(segment.first_offset)
         self._gaps = Gaps()
         self._next_offset = segment.first_offset
@@ -299,7 +349,7 @@ class _Writer:
         files, segment = self._files, self._segment
         # Keep the modification time, which retention uses for records without timestamps.
         if self._max_timestamp < 0:
-            written_ms = files.modified_ms(self._folder.file(segment.id, LOG, segment.generation))
+            written_ms = files.modified_ms(self._dated_by)
             files.set_modified_ms(self._folder.file(segment.id, LOG, self._generation), written_ms)
         files.fdatasync(self._fd)
         gaps = encode_gaps(self._gaps, replace(segment, size_bytes=self._position))

@@ -74,6 +74,12 @@ def first_offsets_in(files: Files, path: str) -> list[int]:
     return [header.base_offset for header in headers[: 1 if is_confirmed else 2]]
 
 
+def first_epoch_in(files: Files, path: str) -> int:
+    """The leader epoch of a log's first batch, unverified. -1 if it has none."""
+    data = read_part(files, path, 0, HEADER_BYTES)
+    return parse_header(data).partition_leader_epoch if len(data) == HEADER_BYTES else -1
+
+
 def is_of_another_segment(first_offsets: list[int], segment: SealedSegment) -> bool:
     """Whether a log that has this segment's name holds other records, judging by its `first_offsets_in`."""
     return bool(first_offsets) and not any(segment.first_offset <= each < segment.end_offset for each in first_offsets)

@@ -11,6 +11,7 @@ import sys
 import time
 import warnings
 
+from simulation.brokers.merge_world import MergeWorld
 from simulation.brokers.mistakes import MISTAKES, planted
 from simulation.brokers.store_world import StoreWorld
 from simulation.brokers.world import BrokerWorld
@@ -29,6 +30,7 @@ def main() -> int:
     parser.add_argument("--brokers", action="store_true", help="whole nodes, with records and their copies")
     parser.add_argument("--mistake", choices=BY_NAME, metavar="NAME", help="plant it, and stop at the first failure")
     parser.add_argument("--store", action="store_true", help="clusters that share a bucket: clones and restores")
+    parser.add_argument("--merges", action="store_true", help="merged segments, with outages, backups and restores")
     parser.add_argument("--minutes", type=int, help="how long the faults last (default: some seconds)")
     parser.add_argument("--trace", action="store_true", help="show what happens in it, line by line")
     parser.add_argument("--seeds", type=int, default=1_000, help="how many to run (default: %(default)s)")
@@ -37,6 +39,7 @@ def main() -> int:
     arguments = parser.parse_args()
     arguments.brokers |= arguments.mistake is not None
     world = StoreWorld if arguments.store else BrokerWorld if arguments.brokers else World
+    world = MergeWorld if arguments.merges else world
     if world is World:
         logging.disable()  # the broker would log a lot about the injected faults
     elif not HASH_SEED.items() <= os.environ.items():

@@ -35,6 +35,7 @@ class Statistics:
     rollovers: int = 0
     moves: int = 0
     """Rollovers after which another node leads."""
+    merges: int = 0
     records_read: int = 0
     records_accepted: int = 0
     """The records that a share group's workers have accepted."""

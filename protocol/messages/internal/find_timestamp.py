@@ -15,6 +15,8 @@ class FindTimestampRequest:
     segment_id: int = field(Int32, "0+")
     timestamp: int = field(Int64, "0+")
     start_offset: int = field(Int64, "0+")
+    generation: int = field(Int32, "0+", tag=0)
+    """A receiver that knows only an older generation refuses, since a merged one has more offsets."""
 
 
 @message(api_key=10015, kind="response", versions="0", flexible="0+")

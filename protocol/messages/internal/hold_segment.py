@@ -23,6 +23,8 @@ class HoldSegmentRequest:
     max_timestamp: int = field(Int64, "0+", default=-1)
     applied_index: int = field(Int64, "0+")
     must_verify: bool = field(Bool, "0+")
+    merged_from: int = field(Int32, "0+", tag=0)
+    """If not 0, the new generation also has the records of the earlier segments from this id on."""
 
 
 @message(api_key=10030, kind="response", versions="0", flexible="0+")

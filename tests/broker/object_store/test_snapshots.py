@@ -6,6 +6,7 @@ import asyncio
 import shutil
 import subprocess
 
+import pytest
 from support.broker_process import installed_command
 from support.buckets import MemoryBucket
 from support.embedded import Wire, batch_of, create_topic, produce
@@ -20,6 +21,7 @@ from walrusmq.broker.metadata.commands import DeleteTopic
 from walrusmq.broker.object_store import snapshots
 from walrusmq.broker.object_store.snapshot_objects import SnapshotName
 from walrusmq.client import Admin
+from walrusmq.segments.sealed import merging
 
 
 async def test_objects_stay_until_the_last_snapshot_that_names_them_expires(tmp_path):
@@ -131,3 +133,35 @@ async def test_a_late_snapshot_is_reported(tmp_path, monkeypatch):
         assert "the oldest record that isn't in the object store is" in " ".join(doctor.stdout.split())
         bucket.is_full = False
         await until(lambda: not warnings() and not node.object_store.snapshots.is_late)
+
+
+@pytest.mark.parametrize("has_pieces", [True, False])
+async def test_a_snapshot_does_not_mix_a_merged_segment_with_its_earlier_pieces(tmp_path, monkeypatch, has_pieces):
+    async def write(keys):
+        for key in keys:
+            await wire.ask(produce("c", batch_of(bytes([key]), key=bytes([key]))), 9)
+            await seal(old, "c")
+
+    monkeypatch.setattr(snapshots, "UPLOADS_WAIT_S", 0.1)
+    monkeypatch.setattr(merging, "MIN_PIECES", 3)
+    async with old_node(tmp_path, log_cleaner_backoff_ms=10**6) as old, await Wire.to(old) as wire:
+        await create_topic(wire, "c", cleanup_policy="compact")
+        await write(b"ab")
+        await next_snapshot(old)
+        async with old.object_store.snapshots._taking:
+            await write(b"cde")
+            chain = old.image.topics_by_name["c"].partitions[0].sealed
+            later = [each.stored_key for each in chain[2:4]]
+            hold_uploads(monkeypatch, lambda current: current.topic == "c" and current.segment.id > 5)
+            await wire.ask(produce("c", batch_of(b"unstored", key=b"x")), 9)
+            await old.partitions.cleaner.compact_all()
+            await until(lambda: chain[0].epochs and chain[0].stored_key)
+            await roll([old], "c", 1)
+        await next_snapshot(old)
+    for key in () if has_pieces else later:
+        next(tmp_path.glob(f"**/{key}")).unlink()
+    async with restored_node(tmp_path) as new, await Wire.to(new) as wire:
+        sealed = new.image.topics_by_name["c"].partitions[0].sealed
+        assert [each.id for each in sealed[:2]] == ([1, 2] if has_pieces else [4, 5])
+        await until(lambda: all(each.holders for each in new.led.get("c", 0).chain.sealed))
+        assert [each.value for each in await read_compacted(wire, "c")][:5] == [b"a", b"b", b"c", b"d", b"e"]

@@ -5,6 +5,7 @@ These seeds lose no other disk, so every record must survive, and no consumer ma
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
@@ -120,7 +121,8 @@ class BitRot:
         chain = [checks.partition(where).open, *reversed(checks.partition(where).sealed)]
         for header in () if checks.has_lost_data else headers:
             segment = next((each for each in chain if each.first_offset <= header.base_offset), None)
-            if header.base_offset >= getattr(segment, "end_offset", header.base_offset + 1):
-                continue  # compaction has removed its segment meanwhile
-            if header.record_count and segment is not None and header.partition_leader_epoch != segment.leader_epoch:
+            spans = getattr(segment, "spans", [(segment.leader_epoch, 0, sys.maxsize)] if segment else [])
+            # There is none if compaction has removed the batch's segment meanwhile.
+            epochs = [epoch for epoch, first, end in spans if first <= header.base_offset < end]
+            if header.record_count and epochs not in ([], [header.partition_leader_epoch]):
                 checks.fail(INTACT, f"a consumer of {where} gets {header} from {segment}")

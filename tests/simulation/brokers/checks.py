@@ -10,8 +10,10 @@ from __future__ import annotations
 
 import re
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
+from dataclasses import replace
 from functools import partial
+from itertools import pairwise
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -402,12 +404,27 @@ class Checks:
             if partition.summary != summarize(partition.sealed, partition.open.first_offset):
                 self.fail("a chain's summary is current", f"{topic.name}/{place} after {command}")
             sealed, opened = self._chains.get((topic.name, place), ({}, partition.open))
+            if any(one.end_offset > other.first_offset for one, other in pairwise(partition.sealed)):
+                self.fail(READ_ONCE, f"segments of {topic.name}/{place} overlap: {partition.sealed}")
             for segment in partition.sealed:
                 if (before := sealed.get(segment.id)) is not segment and before != segment:
+                    if before is not None and segment.first_offset < before.first_offset and segment.epochs:
+                        before = self._merged(sealed.values(), before, segment)
                     self._check_sealed(topic, place, before, segment)
             if partition.open is not opened and partition.open != opened:
                 self._rolled_over((topic.name, place), opened, partition.open)
             self._chains[topic.name, place] = {segment.id: segment for segment in partition.sealed}, partition.open
+
+    def _merged(self, sealed: Iterable[SealedSegment], last: SealedSegment, new: SealedSegment) -> SealedSegment:
+        """Check a merged segment's epochs, and return the last piece with the offsets of them all."""
+        self._world.statistics.merges += 1
+        pieces = [each for each in sealed if each.id <= last.id and each.end_offset > new.first_offset]
+        old_spans = [span for piece in pieces for span in piece.spans]
+        for span in new.epochs:
+            own = [each for each in old_spans if each.epoch == span.epoch]
+            if not own or span[1:] != (own[0].first_offset, own[-1].end_offset):
+                self.fail(SEALED_COUNTS, f"{pieces} have become {new}")
+        return replace(last, first_offset=pieces[0].first_offset)
 
     def _rolled_over(self, where: Where, old: OpenSegment, new: OpenSegment) -> None:
         if new.first_offset < self._promised(where).end and self._may_have_lost_markers(old):

@@ -62,6 +62,8 @@ class Producer(Client):
 
     def _new(self, producer: str) -> Sent:
         key = b"key %d" % self.chance.randrange(KEYS) if self.where[0] == COMPACTED else None
+        if key and self.world.plan.min_merged < KEYS and (number := len(self.checks.records.all)) % 2:
+            key = b"only %d" % number
         return self.checks.records.new(self.where, producer, key)
 
     def _encode(self, record: Sent, producer: batch.Producer) -> bytes:

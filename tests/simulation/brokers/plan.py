@@ -65,6 +65,8 @@ class Plan:
     """Whether nothing fails, and some clients are `careless`."""
     slow_sync_us: int = field(default=0, repr=False)
     """How long a sync takes while the disks are slow (see `slow_disks`), or 0 in any other seed."""
+    min_merged: int = 16
+    """The shortest run of segments that compaction merges. If it is low, half of the keys are never written again."""
     has_registry: bool = field(default=False, repr=False)
     """Only scenarios have a schema registry (see `registry`)."""
 
@@ -99,6 +101,7 @@ def draw_plan(chance: Random) -> Plan:
         local_retention_bytes=chance.choice([None, None, None, None, 0, 1_000]),
         is_healthy=chance.random() < HEALTHY_FRACTION,
         has_damage=chance.random() < 0.5,
+        min_merged=2,
     )
     if plan.has_damage and chance.random() < ONE_DISK_FRACTION:
         return replace(
