@@ -206,7 +206,7 @@ class Backlog:
         async for partition in slicer.each(small):
             self._tails.store_soon(partition)
         for some in batches(unsealed, SEALS_AT_ONCE):
-            if seals := [self._rollovers.begin(each, "age") for each in some if each.is_open and not each.is_gone]:
+            if seals := [self._seal_now(each) for each in some if each.is_open]:
                 await asyncio.wait(seals)
         async for partition in slicer.each(small):
             while self._lacks_tail(partition):
@@ -215,6 +215,10 @@ class Backlog:
         async for name in slicer.each(list(self._sealed_since_s)):
             while (held := find_sealed(self._image, name)) and self._waits(held) and me in held.segment.holders:  # noqa: ASYNC110
                 await asyncio.sleep(POLL_S)
+
+    def _seal_now(self, partition: Partition) -> asyncio.Task[None]:
+        partition.stop()  # so that it doesn't wait for its turn
+        return self._rollovers.begin(partition, "age")
 
     def _needs_seal(self, partition: Partition) -> bool:
         """Whether a shutdown seals the open segment, instead of uploading a tail."""

@@ -198,9 +198,7 @@ class Snapshots:
         slicer = self._parts.slicer
         try:
             await self._copy_compacted(kept, wait_s)
-            copied_at = self._image.applied_index
-            image = await slicer.run(self._copy_image())
-            named_index = await slicer.run(self._named_index(copied_at))
+            image, named_index = await slicer.run(self._copy_image())
             folder, lineage = await self._claim.confirm(image.applied_index), self._image.store_lineage
             if folder != image.store.folder or (kept and kept[-1].folder != folder):
                 raise StoreError("the cluster's folder has changed meanwhile")
@@ -236,14 +234,6 @@ class Snapshots:
             await self._claim.delete([name.key], name.log_index)
             raise
         return False not in are_own
-
-    def _named_index(self, copied_at: int) -> Steps[int]:
-        """The index for `RecordSnapshot`: that of the newest tail in the copy, but none beyond the copy's beginning."""
-        newest = 0
-        for chain in self._chains.values():
-            newest = max([newest, *(each.recorded_at for each in chain.tails)])
-            yield
-        return min(newest, copied_at)
 
     async def _record(self, named_index: int) -> None:
         """Tell the leaders that their tails count now. If that fails, the next snapshot does it."""
@@ -318,9 +308,12 @@ class Snapshots:
             self._chains[topic_id, index] = replace(partition, sealed=partition.sealed[:])
         return self._chains[topic_id, index]
 
-    def _copy_image(self) -> Steps[ClusterImage]:
-        """Copy the metadata just deeply enough to save it while further commands are applied."""
-        image = copy.copy(self._image)
+    def _copy_image(self) -> Steps[tuple[ClusterImage, int]]:
+        """Copy the metadata just deeply enough to save it while further commands are applied.
+
+        Also returns the index for `RecordSnapshot`, up to which the copy has the tails of all open segments.
+        """
+        image, newest, limit = copy.copy(self._image), 0, self._image.applied_index
         for owner in (image, *(_copy_attribute(image, name) for name in ("acls", "users"))):
             for name, value in vars(owner).items():
                 if isinstance(value, dict | set):
@@ -329,14 +322,17 @@ class Snapshots:
             partitions = []
             for index, partition in enumerate(topic.partitions):
                 partitions.append(chain := self._chain(topic.id, index, partition))
-                if chain.open.id == partition.open.id:  # a compacted partition may have been copied a while ago
-                    closed = [each for each in chain.tails if each.segment_id != chain.open.id]
-                    chain.tails = (*closed, *of_segment(partition.tails, chain.open.id))
+                tails = of_segment(partition.tails, partition.open.id)
+                if chain.open.id == partition.open.id:  # a compacted partition's chain may be from an earlier moment
+                    chain.tails = (*(each for each in chain.tails if each.segment_id != chain.open.id), *tails)
+                elif tails:
+                    limit = 0
+                newest = max([newest, *(each.recorded_at for each in tails)])
                 yield
             image.topics[topic.id] = replace(topic, partitions=partitions)
         # Use the latest index: the copied segments may refer to entries that were applied during the copy.
         image.applied_index = self._image.applied_index
-        return image
+        return image, min(newest, limit)
 
     async def unprotected(self, keys: list[str]) -> list[str]:
         """Those keys that no snapshot refers to, not even one of another cluster. Raises StoreError."""

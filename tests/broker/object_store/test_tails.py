@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from support.buckets import MemoryBucket
+from support.clocks import StoppedClock
 from support.embedded import Wire, batch_of, create_topic, produce, running_node
 from support.embedded_clusters import put, roll
 from support.restores import QUICK, commit, committed, next_snapshot, old_node, restored_node, url_of, values
@@ -177,6 +178,25 @@ async def test_compaction_waits_for_the_upload_and_the_tails_count_until_its_res
         assert (await values(new))[-1] == b"new"
 
 
+async def test_tails_that_a_snapshot_had_to_leave_out_dont_count(tmp_path, bucket, monkeypatch):
+    monkeypatch.setattr(snapshots, "UPLOADS_WAIT_S", 0.05)
+    monkeypatch.setattr(snapshots, "was_merged_since", lambda *_: True)
+    hold_uploads(monkeypatch, lambda current: True)
+    async with tailing(tmp_path, bucket, 2) as node, await Wire.to(node) as wire:
+        await configure(node, cleanup_policy="compact")
+        await next_snapshot(node)
+        async with node.object_store.snapshots._taking:
+            await wire.ask(produce("t", batch_of(b"a", key=b"k")), 9)
+            await roll([node], "t", node.node_id)
+            for index in range(2):
+                await wire.ask(produce("t", batch_of(b"b", key=b"k"), partition=index), 9)
+            await in_tails(node)
+            await until(lambda: tails(node, 1))
+        for _ in range(2):
+            await next_snapshot(node)
+        assert node.image.store.snapshot_index < tails(node)[-1].recorded_at
+
+
 async def test_a_missing_tail_is_reported_and_the_others_come_back(tmp_path):
     async with old_node(tmp_path, remote_storage_upload_ms=20, monitor_check_ms=20) as old:
         await store(old, b"d" * 1000, b"e")
@@ -265,6 +285,20 @@ async def test_many_partitions_share_a_command(tmp_path, bucket):
         await node.object_store.backlog.store_all()
         assert all(tails(node, index) for index in range(20))
         assert commands.count(RecordTails) == 1
+
+
+async def test_tails_that_fall_due_together_are_spread_out(tmp_path, bucket, monkeypatch):
+    clock, asked, counts = StoppedClock(), set(), []
+    async with tailing(tmp_path, bucket, 40, clock=clock, remote_storage_upload_ms=8_000) as node:
+        monkeypatch.setattr(node.object_store._tails, "store_soon", asked.add)
+        for index in range(40):
+            await put([node], "t", b"a", partition=index)
+        await node.object_store.backlog.check()
+        for seconds in (5.875, 1.125, 1):
+            clock.run_for(seconds, node)
+            await node.object_store.backlog.check()
+            counts.append(len(asked))
+        assert 0 == counts[0] < counts[1] < counts[2] == 40
 
 
 async def test_a_topic_that_leaves_the_store_drops_its_tails(tmp_path, bucket):
