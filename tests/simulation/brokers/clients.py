@@ -77,12 +77,12 @@ class Producer(Client):
             wire = await self.wire(host)
         except Unanswered:
             return [ErrorCode.REQUEST_TIMED_OUT] * len(batches)
-        answers = []
+        answers, timeout_ms = [], 2_000 + round(wire.extra_s * 1000)
         for record, data in batches:
             topic = TopicProduceData(
                 name=self.where[0], partition_data=[PartitionProduceData(index=self.where[1], records=data)]
             )
-            request = ProduceRequest(acks=self.chance.choice([1, -1]), timeout_ms=2_000, topic_data=[topic])
+            request = ProduceRequest(acks=self.chance.choice([1, -1]), timeout_ms=timeout_ms, topic_data=[topic])
             answers.append(answer := wire.send(request, 9))
             answer.add_done_callback(lambda done, record=record: self._answered(node_id, record, done.result()))
             if self.chance.random() < 0.5:

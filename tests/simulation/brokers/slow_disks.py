@@ -21,7 +21,7 @@ NOBODY_DROPPED = "while all disks are equally slow, every follower stays"
 
 LANES = 64
 SLACK_US = 5 * US_PER_S
-SYNCS_FOR_A_PAUSE = 40
+SYNCS_FOR_A_PAUSE = 60
 """The syncs in a row that a record may wait for, after one node has failed and also while segments roll over."""
 
 

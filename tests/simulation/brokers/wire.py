@@ -32,7 +32,7 @@ class Wire(asyncio.Protocol):
 
     def __init__(self, extra_s: float = 0.0) -> None:
         """``extra_s`` is added to each timeout."""
-        self._extra_s = extra_s
+        self.extra_s = extra_s
         self.transport: Any = None
         self._received = b""
         self._waiting: deque[tuple[asyncio.Future[Any], int, int]] = deque()
@@ -60,7 +60,7 @@ class Wire(asyncio.Protocol):
             return answer
         self._waiting.append((answer, request.SCHEMA.api_key, version))
         self.transport.write(encode_request(request, version, 0, "simulated"))
-        loop.call_later(timeout_s + self._extra_s, lambda: answer.done() or self.transport.abort())
+        loop.call_later(timeout_s + self.extra_s, lambda: answer.done() or self.transport.abort())
         return answer
 
 
