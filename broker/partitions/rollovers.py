@@ -236,6 +236,7 @@ class Rollovers:
                 await asyncio.sleep(RETRY_S)
             else:
                 self._metrics.count_rollover(rollover.reason)
+                self._bursts.ended(asyncio.get_running_loop().time() - rollover.stopped_s)
 
     async def _record(self, partition: Partition, sealed: SealedSegment, reason: str, requested: int | None) -> None:
         """Choose the next segment's nodes, and propose the rollover. Each retry chooses again. Raises KafkaError."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any
 
 from walrusmq.broker.metadata.commands import (
@@ -211,11 +212,13 @@ class Reconciler:
 
     async def _repair(self, name: SegmentName) -> None:
         current = self._needing_repair(name)
-        if current is not None and self._can_wait(current):
-            await self._bursts.begin()
-            current = self._needing_repair(name)
         if current is None:
             return
+        async with self._bursts.job() if self._can_wait(current) else nullcontext():
+            if (current := self._needing_repair(name)) is not None:
+                await self._try_change(name, current)
+
+    async def _try_change(self, name: SegmentName, current: LocalSegment) -> None:
         try:
             await self._change(current)
         except StaleMove:

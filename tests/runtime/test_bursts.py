@@ -21,3 +21,6 @@ async def test_jobs_begin_in_bursts_while_clients_are_active_and_at_once_otherwi
     requests[0] += 1
     assert [begun_at(10 + PERIOD_S * part) for part in (0, 0.5, 1.1)] == [BURST, 0, BURST]
     assert begun_at(10.1 + ACTIVE_S) == 1000
+    requests[0] += 1
+    bursts.ended(PERIOD_S)  # the machine is busy
+    assert [begun_at(20 + PERIOD_S * part) for part in (0, 3.9, 4.1)] == [BURST, 0, BURST]

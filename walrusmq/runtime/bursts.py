@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from math import inf
 
 BURST = 10
 """How many jobs begin together. They share syncs and metadata commands, and hold up a client only briefly."""
-PERIOD_S = 0.2
+PERIOD_S, LONGEST_PERIOD_S = 0.2, 1.0
+JOBS_PER_PERIOD = 4
+"""On a busy machine, a period lasts as long as this many jobs in a row. So most of the time, none is running."""
 ACTIVE_S = 1.0
 """Clients count as active for this long after their last request."""
 
 
 class Bursts:
-    """While clients are active, lets only `BURST` jobs begin in each `PERIOD_S`. Otherwise it delays nothing.
+    """While clients are active, lets only `BURST` jobs begin in each period. Otherwise it delays nothing.
 
     A client with few requests in flight needs many turns of the event loop, one after the other. Unpaced background
     work would make each of those turns long.
@@ -26,20 +29,30 @@ class Bursts:
         self._seen = requests()
         self._active_s = self._began_s = -inf
         self._begun = 0
+        self._period_s = PERIOD_S
 
     def try_to_begin(self) -> float:
         """Count a job, and return 0. Or return the seconds after which to try again."""
         now_s = asyncio.get_running_loop().time()
         if (requests := self._requests()) != self._seen:
             self._seen, self._active_s = requests, now_s
-        if now_s >= self._began_s + PERIOD_S:
+        if now_s >= self._began_s + self._period_s:
             self._began_s, self._begun = now_s, 0
         if self._begun >= BURST and now_s < self._active_s + ACTIVE_S:
-            return self._began_s + PERIOD_S - now_s
+            return self._began_s + self._period_s - now_s
         self._begun += 1
         return 0.0
 
-    async def begin(self) -> None:
-        """Wait until a job may begin."""
+    def ended(self, took_s: float) -> None:
+        """Record how long a job has taken."""
+        self._period_s = max(PERIOD_S, min(JOBS_PER_PERIOD * took_s, LONGEST_PERIOD_S))
+
+    @asynccontextmanager
+    async def job(self) -> AsyncIterator[None]:
+        """Run the block as one job, once it may begin."""
         while wait_s := self.try_to_begin():  # noqa: ASYNC110 (no event marks the end of a period)
             await asyncio.sleep(wait_s)
+        loop = asyncio.get_running_loop()
+        began_s = loop.time()
+        yield
+        self.ended(loop.time() - began_s)
