@@ -151,7 +151,7 @@ class Drain:
         while left := self._image.led_counts[self._node_id]:
             if left < fewest:
                 fewest, progress_s = left, clock.monotonic()
-            elif clock.monotonic() - progress_s > HAND_OVER_PATIENCE_S:
+            elif clock.monotonic() - progress_s > rollovers.patience_s(HAND_OVER_PATIENCE_S):
                 logger.warning("no other node has taken over %s from this one", counted(left, "partition"))
                 return
             for some in batches(list(self._image.partitions_led_by(self._node_id)), ROLLOVERS_AT_ONCE):

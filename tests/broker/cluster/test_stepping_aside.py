@@ -125,12 +125,14 @@ async def test_doctor_finds_a_sick_disk_that_nobody_has_used_yet(tmp_path: Path)
             assert "is sick: fdatasync of" in found.what
 
 
-async def test_doctor_and_a_metric_name_the_node_with_a_slow_disk(tmp_path: Path) -> None:
-    async with copied_topic(tmp_path, 2) as nodes:
-        with patch.object(type(nodes[2].disk), "usual_sync_s", property(lambda disk: 0.4 * (disk is nodes[2].disk))):
+@pytest.mark.parametrize("count", [1, 2])
+async def test_doctor_and_a_metric_name_the_node_with_a_slow_disk(tmp_path: Path, count: int) -> None:
+    async with copied_topic(tmp_path, count) as nodes:
+        slow = nodes[count]
+        with patch.object(type(slow.disk), "usual_sync_s", property(lambda disk: 0.4 * (disk is slow.disk))):
             found = [each.what async for each in _findings(nodes[1].bootstrap_servers) if "slow disk" in each.what]
-            assert found == ["node 2 has a slow disk: a sync takes 400 ms"]
-            assert "walrus_disk_sync_seconds 0.4" in await http_get(nodes[2], "/metrics")
+            assert found == [f"node {count} has a slow disk: a sync takes 400 ms"]
+            assert "walrus_disk_sync_seconds 0.4" in await http_get(slow, "/metrics")
 
 
 async def test_the_log_names_topics_with_one_copy(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

@@ -118,6 +118,13 @@ class SlowDisks:
         self._run_until(lambda: machine.node is not old and machine.is_serving)
         self._await_records()
 
+    def a_node_is_replaced(self) -> None:
+        """The node that joins has a fast disk."""
+        operator = self._world.operator
+        operator.replace(self._chance.choice(self._world.in_service))
+        self._run_until(lambda: operator.jobs[-1].done())
+        self._await_records()
+
 
 def slow_turmoil(world: BrokerWorld) -> None:
     """Usually all disks are slow, and sometimes all but one. Groups, transactions and share groups must get on too."""
@@ -125,7 +132,7 @@ def slow_turmoil(world: BrokerWorld) -> None:
     are_all_slow = chance.random() < 0.7
     failures = (
         disks.the_controller_is_killed, disks.another_node_is_killed, disks.the_controller_freezes,
-        disks.the_controller_restarts,
+        disks.the_controller_restarts, disks.a_node_is_replaced,
     )  # fmt: skip
     world.start_clients()
     world.queue.start()
