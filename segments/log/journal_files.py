@@ -286,9 +286,20 @@ class JournaledLog:
 
 
 def _replay_producers(files: Files, path: str, content: bytes) -> None:
-    """An intact file keeps its content: it is the same, or a later offer has replaced it without the journal."""
+    """An intact file keeps its content: it is the same, or a later offer has replaced it without the journal.
+
+    It is written again in place, which needs no free space.
+    """
     found = read_derived(files, path)
-    write_whole(files, path, found if is_whole_file(found) else content)
+    if not is_whole_file(found):
+        write_whole(files, path, content)
+        return
+    fd = files.open(path)
+    try:
+        write_exactly(files, fd, found, 0)
+        files.fdatasync(fd)
+    finally:
+        files.close(fd)
 
 
 def journaled_logs(frames: Iterable[memoryview]) -> dict[bytes, JournaledLog]:

@@ -36,12 +36,16 @@ class SegmentStart:
         """Write the files. Returns False if that replaces another producer state, which the journal can't record."""
         files = self._files
         files.close(files.open(self.log_path, create=True))
-        fd = files.open(self.path, create=True)
+        fd, size = files.open(self.path, create=True), None
         try:
             size = files.size(fd)
             if not size or read_exactly(files, fd, size, 0) == self.content:
                 write_exactly(files, fd, self.content, 0)
                 return True
+        except OSError:
+            if size == 0:  # the file would prove that the log existed, although nothing will sync the log's name
+                files.unlink(self.path)
+            raise
         finally:
             files.close(fd)
         write_whole(files, self.path, self.content)

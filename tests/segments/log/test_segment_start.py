@@ -8,11 +8,13 @@ from contextlib import suppress
 from itertools import count
 
 import pytest
+from support.copied_topic import copied_topic
 from support.crash_disk import CrashDisk
 from support.journaled import Journaled
 from support.seeds import seeds
 from support.segment_stores import TOPIC_ID, acknowledged
 
+from walrusmq.broker.metadata.commands import AGEING_LEVEL
 from walrusmq.protocol.errors import KafkaError
 from walrusmq.protocol.records.batch import Producer, Record, encode_batch
 from walrusmq.segments.log import journal_files
@@ -146,3 +148,32 @@ async def test_a_failed_sync_loses_no_producer_state(tmp_path, path):
     await story.cut_power()
     story.start().check()
     await story.store.stop()
+
+
+async def test_a_refused_write_leaves_no_file_that_proves_a_log(tmp_path):
+    story = Offered(tmp_path).start()
+    story.disk.fail("pwrite", errno.ENOSPC, path=".producers")
+    with pytest.raises(OSError, match="No space"):
+        await story.offer(0)
+    assert not story.store.folder_of("t", TOPIC_ID, 0).had_log(2)
+    await story.store.stop()
+
+
+async def test_a_replay_needs_no_new_file_for_an_intact_producer_state(tmp_path):
+    story = Offered(tmp_path).start()
+    await story.offer(0)
+    await story.kill()
+    story.disk.fail("open", errno.ENOSPC, path=".producers.new")
+    assert story.start().store.resources.commit.journal.is_in_use
+    await story.cut_power()
+    story.start().check()
+    await story.store.stop()
+
+
+@pytest.mark.parametrize(("level", "is_journaled"), [(AGEING_LEVEL - 1, False), (AGEING_LEVEL, True)])
+async def test_the_journal_takes_first_files_only_from_their_feature_level_on(tmp_path, level, is_journaled):
+    async with copied_topic(tmp_path, 1, feature_level_max=level) as nodes:
+        await nodes.create()
+        await nodes.put(b"x", producer=Producer(7, 0, 0))
+        await nodes[1].rollovers.begin(nodes[1].led.get("t", 0), "manual")
+        assert nodes[1].store.resources.commit.journal.has_starts == is_journaled
