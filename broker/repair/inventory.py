@@ -156,7 +156,7 @@ class Inventory:
         findings = self._findings.setdefault(name, _Findings())
         if segment.generation not in findings.damage:
             self._record_damage(folder, segment, findings, why)
-            self._checks.add(name, URGENT)
+            self._add(name, [0], URGENT)  # a backup's log may be here, and no listing has found it yet
         return True
 
     def _record_damage(self, folder: PartitionFolder, segment: SealedSegment, findings: _Findings, why: str) -> None:

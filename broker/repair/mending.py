@@ -195,9 +195,10 @@ class Mending:
                 found = segment.generation if spare_generation is None else spare_generation
                 if await self._gather(held, sources) if sources else has_log and await self._salvage(held, found):
                     return
-            except OSError as error:
-                if error.errno != errno.EIO:
-                    self._given_up[name] = segment
+            except (OSError, KafkaError) as error:  # the disk may have no room for the log, or for the command
+                is_all_here = spare_generation is None and not sources
+                if is_all_here and not (isinstance(error, OSError) and error.errno == errno.EIO):
+                    self._give_up(held)
                 raise
         else:
             await self._changes.record(held, [me])  # the new version makes readers open the file again
@@ -209,9 +210,14 @@ class Mending:
             self._given_up.pop(name, None)
             logger.error("%s for good: %s is missing, no live node has a copy, and this node is leaving", what, path)
         else:
-            self._given_up[name] = segment
+            self._give_up(held)
             advice = "Consumers skip them. If there is a copy of the file, put it back and start again"
             self.log(logging.ERROR, "%s: %s is missing, and no live node has a copy. %s", what, path, advice)
+
+    def _give_up(self, held: LocalSegment) -> None:
+        self._given_up[name_of(held)] = held.segment
+        if (partition := self._store.get(held.topic_id, held.index)) is not None:
+            partition.notify()
 
     async def _record(self, held: LocalSegment, new: SealedSegment, confirmed: Answers, path: str) -> None:
         """Record what is left of a segment. The old log at ``path`` stays, so that the caller can set it aside."""
@@ -219,9 +225,6 @@ class Mending:
         salvaged_logs.add(path)
         try:
             await self._changes.record(held, confirmed if new.size_bytes else [], confirmed, new)
-        except KafkaError:  # the disk may have no room for the command
-            self._given_up[name] = held.segment
-            raise
         finally:
             salvaged_logs.discard(path)
         self._given_up.pop(name, None)

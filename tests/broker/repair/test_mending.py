@@ -174,6 +174,30 @@ async def test_consumers_get_all_intact_batches_while_the_disk_has_no_room_for_a
         assert await consume(node, len(left)) == left
 
 
+async def test_consumers_skip_nothing_that_another_generation_has_while_the_disk_is_full(tmp_path, monkeypatch):
+    attempts, write = [], compacted_files.write_exactly
+
+    def write_at_the_third_attempt(*arguments):
+        attempts.append(arguments)
+        if len(attempts) < 3:
+            raise OSError(errno.ENOSPC, "No space left")
+        write(*arguments)
+
+    async with running_node(tmp_path, **SETTINGS) as node:
+        await create([node])
+        await write_segment([node])
+        await put([node], "t", b"open")
+        path, backup = log_of(node), content(log_of(node))
+        DAMAGES["a record"](node)
+        await consume(node, 10)
+        await until(node.store.names_set_aside)
+        monkeypatch.setattr(compacted_files, "write_exactly", write_at_the_third_attempt)
+        next(iter(node.store)).chain.log(0).file.close()
+        path.write_bytes(backup)
+        log_of(node).unlink()
+        assert await consume(node, 1) == VALUES
+
+
 async def test_copies_that_are_all_damaged_in_different_places_mend_each_other(tmp_path):
     async with three_nodes(tmp_path, **SCRUBBING) as nodes:
         await create(nodes)
