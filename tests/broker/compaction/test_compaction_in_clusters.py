@@ -157,6 +157,6 @@ async def test_deleting_a_topic_removes_the_segments_that_its_first_leader_still
         await put(nodes, "t", b"value")
         first = leading(nodes, "t").node_id
         await roll(nodes, "t", first % 3 + 1)
-        (folder,) = (tmp_path / str(first) / "topics").glob("*-*")
+        (folder,) = (tmp_path / str(first) / "topics").glob("[0-9a-f]*-*")  # not the journal
         await nodes[0].proposer.propose(DeleteTopic(topic_id=topic_id))
         await until(lambda: not folder.exists())
